@@ -529,3 +529,45 @@ fn only_the_leader_refuses_a_place_in_a_log() {
     assert_eq!(count_after(1, beyond), Err(Code::Unavailable));
     assert_eq!(count_after(0, beyond), Err(Code::PreconditionFailed));
 }
+
+#[test]
+fn a_node_that_lags_refuses_a_moment_of_which_it_may_lack_records() {
+    let mut world = World::new(1).unwrap();
+    world.elect(0).unwrap();
+    let things = |node: usize| world.dbs[node].collection("things");
+    let first = things(0).insert(("a", doc! { "v": 1 })).unwrap();
+    world.members[1].catch_up(usize::MAX).unwrap();
+    let second = things(0).insert(("b", doc! { "v": 2 })).unwrap();
+    let counts = |node: usize, moment: LogBound| {
+        let (things, mut groups) = (things(node), blockdb::Aggregate::new().by("v"));
+        groups.as_of = Some(moment.to_string());
+        let find = things.find(doc! {}).unwrap().as_of(moment);
+        let counts = [
+            things.get_as_of("b", moment).map(|found| 1 + found.iter().len()),
+            things.scan(..).as_of(moment).all().map(|all| all.len()),
+            find.all().map(|all| all.len()),
+            find.page(10, None).map(|page| page.records.len()),
+            find.count().map(|count| count as usize),
+            things.aggregate(&groups).map(|groups| groups.len()),
+            things.changes(None, moment).map(Iterator::count),
+        ];
+        counts.map(|count| count.map_err(|error| error.code()))
+    };
+    let moments = [LogBound::from(&second), second.seq.into(), second.timestamp.into()];
+    let reads_as_leader = || world.members[0].shard.reads_as_leader();
+    for moment in moments {
+        assert_eq!(counts(1, moment), [Err(Code::Unavailable); 7], "{moment}");
+        let before = reads_as_leader();
+        assert_eq!(counts(0, moment), [Ok(2); 7], "{moment}");
+        assert_eq!(reads_as_leader(), before + 7, "the server must confirm the lead");
+    }
+    // A later entry shows that a moment is complete, even if it belongs to another collection.
+    world.dbs[0].create_collection("others", CollectionOptions::new()).unwrap();
+    world.members[1].catch_up(usize::MAX).unwrap();
+    let before = reads_as_leader();
+    for node in [0, 1] {
+        assert_eq!(counts(node, first.timestamp.into()), [Ok(1); 7]);
+        moments.iter().for_each(|moment| assert_eq!(counts(node, *moment), [Ok(2); 7]));
+    }
+    assert_eq!(reads_as_leader(), before);
+}

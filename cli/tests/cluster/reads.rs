@@ -70,3 +70,33 @@ fn every_node_answers_reads_with_data_as_new_as_they_ask_for() {
     let ran = shell.run(&format!("blockdb --db {} cluster remove {leader}", cluster.urls()));
     assert!(ran.status == 1 && ran.stderr.contains("lead"), "{ran:?}");
 }
+
+#[test]
+fn only_a_confirmed_leader_answers_for_a_moment_after_the_last_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(folder.path(), |db| {
+        db.create_collection("events", CollectionOptions::new()).unwrap();
+    });
+    let local = |node| {
+        let options = ConnectOptions::new().timeout_ms(3000).reads("local".parse().unwrap());
+        options.connect(&cluster.url(node)).unwrap().collection("events")
+    };
+    let nodes = [1, 2, 3].map(local);
+    let future = blockdb::Timestamp::from_micros(4_000_000_000_000_000);
+    for (count, writer) in (1..).zip(&nodes) {
+        writer.insert(doc! {}).unwrap();
+        for reader in &nodes {
+            assert_eq!(reader.scan(..).as_of(future).all().unwrap().len(), count);
+        }
+    }
+    // For all that the leader knows, the others have elected a new one.
+    let leader = cluster.leader();
+    (1..=3).filter(|node| *node != leader).for_each(|node| cluster.kill(node));
+    let alone = &nodes[leader as usize - 1];
+    let refused = alone.scan(..).as_of(future).all().unwrap_err();
+    assert!(
+        matches!(refused.code(), Code::Unavailable | Code::Timeout | Code::NotLeader),
+        "{refused}"
+    );
+    assert_eq!(alone.count().unwrap(), 3);
+}

@@ -43,6 +43,8 @@ pub(super) struct OwnEpoch {
     term: AtomicU64,
     /// Whether the shard is a replica, so that other nodes may write too.
     is_shared: AtomicBool,
+    /// See [`Shard::reads_as_leader`].
+    reads_as_leader: AtomicU64,
 }
 
 impl OwnEpoch {
@@ -109,6 +111,17 @@ impl Shard {
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
     pub fn leads(&self) -> bool {
         self.permit().is_ok()
+    }
+
+    /// Notes a read that is complete only if no other node leads.
+    pub(crate) fn note_read_as_leader(&self) {
+        self.committer.epoch.reads_as_leader.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The number of reads that were complete only if no other node led. A replaced leader may not know that it was
+    /// replaced. So if the number changes during a call, the server asks the other nodes before it answers.
+    pub fn reads_as_leader(&self) -> u64 {
+        self.committer.epoch.reads_as_leader.load(Ordering::Acquire)
     }
 
     /// Whether this shard is one of several replicas.

@@ -114,7 +114,15 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     if cluster.has_for(&wish).await.is_ok() {
         let mut own = request();
         own.extensions_mut().insert(Forwardable);
+        let shard = &cluster.database.shard;
+        let (permit, reads_before) = (shard.permit(), shard.reads_as_leader());
         let response = answer(own).await;
+        // The answer may be for a moment that only the leader knows completely.
+        if shard.reads_as_leader() != reads_before
+            && let Err(error) = async { cluster.confirm(permit?).await }.await
+        {
+            return refuse(protocol, &error);
+        }
         let is_final = Outcome::of(protocol, &response) == Outcome::Ok || cluster.leads();
         // Without a leader there is no better answer.
         if is_final || members::leader(&cluster.node).is_none() {

@@ -153,13 +153,15 @@ pub async fn administer<T: Send + 'static>(
     app.administer(act).await.map(Response::new).map_err(|error| status_of(&error))
 }
 
-/// Streams the records that `read` returns.
+/// Streams the records that `read` returns. If the request `has_moment`, the response begins only with its first message.
+/// Until then, a node of a cluster can forward the request or confirm that it leads.
 pub async fn records(
     app: &App,
     form: Form,
+    has_moment: bool,
     read: impl FnOnce(&App) -> Result<Records> + Send + 'static,
 ) -> Answer<Answers<v1::Records>> {
-    stream(app, move |app, pieces| {
+    let response = stream(app, move |app, pieces| {
         let records = read(app)?.map(|record| record.map(|record| form.record(record)));
         let mut groups = Groups::new(records);
         let mut records_max = FIRST_PIECE_RECORDS;
@@ -172,7 +174,13 @@ pub async fn records(
             records_max = PIECE_RECORDS;
         }
     })
-    .await
+    .await?;
+    if !has_moment {
+        return Ok(response);
+    }
+    let mut rest = response.into_inner();
+    let first = rest.next().await.transpose()?;
+    Ok(Response::new(Box::pin(tokio_stream::iter(first.map(Ok)).chain(rest.fuse()))))
 }
 
 #[cfg(test)]

@@ -143,7 +143,7 @@ pub async fn history(received: Received<v1::HistoryRequest>) -> Answer<v1::Recor
 
 pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Records>> {
     let Received { app, form, request } = received;
-    records(&app, form, move |app| {
+    records(&app, form, request.as_of.is_some(), move |app| {
         let range = wire::read_range(request.lower, request.upper, request.reverse);
         let name = &request.collection;
         match &request.transaction {
@@ -166,7 +166,7 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
 
 pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Records>> {
     let Received { app, form, request } = received;
-    records(&app, form, move |app| {
+    records(&app, form, request.as_of.is_some(), move |app| {
         let transaction = request.transaction.clone();
         let (name, query) = query(request)?;
         match &transaction {
@@ -226,7 +226,7 @@ pub async fn count(received: Received<v1::CountRequest>) -> Answer<v1::CountResp
 
 pub async fn changes(received: Received<v1::ChangesRequest>) -> Answer<Answers<v1::Records>> {
     let Received { app, form, request } = received;
-    records(&app, form, move |app| {
+    records(&app, form, request.until.is_some(), move |app| {
         let (after, until) = (wire::read_place(request.after)?, wire::read_place(request.until)?);
         app.db.collection(&request.collection).changes(after, until)
     })

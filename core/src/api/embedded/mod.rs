@@ -4,6 +4,7 @@ mod bulk;
 pub mod each;
 mod ended;
 mod follow;
+mod horizon;
 mod listing;
 mod named;
 pub mod parts;

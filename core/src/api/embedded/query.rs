@@ -58,27 +58,29 @@ pub fn page(
     limit: u64,
     cursor: Option<&str>,
 ) -> Result<Page> {
-    let newest = target.settled(Reach::Collection)?;
-    newest.core.operations.count(Operation::Find);
+    // A cursor contains its moment.
+    let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
+    let view = target.settled_as_of(Reach::Collection, as_of)?;
+    view.core.operations.count(Operation::Find);
     let mut query = query.clone();
     if query.query.sort.is_empty() {
         query.query.sort = Sort::parse(&["$seq".to_owned()])?;
     }
     // After a restore, the log is another one, but the collection keeps its id.
-    let mut scope = newest.core.id.0.to_vec();
-    scope.extend_from_slice(&newest.descriptor.incarnation().to_le_bytes());
+    let mut scope = view.core.id.0.to_vec();
+    scope.extend_from_slice(&view.descriptor.incarnation().to_le_bytes());
     scope.extend_from_slice(query.as_of.to_string().as_bytes());
     let hash = query_hash(&scope, &query.query.filter, &query.query.sort);
     let view = match cursor {
-        None => target.as_of(newest, query.as_of)?,
+        None => view,
         Some(cursor) => {
             let cursor = Cursor::decode(cursor)?;
             cursor.check(hash)?;
-            if cursor.end_seq > newest.end_seq || cursor.last_seq >= cursor.end_seq {
+            if cursor.end_seq > view.end_seq || cursor.last_seq >= cursor.end_seq {
                 return Err(Error::invalid("the cursor points beyond the collection's end"));
             }
             query.query.after_seq = Some(cursor.last_seq);
-            newest.before(cursor.end_seq)
+            view.before(cursor.end_seq)
         }
     };
     // One additional record shows whether there is a next page.

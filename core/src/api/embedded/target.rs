@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::api::embedded::ended::Ended;
+use crate::api::embedded::horizon::Horizon;
 use crate::api::embedded::named;
 use crate::api::embedded::places::{first_after, first_behind};
 use crate::api::engine::{Records, Visit};
@@ -51,14 +52,12 @@ impl Target<'_> {
         self.database.shard.settled_view(self.name, reach)
     }
 
-    /// Returns the view for reading `reach` in the newest state or in an earlier one.
+    /// Returns the view for reading `reach` in the newest state or at an earlier moment: after the commit of the record
+    /// `as_of`, or after all records committed up to its time. Errors: `precondition_failed` if the log has no such record,
+    /// and `unavailable` if this node may lack records of that moment.
     pub fn settled_as_of(&self, reach: Reach<'_>, as_of: LogBound) -> Result<View> {
-        self.as_of(self.settled(reach)?, as_of)
-    }
-
-    /// Returns `newest` as it was at an earlier moment: after the commit of the record `as_of`, or after all records
-    /// committed up to its time. Errors: `precondition_failed` if the log has no such record.
-    pub fn as_of(&self, newest: View, as_of: LogBound) -> Result<View> {
+        let horizon = Horizon::of(&self.database.shard, as_of);
+        let newest = self.settled(reach)?;
         if as_of == LogBound::Open {
             return Ok(newest);
         }
@@ -74,6 +73,7 @@ impl Target<'_> {
         match end_seq <= newest.end_seq {
             true => {
                 let end_seq = newest.end_of_commit(end_seq)?;
+                horizon.map_or(Ok(()), |horizon| horizon.check(&newest, as_of, end_seq))?;
                 Ok(newest.before(end_seq))
             }
             // Another process writes, or has written since this one opened the folder.
@@ -316,9 +316,11 @@ impl Target<'_> {
 
     /// Returns records in sequence order.
     pub fn changes(&self, span: Span) -> Result<Records> {
+        let horizon = Horizon::of(&self.database.shard, span.until);
         let view = self.settled(Reach::Collection)?;
         let from_seq = first_after(self.database, &view, span.after, 0)?;
         let end_seq = first_behind(self.database, &view, span.until, u64::MAX)?;
+        horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;
         Ok(Box::new(Changes { end_seq, ..Changes::new(&view, from_seq) }))
     }
 
