@@ -148,12 +148,19 @@ def run(name: str, folder: Path, expected: int) -> tuple[float, float]:
     return float(seconds), usage.ru_maxrss / (10**6 if sys.platform == "darwin" else 1000)
 
 
-def compare(folder: Path, count: int, rounds: int) -> None:
-    """Creates the data, runs all measurements in turns, and prints medians."""
+def create(folder: Path, count: int) -> None:
+    """Creates the database and the Parquet file."""
     with blockdb.open(folder / "db") as db:
         orders = db.create_collection("orders")
         orders.insert_many(rows(count))
         orders.scan().to_parquet(folder / "orders.parquet")
+
+
+def compare(folder: Path, count: int, rounds: int) -> None:
+    """Creates the data, runs all measurements in turns, and prints medians."""
+    # On Linux, the greatest memory of this process would also count for each one that it starts.
+    arguments = ["--create", "--records", str(count), "--folder", str(folder)]
+    subprocess.run([sys.executable, __file__, *arguments], check=True)
     customers = len({document["customer"] for _, document in rows(count)})
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in MEASUREMENTS}
     for _ in range(rounds):
@@ -175,7 +182,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--folder", type=Path, help="where to create the temporary folder")
     parser.add_argument("--measure", choices=MEASUREMENTS, help=argparse.SUPPRESS)
+    parser.add_argument("--create", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if arguments.create:
+        create(arguments.folder, arguments.records)
+        return
     if arguments.measure is not None:
         measure(arguments.measure, arguments.folder)
         return

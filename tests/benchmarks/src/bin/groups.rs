@@ -1,4 +1,5 @@
-//! Compares aggregation in BlockDB, SQLite and DuckDB: groups one million records by one field, with and without an index.
+//! Compares aggregation in BlockDB, SQLite and DuckDB: groups one million records by one field, with and without an index,
+//! and asks other ordinary questions.
 //! All of them have the same records in one run, and must return the same groups.
 //!
 //! ```console
@@ -12,10 +13,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use blockdb::{Aggregate, Collection, Db, Document, Value, doc};
+use blockdb::{Aggregate, Collection, Db, Document, Period, Timestamp, Value, doc};
 use rusqlite::{Connection, params};
 
 const USERS: u64 = 10_000;
+/// The times of the records are in the year after this second, which is the start of 2025.
+const START_S: i64 = 1_735_689_600;
 const PAD: &str = "some words that make the document as long as documents are in practice, about two \
                    hundred bytes and a few more, none of which is grouped";
 /// Each question is asked this many times, and the fastest counts.
@@ -25,54 +28,97 @@ const ROUNDS: usize = 3;
 struct Question {
     title: &'static str,
     groups: Aggregate,
-    sql: &'static str,
+    sql: String,
+    /// The columns of the SQL, as paths in a group.
+    columns: &'static [&'static str],
     index: Option<&'static str>,
 }
 
-fn questions() -> [Question; 5] {
-    let sum = || Aggregate::new().by("state").sum("cents");
-    let sum_in_sql = "SELECT state, count(*), sum(cents) FROM t GROUP BY state ORDER BY state";
-    let per_user = "SELECT user, count(*) FROM t GROUP BY user ORDER BY user";
-    [
-        Question { title: "count and sum per state", groups: sum(), sql: sum_in_sql, index: None },
-        Question {
-            title: "count per user",
-            groups: Aggregate::new().by("user"),
-            sql: per_user,
-            index: None,
-        },
-        Question {
-            title: "count per state, index on state",
-            groups: Aggregate::new().by("state"),
-            sql: "SELECT state, count(*) FROM t GROUP BY state ORDER BY state",
-            index: Some("state"),
-        },
-        Question {
-            title: "count per user, index on user",
-            groups: Aggregate::new().by("user"),
-            sql: per_user,
-            index: Some("user"),
-        },
-        Question {
-            title: "highest amount, index on cents",
-            groups: Aggregate::new().max("cents"),
-            sql: "SELECT max(cents) FROM t",
-            index: Some("cents"),
-        },
+/// `month` is the SQL for the month of the column `at_s`, which differs between SQLite and DuckDB.
+fn questions(month: &str) -> Vec<Question> {
+    let question = |title, groups, sql: &str, columns, index| Question {
+        title,
+        groups,
+        sql: sql.to_owned(),
+        columns,
+        index,
+    };
+    let by = |field| Aggregate::new().by(field);
+    let per_user = "SELECT user, count(*) FROM t GROUP BY 1 ORDER BY 1";
+    vec![
+        question(
+            "count and sum per state",
+            by("state").sum("cents"),
+            "SELECT state, count(*), sum(cents) FROM t GROUP BY 1 ORDER BY 1",
+            &["by.state", "count", "sum.cents"],
+            None,
+        ),
+        question("count per user", by("user"), per_user, &["by.user", "count"], None),
+        question(
+            "the ten users who paid most",
+            by("user")
+                .filter(doc! { "state": "paid" }.to_object())
+                .sum("cents")
+                .sort("-sum.cents")
+                .limit(10),
+            "SELECT user, sum(cents) FROM t WHERE state = 'paid' GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+            &["by.user", "sum.cents"],
+            None,
+        ),
+        question(
+            "different users per state",
+            by("state").distinct("user"),
+            "SELECT state, count(DISTINCT user) FROM t GROUP BY 1 ORDER BY 1",
+            &["by.state", "distinct.user"],
+            None,
+        ),
+        question(
+            "sum per month",
+            Aggregate::new().per(Period::Month).time("at").sum("cents"),
+            &format!("SELECT {month}, sum(cents) FROM t GROUP BY 1 ORDER BY 1"),
+            &["time", "sum.cents"],
+            None,
+        ),
+        question(
+            "count per state, index on state",
+            by("state"),
+            "SELECT state, count(*) FROM t GROUP BY 1 ORDER BY 1",
+            &["by.state", "count"],
+            Some("state"),
+        ),
+        question(
+            "count per user, index on user",
+            by("user"),
+            per_user,
+            &["by.user", "count"],
+            Some("user"),
+        ),
+        question(
+            "highest amount, index on cents",
+            Aggregate::new().max("cents"),
+            "SELECT max(cents) FROM t",
+            &["max.cents"],
+            Some("cents"),
+        ),
     ]
 }
 
-fn fields(number: u64) -> (String, &'static str, i64) {
+/// User, state, amount, and time in seconds.
+fn fields(number: u64) -> (String, &'static str, i64, i64) {
     let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
-    let state = ["new", "paid", "sent", "done"][(scattered % 4) as usize];
-    (format!("u{:05}", scattered % USERS), state, (scattered % 1_000_000) as i64)
+    // Each field uses other digits. Otherwise all records of a user would have one state.
+    let (user, rest) = (scattered % USERS, scattered / USERS);
+    let state = ["new", "paid", "sent", "done"][(rest % 4) as usize];
+    let at_s = START_S + (number * 31 % (365 * 86_400)) as i64;
+    (format!("u{user:05}"), state, (rest / 4 % 1_000_000) as i64, at_s)
 }
 
 fn load(db: &Db, records: u64) -> Result<Collection> {
     let collection = db.create_collection("t", Default::default())?;
     collection.insert_many((0..records).map(|number| {
-        let (user, state, cents) = fields(number);
-        doc! { "user": user, "state": state, "cents": cents, "pad": PAD }
+        let (user, state, cents, at_s) = fields(number);
+        let at = Timestamp::from_micros(at_s * 1_000_000);
+        doc! { "user": user, "state": state, "cents": cents, "at": at, "pad": PAD }
     }))?;
     db.settle()?;
     Ok(collection)
@@ -81,13 +127,15 @@ fn load(db: &Db, records: u64) -> Result<Collection> {
 fn load_sqlite(path: &Path, records: u64) -> Result<Connection> {
     let mut sqlite = Connection::open(path)?;
     sqlite.pragma_update(None, "cache_size", -(256 << 10))?;
-    sqlite.execute_batch("CREATE TABLE t (user TEXT, state TEXT, cents INTEGER, pad TEXT)")?;
+    sqlite.execute_batch(
+        "CREATE TABLE t (user TEXT, state TEXT, cents INTEGER, at_s INTEGER, pad TEXT)",
+    )?;
     let transaction = sqlite.transaction()?;
     {
-        let mut insert = transaction.prepare("INSERT INTO t VALUES (?1, ?2, ?3, ?4)")?;
+        let mut insert = transaction.prepare("INSERT INTO t VALUES (?1, ?2, ?3, ?4, ?5)")?;
         for number in 0..records {
-            let (user, state, cents) = fields(number);
-            insert.execute(params![user, state, cents, PAD])?;
+            let (user, state, cents, at_s) = fields(number);
+            insert.execute(params![user, state, cents, at_s, PAD])?;
         }
     }
     transaction.commit()?;
@@ -107,16 +155,13 @@ fn measure<T>(mut ask: impl FnMut() -> Result<T>) -> Result<(f64, T)> {
 }
 
 /// The values of a group in the order of the SQL columns.
-fn row(group: &Document) -> Result<String> {
+fn row(group: &Document, columns: &[&str]) -> Result<String> {
     let mut row = String::new();
-    for path in ["by.state", "by.user", "count", "sum.cents", "max.cents"] {
+    for path in columns {
         match group.get(path)? {
-            // The maximum in SQL has no count.
-            Some(Value::Int(_)) if path == "count" && group.get("max")?.is_some() => {}
             Some(Value::Int(number)) => write!(row, "{number},")?,
             Some(Value::String(text)) => write!(row, "{text},")?,
-            None => {}
-            Some(other) => bail!("unexpected value {other:?} of {path}"),
+            other => bail!("unexpected value {other:?} of {path}"),
         }
     }
     Ok(row)
@@ -161,13 +206,15 @@ fn ask_duckdb(folder: &Path, records: u64) -> Result<Option<Vec<(f64, Vec<String
         return Ok(None);
     }
     let path = folder.join("records.csv");
-    let mut text = String::from("user,state,cents,pad\n");
+    let mut text = String::from("user,state,cents,at_s,pad\n");
     for number in 0..records {
-        let (user, state, cents) = fields(number);
-        writeln!(text, "{user},{state},{cents},\"{PAD}\"")?;
+        let (user, state, cents, at_s) = fields(number);
+        writeln!(text, "{user},{state},{cents},{at_s},\"{PAD}\"")?;
     }
     std::fs::write(&path, text)?;
-    let queries = questions().map(|question| question.sql);
+    let queries = questions("strftime(make_timestamp(at_s * 1000000), '%Y-%m')")
+        .into_iter()
+        .map(|question| question.sql);
     let ran = Command::new("python3").args(["-c", DUCKDB]).arg(&path).args(queries).output()?;
     ensure!(ran.status.success(), "DuckDB failed: {}", String::from_utf8_lossy(&ran.stderr));
     let text = String::from_utf8(ran.stdout)?;
@@ -189,15 +236,20 @@ fn main() -> Result<()> {
     let sqlite = load_sqlite(&folder.path().join("t.sqlite"), records)?;
     let duckdb = ask_duckdb(folder.path(), records)?;
     println!("| {records} records, ms | BlockDB | SQLite | DuckDB |\n|---|---|---|---|");
-    for (at, question) in questions().into_iter().enumerate() {
-        let Question { title, groups, sql, index } = question;
+    let mut past = Vec::new();
+    for (at, question) in questions("strftime('%Y-%m', at_s, 'unixepoch')").into_iter().enumerate()
+    {
+        let Question { title, groups, sql, columns, index } = question;
         if let Some(field) = index {
             collection.create_index(field, &[field], Default::default())?;
             sqlite.execute_batch(&format!("CREATE INDEX by_{field} ON t({field})"))?;
+            // Merging the tables of the index would compete with the measurement.
+            db.settle()?;
         }
         let (own, found) = measure(|| Ok(collection.aggregate(&groups)?))?;
-        let found: Vec<String> = found.iter().map(row).collect::<Result<_>>()?;
-        let (of_sqlite, expected) = measure(|| ask_sqlite(&sqlite, sql))?;
+        let found: Vec<String> =
+            found.iter().map(|group| row(group, columns)).collect::<Result<_>>()?;
+        let (of_sqlite, expected) = measure(|| ask_sqlite(&sqlite, &sql))?;
         ensure!(found == expected, "{title}: the results of BlockDB and SQLite differ");
         let of_duckdb = match duckdb.as_ref().and_then(|answers| answers.get(at)) {
             Some((time, rows)) => {
@@ -207,6 +259,14 @@ fn main() -> Result<()> {
             None => "not installed".to_owned(),
         };
         println!("| {title} | {own:.1} | {of_sqlite:.1} | {of_duckdb} |");
+        let earlier = groups.as_of_seq(records * 9 / 10);
+        past.push((title, own, measure(|| Ok(collection.aggregate(&earlier)?))?.0));
+    }
+    println!(
+        "\n| BlockDB, ms | newest state | before the last tenth of the records |\n|---|---|---|"
+    );
+    for (title, newest, earlier) in past {
+        println!("| {title} | {newest:.1} | {earlier:.1} |");
     }
     db.close()?;
     Ok(())
