@@ -294,3 +294,26 @@ fn groups_are_csv_in_a_pipe_and_objects_with_json_output() {
     assert_eq!(objects, [serde_json::json!({ "count": 2, "max": { "cents": 5 } })]);
     assert_eq!(shell.run("blockdb aggregate sales --per decade").status, 2);
 }
+
+#[test]
+fn reads_show_the_state_of_an_earlier_moment() {
+    let shell = Shell::new();
+    shell.ok("blockdb create people --revisions");
+    shell.ok("blockdb put people a '{\"city\":\"London\"}'");
+    let first = shell.json("get people a", 0).remove(0);
+    shell.ok("blockdb put people a '{\"city\":\"Paris\"}'");
+    let time = first["timestamp"].as_str().unwrap();
+    for moment in [format!("--as-of-seq {}", first["seq"]), format!("--as-of {time}")] {
+        for read in
+            ["get people a", "scan people", "find people '{}'", "aggregate people --by city"]
+        {
+            let shown = shell.ok(&format!("blockdb {read} {moment}"));
+            assert!(
+                shown.contains("London") && !shown.contains("Paris"),
+                "{read} {moment}: {shown}"
+            );
+        }
+        let count = shell.ok(&format!("blockdb count people '{{\"city\":\"London\"}}' {moment}"));
+        assert!(count.contains('1'), "{moment}: {count}");
+    }
+}

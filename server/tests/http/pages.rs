@@ -213,3 +213,28 @@ fn changes_of_many_collections_go_on_behind_any_event() {
     assert_eq!(rest["events"][0], first["events"][2]);
     assert!(rest["next_cursor"].is_null());
 }
+
+#[test]
+fn reads_show_the_state_of_an_earlier_moment() {
+    let (server, events) = server_with(2);
+    let last = events.get("e-0001").unwrap().unwrap();
+    events.insert(("later", doc! { "n": 9 })).unwrap();
+    let time = last.timestamp.to_string();
+    for (query, body) in [
+        (format!("as_of_seq={}", last.seq), json!({ "as_of_seq": last.seq })),
+        (format!("as_of={time}"), json!({ "as_of": time })),
+    ] {
+        let post = |action: &str| {
+            server.post(&format!("/v1/collections/events/{action}"), &body.to_string()).json(200)
+        };
+        assert_eq!(server.get(&format!("{RECORDS}/e-0001?{query}")).json(200)["seq"], last.seq);
+        assert_eq!(server.get(&format!("{RECORDS}/later?{query}")).problem(404).0, "not_found");
+        assert_eq!(
+            keys(&server.get(&format!("{RECORDS}?{query}")).json(200)),
+            ["e-0000", "e-0001"]
+        );
+        assert_eq!(keys(&post("find")), ["e-0000", "e-0001"]);
+        assert_eq!(post("count"), json!({ "count": 2 }));
+        assert_eq!(post("aggregate"), json!({ "groups": [{ "count": 2 }] }));
+    }
+}
