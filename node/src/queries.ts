@@ -10,17 +10,18 @@ import { type Argument, Encoded } from './writer.js'
 /** Values without fields of their own. */
 type Leaf = string | number | bigint | boolean | Date | Uint8Array | readonly unknown[]
 
+/** The objects in which a path continues: the value itself, or the elements of an array. */
+type Objects<V> = Exclude<Extract<V extends readonly (infer Element)[] ? Element : V, object>, Leaf>
+
 /** The dotted paths of a document, up to five levels deep. `Depth` counts the levels. */
 type Path<D, Depth extends 0[] = []> = string extends keyof D
   ? string
   : Depth['length'] extends 5
     ? string
     : {
-        [K in keyof D & string]: NonNullable<D[K]> extends Leaf
+        [K in keyof D & string]: [Objects<D[K]>] extends [never]
           ? K
-          : NonNullable<D[K]> extends object
-            ? K | `${K}.${Path<NonNullable<D[K]>, [...Depth, 0]>}`
-            : K
+          : K | `${K}.${Path<Objects<D[K]>, [...Depth, 0]>}`
       }[keyof D & string]
 
 /** A field of a document or of the record itself. Documents without a type can have any field. */

@@ -5,10 +5,14 @@
 
 #![allow(clippy::disallowed_methods)] // SQLite and the input are outside the engine.
 
+#[path = "queries/arrays.rs"]
+mod arrays;
 #[path = "queries/groups.rs"]
 mod groups;
 #[path = "queries/moments.rs"]
 mod moments;
+#[path = "queries/upgrade.rs"]
+mod upgrade;
 
 use std::collections::BTreeMap;
 
@@ -59,6 +63,9 @@ struct Question {
     sql: String,
     values: Vec<Sql>,
 }
+
+/// Generates a filter.
+type Ask<'a> = &'a dyn Fn(&mut Chance) -> Question;
 
 fn object(name: &str, value: impl Into<Value>) -> Value {
     let mut object = Object::new();
@@ -158,16 +165,21 @@ impl Question {
 
     /// Returns conditions nested up to `depth`.
     fn generate(chance: &mut Chance, values: &Values, depth: usize) -> Question {
+        Question::nested(chance, &|chance| Question::condition(chance, values), depth)
+    }
+
+    /// Combines the conditions that `condition` returns.
+    fn nested(chance: &mut Chance, condition: Ask<'_>, depth: usize) -> Question {
         if depth == 0 || chance.below(3) == 0 {
-            return Question::condition(chance, values);
+            return condition(chance);
         }
         if chance.below(5) == 0 {
-            let inner = Question::generate(chance, values, depth - 1);
+            let inner = Question::nested(chance, condition, depth - 1);
             let sql = format!("NOT ({})", inner.sql);
             return Question { filter: object("$not", inner.filter), sql, values: inner.values };
         }
         let parts: Vec<Question> = (0..2 + chance.below(2))
-            .map(|_| Question::generate(chance, values, depth - 1))
+            .map(|_| Question::nested(chance, condition, depth - 1))
             .collect();
         let (name, word) = *chance.pick(&[("$and", " AND "), ("$and", " AND "), ("$or", " OR ")]);
         let sql: Vec<String> = parts.iter().map(|part| format!("({})", part.sql)).collect();
@@ -242,11 +254,26 @@ fn compare(collection: &Collection, sqlite: &Connection, seed: u64, name: &str) 
         (true, false) => 15,
         (false, _) => 200,
     };
+    compare_asked(collection, sqlite, seed, name, usual, &|chance| {
+        Question::generate(chance, &values, 2)
+    });
+}
+
+/// Compares the results of `usual` filters from `ask`.
+fn compare_asked(
+    collection: &Collection,
+    sqlite: &Connection,
+    seed: u64,
+    name: &str,
+    usual: u64,
+    ask: Ask<'_>,
+) {
+    let is_indexed = !collection.indexes().expect("indexes").is_empty();
     let questions = variable("BLOCKDB_IMAGES", usual);
     let mut indexed = 0;
     for number in 0..questions {
         let mut chance = Chance(seed.wrapping_mul(1_000_003).wrapping_add(number));
-        let question = Question::generate(&mut chance, &values, 2);
+        let question = ask(&mut chance);
         let (fields, by) = order(&mut chance);
         let limit = 1 + chance.below(60);
         let filter = question.filter.as_object().expect("an object").clone();

@@ -18,7 +18,8 @@ Example:
       --sort='-$seq' --explain
 
 Operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $and $or $not $prefix $contains $icontains
-$elemMatch. Dotted names address fields of nested objects. A scalar matches an array that contains it. $key, $seq and $time refer to
+$elemMatch. Dotted names address fields of nested objects, also of those in an array. A scalar
+matches an array that contains it. $key, $seq and $time refer to
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.")]
 pub struct Find {

@@ -23,6 +23,7 @@ pub(super) struct IndexCheck {
     watermark_seq: u64,
     expected: Fingerprint,
     unreadable: bool,
+    is_outdated: bool,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
@@ -38,6 +39,7 @@ pub(super) fn checks(view: &View, manifest: &Manifest) -> Vec<IndexCheck> {
         watermark_seq: manifest.watermark_seq,
         expected: Fingerprint::default(),
         unreadable: false,
+        is_outdated: index.is_outdated(),
         erasures: view.core.erasures.load_full(),
     };
     indexes.iter().map(one).collect()
@@ -59,6 +61,9 @@ pub(super) fn add_leaf(checks: &mut [IndexCheck], leaf: &StoredLeaf) {
     for check in checks.iter_mut().filter(|check| check.covers(leaf.seq)) {
         match record_keys(std::slice::from_ref(&check.index), &document) {
             Ok(keys) => {
+                // Outdated tables have other keys for this record, unless it was written after the upgrade.
+                let has_elements = keys.iter().any(|(_, keys)| keys.from_elements);
+                check.unreadable |= check.is_outdated && has_elements;
                 for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
                     check.expected.add(key, leaf.seq, leaf.seq);
                 }

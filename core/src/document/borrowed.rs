@@ -37,6 +37,12 @@ impl<'a> DocumentRef<'a> {
         decode::get(self.0, path)
     }
 
+    /// The value at a dotted path, or the first array on the way to it. Also returns the length of the part of the path
+    /// that is left.
+    pub(crate) fn follow(&self, path: &str) -> Result<Option<(Value, usize)>> {
+        decode::follow(self.0, path)
+    }
+
     /// The text at a dotted path. Returns `None` if there is no value or one of another type.
     pub fn text(&self, path: &str) -> Result<Option<&'a str>> {
         decode::text(self.0, path)

@@ -31,6 +31,27 @@ pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     read_value(&mut Decoder::new(value), depth).map(Some).map_err(corrupt)
 }
 
+/// The value at the dotted `path`, or the first array on the way to it. Also returns the length of the part of the path
+/// that is left, which is 0 for the value itself.
+pub(super) fn follow(bytes: &[u8], path: &str) -> Result<Option<(Value, usize)>> {
+    let (mut rest, mut depth, mut left_bytes) = (bytes, 0, path.len());
+    for name in path.as_bytes().split(|byte| *byte == b'.') {
+        let start = rest;
+        match take_head(&mut rest).map_err(cut_off)? {
+            (MAP, count) if enter(&mut rest, count, name).map_err(cut_off)? => {}
+            (ARRAY, _) => {
+                rest = start;
+                break;
+            }
+            _ => return Ok(None),
+        }
+        depth += 1;
+        left_bytes = left_bytes.saturating_sub(name.len() + 1);
+    }
+    let value = read_value(&mut Decoder::new(rest), depth).map_err(corrupt)?;
+    Ok(Some((value, left_bytes)))
+}
+
 /// The text at the dotted `path`, without a copy; `None` if the value has another type.
 pub(super) fn text<'b>(bytes: &'b [u8], path: &str) -> Result<Option<&'b str>> {
     let text = find_string(bytes, path, TEXT).map_err(cut_off)?.map(std::str::from_utf8);

@@ -177,7 +177,7 @@ impl Document {
         DocumentRef::from_trusted(&self.0)
     }
 
-    /// The value at a dotted path. A path leads through objects but not through arrays. Other
+    /// The value at a dotted path. Unlike in filters, a path leads only through objects. Other
     /// fields are skipped without decoding them. Field names that contain a dot cannot be reached.
     pub fn get(&self, path: &str) -> Result<Option<Value>> {
         decode::get(&self.0, path)

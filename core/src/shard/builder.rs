@@ -13,6 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::collection::index::IndexState;
+use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Violation};
@@ -23,7 +24,7 @@ use crate::shard::Shard;
 use crate::shard::core::Core;
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::flusher::{open_tables, write_index_memtable};
-use crate::shard::index::{Index, record_keys};
+use crate::shard::index::{Index, check_comparable, record_keys};
 use crate::shard::rebuild::is_derived;
 use crate::shard::state::View;
 use crate::shard::table_workers::TableWorkers;
@@ -171,6 +172,7 @@ impl TableWorkers {
         let memtable = Arc::new(MemTable::new());
         let bytes_max = shard.env.tuning.memtable_bytes_max() / STEP_SHARE;
         let indexes = std::slice::from_ref(index);
+        let is_new = !was_ready(view, index);
         let mut built_seq = index.since_seq;
         for (count, leaf) in (1u64..).zip(core.ledger.iter(from_seq, true)) {
             let leaf = leaf?;
@@ -185,7 +187,11 @@ impl TableWorkers {
                 go_on_building(&shard.env, cancel)?;
             }
             let Some(document) = document_of(&leaf) else { continue };
-            match record_keys(indexes, &document) {
+            let keys = record_keys(indexes, &document).and_then(|keys| match is_new {
+                true => check_comparable(indexes, &document, &keys).map(|()| keys),
+                false => Ok(keys),
+            });
+            match keys {
                 Ok(keys) => Index::insert(&memtable, &keys[0].1, leaf.seq),
                 Err(error) => {
                     return Ok(Step::Refused(refusal(&core.lasting_name(leaf.seq)?, &error)));
@@ -308,6 +314,17 @@ impl TableWorkers {
     }
 }
 
+/// Whether the index is built again, because its tables were lost.
+fn was_ready(view: &View, index: &Index) -> bool {
+    view.descriptor.indexes.iter().any(|wanted| wanted.id == index.id && wanted.is_ready())
+}
+
+/// Whether the record at `seq` has indexed values in the objects of an array.
+fn has_elements(view: &View, index: &Index, seq: u64) -> Result<bool> {
+    let Some(document) = document_of(&view.core.read(seq)?) else { return Ok(false) };
+    Ok(index.fields.keys(&document.try_to_object()?)?.from_elements)
+}
+
 /// Returns the document of a leaf, if it is a record that is not erased.
 fn document_of(leaf: &StoredLeaf) -> Option<Document> {
     match (leaf.kind, &leaf.slot) {
@@ -355,7 +372,7 @@ fn publish_step(
         return Ok(());
     }
     let mut manifest = work.manifest.clone();
-    let entry = manifest.index_entry(index.id);
+    let entry = index.entry_in(&mut manifest);
     entry.built_seq = built_seq;
     entry.tables.extend(metas);
     core.make_folder(&shard.env)?;
@@ -380,6 +397,8 @@ fn doubles(
     let core = &view.core;
     let revisions = view.descriptor.settings.revisions;
     let tables = index.tables.load_full();
+    // Earlier versions accepted equal values in the objects of arrays. They must not make a ready index fail.
+    let is_tolerant = index.fields.is_nested() && was_ready(view, index);
     let mut doubles = Vec::new();
     let (mut value, mut holder_seq) = (Vec::new(), None);
     let entries = tables.scan(Bound::Unbounded, Bound::Unbounded, view.end_seq, false);
@@ -388,7 +407,7 @@ fn doubles(
         if count.is_multiple_of(CANCEL_RECORDS) {
             go_on_building(env, cancel)?;
         }
-        if Index::is_mark(&entry.key) {
+        if Index::is_mark(&entry.key) || entry.key == OVERFLOW_KEY {
             continue;
         }
         if entry.key != value {
@@ -399,6 +418,11 @@ fn doubles(
             continue;
         }
         let Some(first_seq) = holder_seq.replace(entry.seq) else { continue };
+        if is_tolerant
+            && (has_elements(view, index, first_seq)? || has_elements(view, index, entry.seq)?)
+        {
+            continue;
+        }
         let (first, second) = (core.lasting_name(first_seq)?, core.lasting_name(entry.seq)?);
         doubles.push(Violation {
             path: index.field_words(),

@@ -140,7 +140,7 @@ impl TableWorkers {
             live
         });
         for (index, _, metas) in &indexes {
-            manifest.index_entry(index.id).tables.extend(metas.iter().cloned());
+            index.entry_in(&mut manifest).tables.extend(metas.iter().cloned());
         }
         core.store_manifest(&shard.env, &manifest).inspect_err(|_| {
             if !core.may_be_named(&shard.env, &manifest) {
@@ -385,7 +385,7 @@ pub(super) fn compact(
     let mut manifest = work.manifest.clone();
     let metas = match index {
         None => &mut manifest.tables,
-        Some(index) => &mut manifest.index_entry(index.id).tables,
+        Some(index) => &mut index.entry_in(&mut manifest).tables,
     };
     match job.trivial_move {
         true => {

@@ -222,7 +222,7 @@ fn use_tables(
         let new = written.manifest.index(index.id);
         let entry = manifest.index_entry(index.id);
         replace(&mut entry.tables, &old.index(index.id).tables, &new.tables);
-        entry.built_seq = new.built_seq;
+        (entry.built_seq, entry.has_elements) = (new.built_seq, new.has_elements);
     }
     core.store_manifest(env, &manifest)?;
     let open =
@@ -235,8 +235,11 @@ fn use_tables(
         replaced.push((index.tables.load_full(), old));
         let entry = manifest.index(index.id);
         let new = open(&index.files, &entry.tables)?;
+        // The index must not seem complete with tables that are not.
+        index.built_seq.fetch_min(entry.built_seq, Ordering::AcqRel);
         core.replace_tables(&index.tables, |set| Ok(set.with_tables_of(&new)))?;
         index.built_seq.store(entry.built_seq, Ordering::Release);
+        index.outdated.store(false, Ordering::Release);
     }
     for (set, old) in &replaced {
         let is_old = |number| old.iter().any(|meta| meta.number == number);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::collection::index::IndexDescriptor;
+use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::query::{IndexFields, IndexKeys};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
@@ -19,7 +20,8 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::table::{MemTable, TableFiles, TableSet};
+use crate::table::manifest::IndexTables;
+use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Key of a marker entry. It exists if some record has an array in an indexed field. Queries then use only one bound of
 /// a range, and do not use the order of the index as the order of records. No encoded value begins with this byte.
@@ -49,6 +51,9 @@ pub struct Index {
     /// Whether some records could not be read when the index was loaded. A damaged index is not used by queries. It is
     /// marked as failed before a new manifest is stored.
     pub damaged: AtomicBool,
+    /// Whether the tables are from an earlier version, which did not index values in the objects of arrays. Queries do not
+    /// use such an index. Opening the database for writing rebuilds it.
+    pub outdated: AtomicBool,
     /// Held by the worker that builds the index.
     pub building: Mutex<()>,
     /// Whether the array marker was found.
@@ -78,6 +83,7 @@ impl Index {
             tables: ArcSwap::from_pointee(tables),
             built_seq: AtomicU64::new(0),
             damaged: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
             building: Mutex::new(()),
             arrays_seen: AtomicBool::new(false),
             uses: AtomicU64::new(0),
@@ -94,12 +100,33 @@ impl Index {
         self.damaged.load(Ordering::Acquire)
     }
 
+    /// Whether the tables may lack values in the objects of arrays.
+    pub fn is_outdated(&self) -> bool {
+        self.outdated.load(Ordering::Acquire)
+    }
+
+    /// Returns the entry of this index in `manifest`, for changes. It is created if missing.
+    pub fn entry_in<'m>(&self, manifest: &'m mut Manifest) -> &'m mut IndexTables {
+        let entry = manifest.index_entry(self.id);
+        entry.has_elements = self.fields.is_nested() && !self.is_outdated();
+        entry
+    }
+
+    /// Returns the keys that outdated tables may have for a document instead of those of [`record_keys`].
+    pub fn outdated_keys(&self, document: &Document) -> Result<Vec<Vec<u8>>> {
+        if !self.is_outdated() {
+            return Ok(Vec::new());
+        }
+        let (keys, has_elements) = self.fields.direct_keys(&document.try_to_object()?)?;
+        Ok(if has_elements { keys.keys } else { Vec::new() })
+    }
+
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
     /// fields.
     fn keys(&self, object: &Object) -> Result<IndexKeys> {
         let mut keys = self.fields.keys(object)?;
-        if self.sparse && keys.all_missing {
-            keys.keys.clear();
+        if self.sparse {
+            self.fields.omit_missing(&mut keys);
         }
         Ok(keys)
     }
@@ -144,6 +171,11 @@ impl Index {
         Ok(found)
     }
 
+    /// Whether a record below `end_seq` has more values than the index can take.
+    pub fn has_overflow(&self, end_seq: u64) -> Result<bool> {
+        Ok(self.fields.is_nested() && self.tables.load().newest(OVERFLOW_KEY, end_seq)?.is_some())
+    }
+
     /// Returns the sequence number of another record whose newest revision has the values `key`, if the index contains
     /// one below `end_seq`. `own_key` is the key of the record that is being written.
     pub fn conflict(
@@ -160,8 +192,10 @@ impl Index {
         }
         let tables = self.tables.load();
         let Some(hit) = tables.newest(key, end_seq)? else { return Ok(None) };
-        if !revisions {
-            // Of several records with the same values, only the newest can have a document.
+        // Of several records with the same values, only the newest can have a document. The exception are values in the
+        // objects of arrays, which earlier versions did not check.
+        let needs_older = revisions || (self.fields.is_nested() && core.is_erased(hit.seq));
+        if !needs_older {
             return Ok((!core.is_erased(hit.seq)).then_some(hit.seq));
         }
         let tables = tables.clone();
@@ -209,6 +243,22 @@ pub fn record_keys(indexes: &[Arc<Index>], document: &Document) -> Result<Record
         keys.push((index.id, found));
     }
     Ok(keys)
+}
+
+/// Refuses a document whose values a unique index cannot compare with those of other records. `keys` are its keys in
+/// `indexes`. Only new records are checked, so applying a log entry or rebuilding an index never fails for this reason.
+pub fn check_comparable(
+    indexes: &[Arc<Index>],
+    document: &Document,
+    keys: &RecordKeys,
+) -> Result<()> {
+    for (index, (_, keys)) in indexes.iter().zip(keys) {
+        if index.unique && keys.from_elements {
+            let checked = index.fields.check_comparable(&document.try_to_object()?);
+            checked.map_err(|error| of_index(&index.name, error))?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds the record at `seq` to the memtables of its indexes while the database is opened or repaired. Each index has a

@@ -119,7 +119,10 @@ impl Opening {
             self.rebuild_tables(shard, core, descriptor)?;
             manifest = Manifest::load(&shard.env.pool, &core.dir, core.id.0)?;
         }
-        let manifest = manifest.unwrap_or_default();
+        let mut manifest = manifest.unwrap_or_default();
+        if !is_tolerant && !shard.env.read_only && has_outdated_index(descriptor, &manifest) {
+            manifest = self.renew_indexes(shard, core, descriptor, manifest)?;
+        }
         let entries = match shard.env.read_only {
             true => extend(&shard.env, core).map(|()| Vec::new())?,
             false => cut(&shard.env, core)?,
@@ -155,6 +158,26 @@ impl Opening {
         Ok(())
     }
 
+    /// Rebuilds the tables of a collection with an outdated index. Returns the manifest to use. The new one replaces the
+    /// old one at the end, so a crash leaves the old tables.
+    fn renew_indexes(
+        &self,
+        shard: &Shard,
+        core: &Core,
+        descriptor: &Descriptor,
+        old: Manifest,
+    ) -> Result<Manifest> {
+        // New tables would hide that records are missing.
+        check_watermark(core, &old)?;
+        match self.rebuild_tables(shard, core, descriptor) {
+            // The collection works without the index, and the next opening tries again.
+            Err(error) if error.code() == Code::StorageFull => {}
+            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().note(&error),
+            rebuilt => rebuilt?,
+        }
+        Ok(Manifest::load(&shard.env.pool, &core.dir, core.id.0)?.unwrap_or(old))
+    }
+
     /// Creates an index that a log entry adds. While the log is replayed, the manifest may already contain its tables.
     /// Some of its records may already be in the ledger. Replay skips these records, so they are added to the index
     /// here.
@@ -170,6 +193,10 @@ impl Opening {
         }
         let (stored, watermark_seq) = {
             let work = core.table_work.lock();
+            // Without an entry in the manifest, all records are indexed again.
+            let is_stored = work.manifest.indexes.iter().any(|stored| stored.id == wanted.id);
+            let is_outdated = is_stored && is_outdated(wanted, &work.manifest);
+            index.outdated.store(is_outdated, Ordering::Release);
             (work.manifest.index(wanted.id), work.manifest.watermark_seq)
         };
         let index = Arc::new(index);
@@ -204,6 +231,23 @@ pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<(Bytes, u64, u64)>)
     let fresh = entries.iter().map(|(key, rank, seq)| (&key[..], *rank, *seq));
     memtable.insert_all(entries.len(), fresh);
     entries.clear();
+}
+
+/// Whether an index can lack values in the objects of arrays, because an earlier version has indexed some of its records.
+/// In a sparse index such records may have no entries, so the index may have no tables.
+fn is_outdated(index: &IndexDescriptor, manifest: &Manifest) -> bool {
+    let is_nested = index.fields.iter().any(|field| field.contains('.'));
+    is_nested
+        && match manifest.indexes.iter().find(|stored| stored.id == index.id) {
+            Some(stored) => !stored.has_elements,
+            None => index.since_seq < manifest.watermark_seq,
+        }
+}
+
+/// Whether a collection has an outdated index.
+fn has_outdated_index(descriptor: &Descriptor, manifest: &Manifest) -> bool {
+    let mut live = descriptor.indexes.iter().filter(|index| index.is_live());
+    descriptor.status != Status::Purged && live.any(|index| is_outdated(index, manifest))
 }
 
 /// Fails if the manifest covers records that are not in the ledger.
@@ -273,6 +317,7 @@ fn load_indexes(
         let tables = TableSet::open(&index.files, &env.cache, &stored.tables)?;
         index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         index.built_seq.store(stored.built_seq, Ordering::Release);
+        index.outdated.store(is_outdated(wanted, manifest), Ordering::Release);
         indexes.push(Arc::new(index));
     }
     core.indexes.store(Arc::new(indexes));

@@ -281,7 +281,9 @@ impl Opening {
         };
         for ((index, first_seq), tables) in indexes.iter().zip(first_seqs).zip(written) {
             let entry = manifest.index_entry(index.id);
-            entry.built_seq = if first_seq == 0 { index.since_seq } else { 0 };
+            // If the index is newer than the last flush, the builder adds the records in between.
+            entry.built_seq = if first_seq == 0 { index.since_seq.min(end_seq) } else { 0 };
+            entry.has_elements = index.fields.is_nested();
             entry.tables = tables;
         }
         let repaired = RepairedCollection {

@@ -376,7 +376,11 @@ impl Shard {
                 continue;
             };
             // A record without valid index keys has no entries in indexes.
-            let keys = record_keys(indexes, &Document::from_trusted(body)).unwrap_or_default();
+            let document = Document::from_trusted(body);
+            let mut keys = record_keys(indexes, &document).unwrap_or_default();
+            for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
+                keys.keys.extend(index.outdated_keys(&document)?);
+            }
             let mut entries: Vec<(usize, &[u8])> = Vec::new();
             for (at, (_, keys)) in keys.iter().enumerate() {
                 entries.extend(keys.keys.iter().map(|key| (at, &key[..])));

@@ -7,7 +7,8 @@
 //! u64, min_seq u64, max_seq u64, checksum u32, first key (u32 length, bytes), last key (the
 //! same). With the incompatible feature 1 the indexes follow: count u32, then per index id u32,
 //! built_seq u64, count u32 and its tables in the same form. With the incompatible feature 2 the erasures
-//! in the leaves below the watermark follow, see `encode_erasures`. Last CRC-32C u32 over the whole body,
+//! in the leaves below the watermark follow, see `encode_erasures`. With the incompatible feature 4 the ids of the indexes
+//! with `has_elements` come before the erasures: count u32, then each id u32. Last CRC-32C u32 over the whole body,
 //! seeded with the header's checksum and offset 64.
 
 use std::path::Path;
@@ -35,6 +36,8 @@ const TEMPORARY_NAME: &str = "MANIFEST.tmp";
 const FEATURE_INDEXES: u32 = 1;
 /// Incompatible feature flag of a manifest with erasures.
 const FEATURE_ERASURES: u32 = 2;
+/// Incompatible feature flag of a manifest with indexes whose paths lead through arrays.
+const FEATURE_ELEMENTS: u32 = 4;
 
 /// The list of live tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +63,9 @@ pub struct IndexTables {
     pub built_seq: u64,
     /// The live tables, unordered.
     pub tables: Vec<TableMeta>,
+    /// Whether the tables have entries for values in the objects of arrays. False if no path of the index can lead through
+    /// an array, so that earlier versions can read the manifest.
+    pub has_elements: bool,
 }
 
 impl Manifest {
@@ -91,7 +97,11 @@ impl Manifest {
         let file = found(pool.vfs().open(&path, Access::Read)).during("open", &path)?;
         let Some(file) = file else { return Ok(None) };
         let header = header(owner);
-        let features = header.read_with(FEATURE_INDEXES | FEATURE_ERASURES, &*file, &path)?;
+        let features = header.read_with(
+            FEATURE_INDEXES | FEATURE_ERASURES | FEATURE_ELEMENTS,
+            &*file,
+            &path,
+        )?;
         let size = file.size().during("size", &path)?;
         let body_bytes = usize::try_from(size.saturating_sub(HEADER_BYTES as u64)).ok();
         let mut body = vec![0; body_bytes.unwrap_or(0)];
@@ -106,7 +116,8 @@ impl Manifest {
     pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, owner: [u8; 16]) -> Result<()> {
         let (path, temporary) = (dir.join(MANIFEST_NAME), dir.join(TEMPORARY_NAME));
         let features = if self.indexes.is_empty() { 0 } else { FEATURE_INDEXES }
-            | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES };
+            | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES }
+            | if self.ids_with_elements().is_empty() { 0 } else { FEATURE_ELEMENTS };
         let header = header(owner).encode_with(features);
         let mut bytes = header.to_vec();
         self.encode(header_seed(&header), &mut bytes);
@@ -121,12 +132,20 @@ impl Manifest {
         vfs.sync_dir(dir).during("sync", dir)
     }
 
+    fn ids_with_elements(&self) -> Vec<u32> {
+        self.indexes.iter().filter(|index| index.has_elements).map(|index| index.id).collect()
+    }
+
     fn encode(&self, seed: u32, out: &mut Vec<u8>) {
         let start = out.len();
         (self.watermark_seq, self.next_number).put(out);
         self.tables.put(out);
         if !self.indexes.is_empty() {
             self.indexes.put(out);
+        }
+        let ids = self.ids_with_elements();
+        if !ids.is_empty() {
+            ids.put(out);
         }
         if !self.erasures.leaves.is_empty() {
             encode_erasures(&self.erasures, out);
@@ -142,10 +161,15 @@ impl Manifest {
         }
         let invalid = Malformed("the manifest contains invalid tables");
         let (watermark_seq, next_number, tables) = Field::take(&mut rest).ok_or(invalid)?;
-        let indexes = match features & FEATURE_INDEXES {
+        let mut indexes: Vec<IndexTables> = match features & FEATURE_INDEXES {
             0 => Vec::new(),
             _ => Field::take(&mut rest).ok_or(invalid)?,
         };
+        if features & FEATURE_ELEMENTS != 0 {
+            for id in <Vec<u32>>::take(&mut rest).ok_or(invalid)? {
+                indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_elements = true;
+            }
+        }
         let mut at = 0;
         let erasures = Arc::new(match features & FEATURE_ERASURES {
             0 => Erasures::default(),
@@ -164,8 +188,20 @@ impl Manifest {
     }
 }
 
+/// `has_elements` is stored after all indexes.
+impl Field for IndexTables {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.id, self.built_seq).put(out);
+        self.tables.put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (id, built_seq, tables) = Field::take(bytes)?;
+        Some(IndexTables { id, built_seq, tables, has_elements: false })
+    }
+}
+
 fields! {
-    IndexTables { id, built_seq, tables }
     TableMeta {
         number, level, file_bytes, entries, min_seq, max_seq, checksum, first_key, last_key
     }

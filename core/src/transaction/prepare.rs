@@ -124,7 +124,9 @@ pub(super) fn prepare(
         item.document = checked.map_err(|error| of_key(&item.key, error))?;
         version = schema.version;
     }
-    let keys = record_keys(&model.indexes, &item.document);
+    let keys = record_keys(&model.indexes, &item.document).and_then(|keys| {
+        index::check_comparable(&model.indexes, &item.document, &keys).map(|()| keys)
+    });
     let keys = keys.map_err(|error| of_key(&item.key, error))?;
     Ok(Prepared { keys, schema: version, salt })
 }

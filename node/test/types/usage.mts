@@ -73,8 +73,11 @@ export async function promises(): Promise<void> {
   orders.find({ 'customer.tags': 'new' }, { sort: ['-customer.city', '$time'], fields: 'lines' })
   // @ts-expect-error the object in this field has no such field
   orders.find({ 'customer.town': 'Turku' })
-  // @ts-expect-error a path does not reach into the objects of an array
   orders.find({ 'lines.cents': 5 })
+  // @ts-expect-error the objects of this array have no such field
+  orders.find({ 'lines.euros': 5 })
+  // @ts-expect-error the elements of this array are not objects
+  orders.find({ 'customer.tags.length': 5 })
   // @ts-expect-error the documents have no such field
   orders.find({ $or: [{ city: 'Turku' }] })
   // @ts-expect-error unknown option

@@ -104,8 +104,13 @@ fn rows(sqlite: &Connection, sql: &str, values: &[Sql]) -> Vec<Vec<Sql>> {
     rows.collect::<Result<_, _>>().expect("rows")
 }
 
-fn compare_groups(collection: &Collection, sqlite: &Connection, seed: u64, name: &str) {
-    let values = values_of(&packages());
+pub(super) fn compare_groups(
+    collection: &Collection,
+    sqlite: &Connection,
+    seed: u64,
+    name: &str,
+    ask: Ask<'_>,
+) {
     let questions =
         variable("BLOCKDB_IMAGES", if blockdb_tests::is_debug_build() { 25 } else { 200 });
     for number in 0..questions {
@@ -114,7 +119,7 @@ fn compare_groups(collection: &Collection, sqlite: &Connection, seed: u64, name:
         let mut condition = "1".to_owned();
         let mut bound = Vec::new();
         if chance.below(3) > 0 {
-            let question = Question::generate(&mut chance, &values, 1);
+            let question = ask(&mut chance);
             grouping.wanted.filter = question.filter.as_object().expect("an object").clone();
             (condition, bound) = (question.sql, question.values);
         }
@@ -151,13 +156,15 @@ fn uses(collection: &Collection) -> u64 {
 fn groups_are_those_of_sqlite_with_and_without_indexes() {
     let seed = variable("BLOCKDB_SEED", 1);
     let db = Db::open(":memory:").expect("it opens");
+    let values = values_of(&packages());
+    let ask = |chance: &mut Chance| Question::generate(chance, &values, 1);
     let packages = collection(&db, false);
     let sqlite = judge(&packages);
-    compare_groups(&packages, &sqlite, seed, "without indexes");
+    compare_groups(&packages, &sqlite, seed, "without indexes", &ask);
     make_indexes(&packages);
     let all = ["section", "priority", "architecture", "multi_arch", "size", "source"];
     packages.create_index("all", &all, IndexOptions::default()).expect("the index is built");
-    compare_groups(&packages, &sqlite, seed, "with indexes");
+    compare_groups(&packages, &sqlite, seed, "with indexes", &ask);
     assert!(uses(&packages) > 0, "indexes are used");
 }
 
@@ -187,21 +194,38 @@ fn periods_are_those_of_sqlite() {
         })
         .collect();
     sales.insert_many(documents).expect("inserted");
-    for (zone, hours, offset) in
-        [("UTC", 0, "+00:00"), ("Etc/GMT-5", 5, "+05:00"), ("Etc/GMT+8", -8, "-08:00")]
-    {
-        let local = format!("at, 'unixepoch', '{hours} hours'");
+    // SQLite knows no time zones. Since 1996, summer time in Zurich is between the last Sundays of March and October.
+    let sunday = |month: &str| {
+        format!("unixepoch(strftime('%Y', at, 'unixepoch') || '-{month}-25 01:00', 'weekday 0')")
+    };
+    let zurich = format!("(1 + (at >= {} AND at < {}))", sunday("03"), sunday("10"));
+    let since_1996 = 820_454_400;
+    for (zone, hours, since) in [
+        ("UTC", "0", None),
+        ("Etc/GMT-5", "5", None),
+        ("Etc/GMT+8", "-8", None),
+        ("Europe/Zurich", zurich.as_str(), Some(since_1996)),
+    ] {
+        let local = format!("at + {hours} * 3600, 'unixepoch'");
+        let offset = format!("printf('%+03d:00', {hours})");
+        let condition = since.map_or("1".to_owned(), |since| format!("at >= {since}"));
+        let filter = since.map_or(doc! {}, |since| {
+            doc! { "at": { "$gte": Timestamp::from_micros(since * 1_000_000) } }
+        });
         for (period, text) in [
-            (Period::Hour, format!("strftime('%Y-%m-%dT%H:00:00{offset}', {local})")),
+            (Period::Hour, format!("strftime('%Y-%m-%dT%H:00:00', {local}) || {offset}")),
             (Period::Day, format!("date({local})")),
             (Period::Week, format!("date({local}, 'weekday 0', '-6 days')")),
             (Period::Month, format!("strftime('%Y-%m', {local})")),
             (Period::Year, format!("strftime('%Y', {local})")),
         ] {
             let wanted = Aggregate::new().per(period).time("at").time_zone(zone).sum("cents");
+            let wanted = wanted.filter(filter.to_object());
             let paths = ["time", "count", "sum.cents"].map(str::to_owned).to_vec();
             let grouping = Grouping { wanted, paths, columns: Vec::new() };
-            let sql = format!("SELECT {text}, count(*), sum(cents) FROM t GROUP BY 1 ORDER BY 1");
+            let sql = format!(
+                "SELECT {text}, count(*), sum(cents) FROM t WHERE {condition} GROUP BY 1 ORDER BY 1"
+            );
             let found = sales.aggregate(&grouping.wanted).expect("groups");
             let expected = rows(&sqlite, &sql, &[]);
             assert_eq!(grouping.rows(&found), expected, "{period:?} in {zone}, seed {seed}");

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use crate::api::engine::Records;
 use crate::api::record::Record;
-use crate::collection::query::{FieldPath, Filter};
+use crate::collection::query::{FieldPath, Filter, Reached};
 use crate::document::DocumentRef;
 use crate::error::Result;
 use crate::shard::find::Query;
@@ -27,7 +27,7 @@ impl Ended {
     /// Whether a record with this document is ended.
     pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {
         let Some(field) = &self.0 else { return Ok(false) };
-        Ok(document.get(field.as_str())?.is_some_and(|value| !value.is_null()))
+        Ok(!Reached::in_document(document, field)?.is_missing())
     }
 
     /// Returns the limit for reading records before ended ones are left out.

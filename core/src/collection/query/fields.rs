@@ -63,7 +63,7 @@ impl Projection {
     }
 
     /// The document with only the selected fields. An object without selected or existing fields is
-    /// omitted. A path through a value that is not an object selects nothing.
+    /// omitted. Of an array on a path, all objects are kept, unless none has a selected field.
     pub fn apply(&self, document: &Object) -> Object {
         if self.all { document.clone() } else { self.names.apply(document) }
     }
@@ -96,6 +96,14 @@ impl Names {
                         shown.insert(name.as_str(), inner);
                     }
                 }
+                (Some(Value::Array(elements)), Some(inner)) => {
+                    let objects = elements.iter().filter_map(Value::as_object);
+                    let objects: Vec<Object> = objects.map(|object| inner.apply(object)).collect();
+                    if objects.iter().any(|object| !object.is_empty()) {
+                        let elements = objects.into_iter().map(Value::Object).collect();
+                        shown.insert(name.as_str(), Value::Array(elements));
+                    }
+                }
                 _ => {}
             }
         }
@@ -110,7 +118,7 @@ mod tests {
 
     fn show(fields: &[&str]) -> Object {
         let fields: Vec<String> = fields.iter().map(|field| (*field).to_owned()).collect();
-        let document = doc! { "a": { "b": 1, "c": { "d": null } }, "e": [{ "f": 1 }], "g": "x" };
+        let document = doc! { "a": { "b": 1, "c": { "d": null } }, "e": [{ "f": 1, "h": 2 }, 3, { "h": 4 }], "g": "x" };
         Projection::parse(&fields).unwrap().apply(&document.to_object())
     }
 
@@ -125,7 +133,12 @@ mod tests {
             let whole = doc! { "a": { "b": 1, "c": { "d": null } } };
             assert_eq!(show(&fields), whole.to_object());
         }
-        assert_eq!(show(&["e.f", "g.x"]), Object::new(), "a path leads through objects alone");
+    }
+
+    #[test]
+    fn the_objects_of_an_array_are_shown_with_the_named_fields() {
+        assert_eq!(show(&["e.f"]), doc! { "e": [{ "f": 1 }, {}] }.to_object());
+        assert_eq!(show(&["e.x", "g.x"]), Object::new());
     }
 
     #[test]

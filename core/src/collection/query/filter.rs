@@ -11,13 +11,12 @@ mod render;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use self::element::Element;
 use super::order::{self, compare};
 use super::source::{Source, seq_value, time_value};
-use super::{FieldPath, Target};
+use super::{FieldPath, Reached, Target};
 use crate::document::{Object, Value};
 use crate::error::Result;
 
@@ -341,10 +340,19 @@ impl Test {
             Target::Key => self.accepts_text(source.key()?),
             Target::Seq => self.accepts(&seq_value(source.seq())),
             Target::Time => self.accepts(&time_value(source.time_us()?)),
-            Target::Field(path) => {
-                self.accepts(source.field(path)?.unwrap_or(Cow::Owned(Value::Null)).as_ref())
-            }
+            Target::Field(path) => self.accepts_any(&source.field(path)?),
         })
+    }
+
+    /// Whether one of the values at a path is accepted. `$exists: false` is the negation of `$exists: true`, so all values
+    /// must be null.
+    #[inline]
+    fn accepts_any(&self, reached: &Reached<'_>) -> bool {
+        match (self, reached) {
+            (_, Reached::One(value)) => self.accepts(value),
+            (Test::Exists(there), Reached::Many(_)) => *there,
+            (_, Reached::Many(values)) => values.iter().any(|value| self.accepts(value)),
+        }
     }
 
     /// Whether the value, or an element of it if it is an array, is accepted. Null means missing.

@@ -10,13 +10,19 @@
 //! This allows arrays that are longer than an index value. It is sufficient because arrays are only
 //! searched by equality: an index with arrays provides no order. All other values are stored as
 //! [`order::encode`] writes them.
+//!
+//! `index_key/elements.rs` has the keys for paths that lead through arrays.
 
+mod elements;
+
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+pub use self::elements::OVERFLOW_KEY;
 use super::order::{self, tag};
-use super::{FieldPath, Target};
+use super::{FieldPath, Reached, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{
@@ -51,8 +57,10 @@ pub struct IndexFields(Vec<IndexField>);
 pub struct IndexKeys {
     /// The keys without the sequence number, sorted and unique.
     pub keys: Vec<Vec<u8>>,
-    /// Whether a field is an array. The index then contains arrays.
+    /// Whether a field is an array or is in one. The index then contains arrays.
     pub from_array: bool,
+    /// Whether a path leads through an array to a value.
+    pub from_elements: bool,
     /// Whether all fields are missing or null. A sparse index omits such a document.
     pub all_missing: bool,
 }
@@ -99,24 +107,42 @@ impl IndexFields {
         self.0.iter().position(|field| field.path == *path)
     }
 
+    /// Whether a path has several names, so that it can lead through an array.
+    pub fn is_nested(&self) -> bool {
+        self.0.iter().any(|field| field.path.is_nested())
+    }
+
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
     /// exceeds its limit, and `invalid_argument` if two fields are arrays. Both errors name the
-    /// fields.
+    /// fields. Values in the objects of an array are never the reason for an error.
     pub fn keys(&self, document: &Object) -> Result<IndexKeys> {
-        let values: Vec<&Value> = self
-            .0
-            .iter()
-            .map(|field| field.path.resolve(document).unwrap_or(&Value::Null))
-            .collect();
+        let (keys, has_elements) = self.direct_keys(document)?;
+        Ok(if has_elements { self.element_keys(document) } else { keys })
+    }
+
+    /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier versions. Also
+    /// returns whether there are such values.
+    pub fn direct_keys(&self, document: &Object) -> Result<(IndexKeys, bool)> {
+        let mut has_elements = false;
+        let direct = |field: &IndexField| match Reached::in_object(document, &field.path) {
+            Reached::One(Cow::Borrowed(value)) => value,
+            _ => {
+                has_elements = true;
+                &Value::Null
+            }
+        };
+        let values: Vec<&Value> = self.0.iter().map(direct).collect();
         let array = self.array_field(&values)?;
-        Ok(IndexKeys {
+        let keys = IndexKeys {
+            from_elements: false,
             all_missing: values.iter().all(|value| value.is_null()),
             from_array: array.is_some(),
             keys: match array {
                 None => vec![self.key(&values)?],
                 Some(at) => self.array_keys(values, at)?,
             },
-        })
+        };
+        Ok((keys, has_elements))
     }
 
     /// Decodes the values of an entry; missing ones are null. Returns `None` if the bytes are not a

@@ -39,6 +39,7 @@ mod interval;
 pub mod order;
 pub mod path;
 pub mod plan;
+pub mod reached;
 pub mod sort;
 pub mod source;
 
@@ -49,5 +50,6 @@ pub use filter::Filter;
 pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
 pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_count, plan_values};
+pub use reached::Reached;
 pub use sort::{Sort, SortKey};
 pub use source::{Encoded, IndexEntry, Source};

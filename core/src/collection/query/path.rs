@@ -1,10 +1,8 @@
 //! Names in filters, sorts, projections and indexes: a dotted path into the document, or one of the
-//! record's own values `$key`, `$seq` and `$time`. Paths lead through objects but not through
-//! arrays.
+//! record's own values `$key`, `$seq` and `$time`. `reached.rs` finds the values at a path.
 
 use std::fmt;
 
-use crate::document::{Object, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DOCUMENT_DEPTH_MAX, FIELD_PATH_BYTES_MAX};
 
@@ -38,19 +36,13 @@ impl FieldPath {
         Ok(FieldPath(text.to_owned()))
     }
 
-    /// The value at the path. Returns `None` if a field is missing or if any but the last is not an
-    /// object.
-    pub fn resolve<'a>(&self, object: &'a Object) -> Option<&'a Value> {
-        let mut names = self.names();
-        let mut value = object.get(names.next()?)?;
-        for name in names {
-            value = value.as_object()?.get(name)?;
-        }
-        Some(value)
+    /// Whether the path has several names. Only such a path can lead through an array.
+    pub fn is_nested(&self) -> bool {
+        self.0.contains('.')
     }
 
     /// The field names, outermost first.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
         self.0.split('.')
     }
 
@@ -116,18 +108,6 @@ impl Target {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doc;
-
-    #[test]
-    fn a_path_reaches_into_objects_and_not_into_arrays() {
-        let object = doc! { "a": { "b": { "c": 1 } }, "list": [{ "b": 2 }], "n": null }.to_object();
-        let resolve = |path: &str| FieldPath::parse(path).unwrap().resolve(&object).cloned();
-        assert_eq!(resolve("a.b.c"), Some(Value::Int(1)));
-        assert_eq!(resolve("n"), Some(Value::Null));
-        for missing in ["a.b.c.d", "a.x", "list.b", "list.0", "n.x", "x"] {
-            assert_eq!(resolve(missing), None, "{missing}");
-        }
-    }
 
     #[test]
     fn a_malformed_path_is_refused_with_its_text() {

@@ -42,13 +42,17 @@ pub struct IndexStat<'a> {
     pub id: usize,
     /// Its fields.
     pub fields: &'a IndexFields,
-    /// Whether all visible records have different values.
+    /// Whether the index is unique. Values in the objects of arrays may still be repeated, because earlier versions did not
+    /// check them.
     pub unique: bool,
     /// Whether records without any of the fields are omitted.
     pub sparse: bool,
     /// Whether any entry may come from an array. False must be certain, because the order and
     /// completeness of results depend on it.
     pub holds_arrays: bool,
+    /// Whether a record may have the [`OVERFLOW_KEY`](super::index_key::OVERFLOW_KEY) instead of its values. False must be
+    /// certain.
+    pub has_overflow: bool,
     /// The approximate number of entries.
     pub entries: u64,
 }

@@ -5,7 +5,6 @@ use super::index_key::{IndexField, direction};
 use super::order;
 use super::source::{Source, time_value};
 use super::{FieldPath, IndexFields, Target};
-use crate::document::Value;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::SORT_FIELDS_MAX;
 
@@ -88,10 +87,9 @@ impl Sort {
                 Target::Time => {
                     order::encode(&time_value(source.time_us()?), key.descending, &mut out);
                 }
-                Target::Field(path) => match source.field(path)? {
-                    Some(value) => order::encode(&value, key.descending, &mut out),
-                    None => order::encode(&Value::Null, key.descending, &mut out),
-                },
+                Target::Field(path) => {
+                    order::encode(&source.field(path)?.into_value(), key.descending, &mut out);
+                }
             }
         }
         if self.0.last().is_none_or(|key| key.target != Target::Seq) {

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{FieldPath, IndexFields};
+use super::{FieldPath, IndexFields, Reached};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 
@@ -15,8 +15,8 @@ pub trait Source {
     fn seq(&self) -> u64;
     /// The record's commit time, microseconds since the epoch.
     fn time_us(&self) -> Result<i64>;
-    /// The value of a field; `None` if it is missing.
-    fn field(&self, path: &FieldPath) -> Result<Option<Cow<'_, Value>>>;
+    /// The values at a path.
+    fn field(&self, path: &FieldPath) -> Result<Reached<'_>>;
     /// Whether sequence number and commit time are known. They are not if a transaction reads its own writes.
     fn is_committed(&self) -> bool {
         true
@@ -59,8 +59,8 @@ impl Source for Encoded<'_> {
         Ok(self.time_us)
     }
 
-    fn field(&self, path: &FieldPath) -> Result<Option<Cow<'_, Value>>> {
-        Ok(self.document.get(path.as_str())?.map(Cow::Owned))
+    fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
+        Reached::in_document(self.document.borrowed(), path)
     }
 
     fn is_committed(&self) -> bool {
@@ -102,9 +102,9 @@ impl Source for IndexEntry<'_> {
         Err(absent("$time"))
     }
 
-    fn field(&self, path: &FieldPath) -> Result<Option<Cow<'_, Value>>> {
+    fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
         let at = self.fields.position(path).ok_or_else(|| absent(path.as_str()))?;
-        Ok(self.values.get(at).map(Cow::Borrowed))
+        Ok(Reached::One(Cow::Borrowed(self.values.get(at).unwrap_or(&Value::Null))))
     }
 }
 

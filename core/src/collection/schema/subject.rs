@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 /// The annotation.
 const MARK: &str = "x-subject";
 
-/// Returns the paths of the marked fields. A field can contain one value, or an array of values.
+/// Returns the paths of the marked fields. A field can contain one value or an array of values, and it can be in the
+/// objects of an array.
 ///
 /// Fails if the annotation is at a place that conditions of queries cannot reach, because documents would not be found
 /// then.
@@ -37,7 +38,9 @@ fn add_marked(schema: &Object, prefix: &str, paths: &mut Vec<String>) {
         if items.is_some_and(is_marked) {
             paths.push(path.clone());
         }
-        add_marked(property, &format!("{path}."), paths);
+        for inner in std::iter::once(property).chain(items) {
+            add_marked(inner, &format!("{path}."), paths);
+        }
     }
 }
 
@@ -72,11 +75,12 @@ mod tests {
             "customer": { "type": "string", "x-subject": true },
             "total": { "type": "number" },
             "delivery": { "properties": { "to": { "x-subject": true }, "from": { "x-subject": false } } },
-            "members": { "type": "array", "items": { "x-subject": true } }
+            "members": { "type": "array", "items": { "x-subject": true } },
+            "guests": { "items": { "properties": { "id": { "x-subject": true } } } }
         } };
         let mut found = paths(schema).unwrap();
         found.sort();
-        assert_eq!(found, ["customer", "delivery.to", "members"]);
+        assert_eq!(found, ["customer", "delivery.to", "guests.id", "members"]);
     }
 
     #[test]
@@ -84,7 +88,7 @@ mod tests {
         for schema in [
             doc! { "x-subject": true },
             doc! { "properties": { "a.b": { "x-subject": true } } },
-            doc! { "properties": { "a": { "items": { "properties": { "b": { "x-subject": true } } } } } },
+            doc! { "properties": { "a": { "items": { "items": { "x-subject": true } } } } },
             doc! { "anyOf": [{ "properties": { "a": { "x-subject": true } } }] },
         ] {
             assert!(paths(schema.clone()).is_err(), "{schema:?}");

@@ -89,3 +89,20 @@ fn records_are_kept_for_the_minimum_and_erased_after_the_maximum() {
     assert_eq!(logs.get("old").unwrap_err().code(), Code::Erased);
     assert!(logs.get("new").unwrap().is_some());
 }
+
+#[test]
+fn subjects_holds_and_ended_records_are_found_in_arrays_of_objects() {
+    let (db, _) = open();
+    let guest = doc! { "properties": { "name": { "x-subject": true } } }.to_object();
+    let schema = doc! { "properties": { "guests": { "items": guest } } }.to_object();
+    let options = CollectionOptions::new().schema(schema).set("ended_field", "guests.left");
+    let visits = db.create_collection("visits", options).unwrap();
+    visits.insert(("1", doc! { "guests": [{ "name": "bob" }, { "name": "ada" }] })).unwrap();
+    visits.insert(("2", doc! { "guests": [{ "name": "ada" }, { "name": "eve" }] })).unwrap();
+    visits.insert(("3", doc! { "guests": [{ "name": "bob", "left": true }] })).unwrap();
+    assert_eq!((visits.count().unwrap(), visits.scan(..).all().unwrap().len()), (2, 2));
+    visits.hold("case 7", &[], Some(&doc! { "guests.name": "eve" })).unwrap();
+    let report = db.erase_subject("ada", "request 17").unwrap();
+    assert_eq!((report.records(), report.collections[0].retained), (1, 1));
+    assert_eq!(visits.get("1").unwrap_err().code(), Code::Erased);
+}

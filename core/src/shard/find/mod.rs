@@ -84,7 +84,7 @@ impl View {
         let ready = self.descriptor.indexes.iter().filter(|index| index.is_ready());
         ready
             .filter_map(|index| running.iter().find(|running| running.id == index.id))
-            .filter(|index| index.is_complete())
+            .filter(|index| index.is_complete() && !index.is_outdated())
             .cloned()
             .collect()
     }
@@ -101,24 +101,20 @@ impl View {
         choose: impl FnOnce(&[IndexStat<'_>], &dyn Statistics) -> Plan,
     ) -> Result<(Plan, Option<Arc<Index>>)> {
         let indexes = self.ready_indexes();
-        let arrays = indexes
-            .iter()
-            .map(|index| index.holds_arrays(self.end_seq))
-            .collect::<Result<Vec<bool>>>()?;
-        let stats: Vec<IndexStat<'_>> = indexes
-            .iter()
-            .zip(arrays)
-            .enumerate()
-            .map(|(id, (index, holds_arrays))| IndexStat {
+        let mut stats = Vec::with_capacity(indexes.len());
+        for (id, index) in indexes.iter().enumerate() {
+            let holds_arrays = index.holds_arrays(self.end_seq)?;
+            stats.push(IndexStat {
                 name: &index.name,
                 id,
                 fields: &index.fields,
                 unique: index.unique && !self.is_past,
                 sparse: index.sparse,
                 holds_arrays,
+                has_overflow: holds_arrays && index.has_overflow(self.end_seq)?,
                 entries: index.tables.load().entries(),
-            })
-            .collect();
+            });
+        }
         let figures = Figures { view: self, indexes: &indexes };
         let plan = choose(&stats, &figures);
         let used = match &plan.access {

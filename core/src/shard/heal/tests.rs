@@ -231,3 +231,20 @@ fn a_repair_keeps_the_readable_records_and_names_the_others() {
         db.close().unwrap();
     }
 }
+
+#[test]
+fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_index() {
+    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    fill(&disk, &clock);
+    let db = open(&disk, &clock, 2);
+    let records = db.collection("damaged");
+    records.insert(("new", doc! { "m": 1 })).unwrap();
+    records.create_index("by_m", &["m"], IndexOptions::default()).unwrap();
+    db.settle().unwrap();
+    let shard = &db.database().shard;
+    shard.heals.note_tables(&shard.env, &shard.snapshot().by_name("damaged").unwrap().core);
+    db.settle().unwrap();
+    let found = records.find(doc! { "m": 1 }).unwrap().explain().unwrap();
+    assert_eq!((found.index.as_deref(), found.records_found), (Some("by_m"), 1));
+    assert!(db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap().is_clean());
+}

@@ -8,7 +8,7 @@ use super::sort::Column;
 use super::total::{Overflow, Total};
 use super::{Aggregation, Function, Measure};
 use crate::collection::query::source::{Source, seq_value, time_value};
-use crate::collection::query::{Target, order};
+use crate::collection::query::{Reached, Target, order};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::AGGREGATE_BYTES_MAX;
@@ -64,15 +64,29 @@ struct Row {
     values: Vec<Value>,
 }
 
-/// The value of a record. Missing fields are null.
-fn value_of<'s>(source: &'s impl Source, target: &Target) -> Result<Cow<'s, Value>> {
-    Ok(match target {
+/// The values of a record. Missing fields are null.
+fn values_of<'s>(source: &'s impl Source, target: &Target) -> Result<Reached<'s>> {
+    Ok(Reached::One(match target {
         Target::Key => Cow::Owned(source.key()?.into()),
         Target::Seq | Target::Time if !source.is_committed() => Cow::Owned(Value::Null),
         Target::Seq => Cow::Owned(seq_value(source.seq())),
         Target::Time => Cow::Owned(time_value(source.time_us()?)),
-        Target::Field(path) => source.field(path)?.unwrap_or(Cow::Owned(Value::Null)),
-    })
+        Target::Field(path) => return source.field(path),
+    }))
+}
+
+/// The value of a record for the argument `list`. Refuses values in the objects of an array: a filter selects records and
+/// not elements, so a result over all elements would rarely be the intended one.
+fn value_of<'s>(source: &'s impl Source, target: &Target, list: &str) -> Result<Cow<'s, Value>> {
+    match values_of(source, target)? {
+        Reached::One(value) => Ok(value),
+        Reached::Many(_) => Err(Error::invalid(format!(
+            "`{list}` needs one value per record, but {} leads through an array in record {:?}; exclude such records \
+             with a filter, or store the elements as records",
+            target.as_str(),
+            source.key()?
+        ))),
+    }
 }
 
 /// Describes a value that a function cannot use.
@@ -162,10 +176,10 @@ impl<'a> Groups<'a> {
     fn read_key(&mut self, source: &impl Source) -> Result<()> {
         self.key.clear();
         for target in &self.aggregation.by {
-            order::encode(value_of(source, target)?.as_ref(), false, &mut self.key);
+            order::encode(&values_of(source, target)?.into_value(), false, &mut self.key);
         }
         let Some(times) = &self.aggregation.times else { return Ok(()) };
-        let value = value_of(source, &times.target)?;
+        let value = value_of(source, &times.target, "time")?;
         if value.is_null() {
             order::encode(&Value::Null, false, &mut self.key);
             return Ok(());
@@ -285,7 +299,7 @@ impl Measured {
         times: u64,
         encoded: &mut Vec<u8>,
     ) -> Result<u64> {
-        let value = value_of(source, &measure.target)?;
+        let value = value_of(source, &measure.target, measure.function.as_str())?;
         if value.is_null() {
             return Ok(0);
         }

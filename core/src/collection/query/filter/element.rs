@@ -1,6 +1,6 @@
 //! `$elemMatch`: conditions that one element of an array must satisfy together.
 
-use super::Node;
+use super::{Node, Reached};
 use crate::document::Value;
 
 /// The conditions on an element.
@@ -24,12 +24,10 @@ impl Element {
             Node::Or(nodes) => nodes.iter().any(|node| self.check(node, element)),
             Node::Not(node) => !self.check(node, element),
             Node::Is(_, test) if self.is_itself => test.accepts(element),
-            Node::Is(target, test) => {
-                let object = element.as_object();
-                let value =
-                    target.field().zip(object).and_then(|(path, object)| path.resolve(object));
-                test.accepts(value.unwrap_or(&Value::Null))
-            }
+            Node::Is(target, test) => match target.field().zip(element.as_object()) {
+                Some((path, object)) => test.accepts_any(&Reached::in_object(object, path)),
+                None => test.accepts(&Value::Null),
+            },
         }
     }
 }

@@ -46,7 +46,7 @@ fn a_value_is_equal_by_its_value_and_its_type() {
         (r#"{"a":9007199254740993}"#, &[], &[r#"{"a":9007199254740992.0}"#]),
         (r#"{"a":"x"}"#, &[r#"{"a":"x"}"#], &[r#"{"a":"X"}"#, r#"{"a":{"$binary":"eA=="}}"#]),
         (r#"{"a":{"$binary":"eA=="}}"#, &[r#"{"a":{"$binary":"eA=="}}"#], &[r#"{"a":"x"}"#]),
-        (r#"{"a.b":1}"#, &[r#"{"a":{"b":1}}"#], &[r#"{"a":[{"b":1}]}"#, r#"{"a.b":1}"#]),
+        (r#"{"a.b":1}"#, &[r#"{"a":{"b":1}}"#], &[r#"{"a":1}"#, r#"{"a.b":1}"#]),
         (r#"{"a":1,"b":2}"#, &[r#"{"a":1,"b":2}"#], &[r#"{"a":1}"#]),
     ]);
 }
@@ -106,6 +106,24 @@ fn a_scalar_matches_an_array_that_contains_it() {
         ),
         (r#"{"a":{"$in":[1,"x"]}}"#, &[r#"{"a":["x"]}"#, r#"{"a":1}"#], &[r#"{"a":[2]}"#, "{}"]),
         (r#"{"a":{"$in":[]}}"#, &[], &["{}", r#"{"a":[]}"#]),
+    ]);
+}
+
+#[test]
+fn a_path_reaches_into_the_objects_of_an_array() {
+    let (both, one) = (r#"{"a":[{"b":1},{"b":[2,3]}]}"#, r#"{"a":[{"b":1},{"c":2}]}"#);
+    let (none, empty) = (r#"{"a":[{"b":null},[{"b":1}],1]}"#, r#"{"a":[]}"#);
+    check(&[
+        (r#"{"a.b":1}"#, &[both, one], &[none, empty]),
+        (r#"{"a.b":[2,3]}"#, &[both], &[one]),
+        (r#"{"a.b":[1]}"#, &[], &[both, one]),
+        (r#"{"a.b":{"$lt":2,"$gt":2}}"#, &[both], &[one]),
+        (r#"{"a.b":{"$ne":2}}"#, &[one, none, empty], &[both]),
+        (r#"{"a.b":null}"#, &[one, none, empty], &[both]),
+        (r#"{"a.b":{"$exists":true}}"#, &[both, one], &[none, empty]),
+        (r#"{"a.b":{"$exists":false}}"#, &[none, empty], &[both, one]),
+        (r#"{"a.b":{"$elemMatch":{"$gt":0}}}"#, &[both], &[one]),
+        (r#"{"s":{"$elemMatch":{"a.b":1}}}"#, &[r#"{"s":[{"a":[{"b":1}]}]}"#], &[one]),
     ]);
 }
 

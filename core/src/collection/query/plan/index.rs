@@ -6,15 +6,17 @@
 //!
 //! For an index with arrays, only one condition per field is used: the entries of a record contain
 //! different elements, and two conditions may be satisfied by two different elements. A sparse
-//! index is used only if the filter refuses all records that the index omits.
+//! index is used only if the filter refuses all records that the index omits. Records with too many
+//! values for an index have the overflow key, and every plan for this index checks them.
 
 use super::super::filter::{Node, Test};
+use super::super::index_key::OVERFLOW_KEY;
 use super::super::interval::{self, ByteRange, Interval};
 use super::super::{FieldPath, Filter, Sort, Target};
 use super::conjunction::Conjunction;
 use super::order::{self, Directed, Entries, Order};
 use super::{Access, Draft, IndexStat, RunBy, Runs, Statistics};
-use crate::document::Object;
+use crate::document::{Object, Value};
 use crate::limits::{PLAN_RANGES_BYTES_MAX, PLAN_RANGES_MAX};
 
 /// Limit for the values examined over all disjunctions and indexes. It keeps planning within
@@ -38,12 +40,19 @@ pub(super) fn drafts(
         return Vec::new();
     }
     let conditions = Conjunction::of(filter);
+    let draft = |mut walk: Walk, mut residual, shown| {
+        if index.has_overflow {
+            walk.add_overflow();
+            residual = filter.clone();
+        }
+        draft(index, walk, residual, shown, sort, statistics)
+    };
     let mut drafts: Vec<Draft> = walks(index, &conditions)
         .into_iter()
         .filter_map(|walk| {
             let residual = conditions.without(&walk.exact);
             let shown = vec![conditions.shown(&walk.used)];
-            draft(index, walk, residual, shown, sort, statistics)
+            draft(walk, residual, shown)
         })
         .collect();
     for (place, branches) in conditions.choices() {
@@ -52,7 +61,7 @@ pub(super) fn drafts(
         *work = left;
         if let Some((walk, exact, shown)) = union(index, &conditions, place, branches) {
             let residual = if exact { Filter::all() } else { filter.clone() };
-            drafts.extend(draft(index, walk, residual, shown, sort, statistics));
+            drafts.extend(draft(walk, residual, shown));
         }
     }
     drafts
@@ -116,6 +125,13 @@ fn walks(index: &IndexStat<'_>, conditions: &Conjunction<'_>) -> Vec<Walk> {
 }
 
 impl Walk {
+    /// Adds the records whose values are not in the index.
+    fn add_overflow(&mut self) {
+        self.ranges.push(ByteRange::of_prefix(OVERFLOW_KEY));
+        self.ranges = interval::union(std::mem::take(&mut self.ranges));
+        self.pinned.fill(false);
+    }
+
     /// Ends the walk with intervals of the next field below each prefix.
     fn ended(&self, way: &Narrowing, prefixes: &[Vec<u8>], descending: bool) -> Walk {
         let mut walk = self.clone();
@@ -145,7 +161,11 @@ fn narrowings(
     conditions: &Conjunction<'_>,
     target: &Target,
 ) -> Vec<Narrowing> {
-    let tests = conditions.tests(target);
+    let mut tests = conditions.tests(target);
+    if index.sparse && index.holds_arrays && target.field().is_some_and(FieldPath::is_nested) {
+        // A sparse index has no entry for an element without the field, even if other elements have it.
+        tests.retain(|(_, test)| !test.accepts(&Value::Null));
+    }
     if tests.is_empty() {
         return Vec::new();
     }
@@ -230,7 +250,7 @@ fn draft(
     let entries = Entries {
         fields: index.fields,
         pinned: &walk.pinned,
-        unique: index.unique,
+        unique: index.unique && !(index.holds_arrays && index.fields.is_nested()),
         arrays: index.holds_arrays,
     };
     let Directed { order, reverse } = order::of_index(&entries, sort);

@@ -11,6 +11,7 @@ use std::ops::Bound;
 use proptest::prelude::*;
 
 use self::generators::{Case, case};
+use super::super::index_key::OVERFLOW_KEY;
 use super::super::{Encoded, IndexEntry, IndexFields};
 use super::*;
 use crate::doc;
@@ -52,10 +53,14 @@ impl ModelIndex {
         let fields = IndexFields::parse(fields).ok()?;
         let (mut entries, mut holds_arrays) = (BTreeSet::new(), false);
         for record in records.values() {
-            let keys = fields.keys(&record.document.to_object()).ok()?;
+            let mut keys = fields.keys(&record.document.to_object()).ok()?;
+            if keys.from_elements && record.seq.is_multiple_of(7) {
+                // As if the record had too many values.
+                keys.keys = vec![OVERFLOW_KEY.to_vec()];
+            }
             holds_arrays |= keys.from_array;
-            if sparse && keys.all_missing {
-                continue;
+            if sparse {
+                fields.omit_missing(&mut keys);
             }
             entries.extend(keys.keys.into_iter().map(|key| (key, Reverse(record.seq))));
         }
@@ -73,6 +78,7 @@ impl ModelIndex {
             unique: *unique,
             sparse: *sparse,
             holds_arrays: *holds_arrays,
+            has_overflow: entries.iter().any(|(key, _)| key == OVERFLOW_KEY),
             entries: entries.len() as u64,
         }
     }

@@ -56,6 +56,7 @@ fn planned(filter: &str, sort: &[&str], limit: Option<u64>, given: &[Given]) -> 
         unique: index.unique,
         sparse: index.sparse,
         holds_arrays: index.holds_arrays,
+        has_overflow: false,
         entries: RECORDS,
     });
     let ranges = given.iter().enumerate().filter_map(|(id, index)| Some((id, index.range?)));
@@ -289,6 +290,7 @@ fn a_count_reads_entries_where_showing_the_records_would_read_the_ledger() {
         unique: false,
         sparse: true,
         holds_arrays: false,
+        has_overflow: false,
         entries: RECORDS,
     };
     let counts = Counts { records: RECORDS, ranges: vec![(0, RECORDS / 2)] };
@@ -315,6 +317,7 @@ fn planning_a_hostile_filter_is_bounded() {
             unique: false,
             sparse: false,
             holds_arrays: id % 2 == 0,
+            has_overflow: false,
             entries: RECORDS,
         })
         .collect();

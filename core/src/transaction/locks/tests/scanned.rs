@@ -64,3 +64,10 @@ fn what_cannot_be_decided_is_covered() {
     let red = Scanned::everything().matching(filter(doc! { "tags": "red" }));
     assert!(red.covers(&[0xff, 0xfe], &doc! {}), "not a valid key");
 }
+
+#[test]
+fn a_filter_covers_documents_with_its_value_in_an_array_of_objects() {
+    let exams = Scanned::everything().matching(filter(doc! { "scores.type": "exam" }));
+    assert!(covers(&exams, "k", &doc! { "scores": [{ "type": "quiz" }, { "type": "exam" }] }));
+    assert!(!covers(&exams, "k", &doc! { "scores": [{ "type": "quiz" }] }));
+}

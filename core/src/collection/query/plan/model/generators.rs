@@ -77,10 +77,14 @@ fn document(arrays: bool) -> impl Strategy<Value = Document> {
     // Fields are often missing. `b` is never an array, so that it can be indexed together with
     // array fields.
     let field = |arrays: bool| prop::option::weighted(0.75, value(arrays));
-    let inner = (field(arrays), field(false)).prop_map(|(x, y)| {
+    let object = (field(arrays), field(false)).prop_map(|(x, y)| {
         let fields = [("x", x), ("y", y)].into_iter();
         Value::Object(fields.filter_map(|(name, value)| Some((name, value?))).collect())
     });
+    let object = object.boxed();
+    let element = prop_oneof![6 => object.clone(), 1 => scalar()];
+    let objects = prop::collection::vec(element, 0..4).prop_map(Value::Array);
+    let inner = if arrays { prop_oneof![object, objects].boxed() } else { object };
     (field(arrays), field(false), field(arrays), prop::option::weighted(0.6, inner)).prop_map(
         |(a, b, c, o)| {
             let fields = [("a", a), ("b", b), ("c", c), ("o", o)].into_iter();

@@ -1,0 +1,157 @@
+//! The keys of a document in which a path of the index leads through an array.
+//!
+//! Each condition of a filter may be satisfied by another element. So the document has a key for every combination of
+//! the values of the fields. If the keys would exceed a limit, the document has only [`OVERFLOW_KEY`], and every query
+//! that uses the index checks the document itself.
+
+use std::collections::BTreeSet;
+
+use super::{IndexField, IndexFields, IndexKeys, encode_field};
+use crate::collection::query::Reached;
+use crate::document::{Object, Value};
+use crate::error::{Error, Result, check_limit};
+use crate::limits::{INDEX_ELEMENTS_MAX, INDEX_KEYS_BYTES_MAX};
+
+/// The key of documents whose values do not fit into the index. No encoded value begins with this byte.
+pub const OVERFLOW_KEY: &[u8] = &[0xfe];
+
+/// The different encoded values of one field.
+type Encodings = BTreeSet<Vec<u8>>;
+
+impl IndexFields {
+    /// The keys of a document with values in the objects of an array.
+    pub(super) fn element_keys(&self, document: &Object) -> IndexKeys {
+        let keys = match self.encodings(document) {
+            Ok(fields) => combinations(&fields),
+            Err(_) => vec![OVERFLOW_KEY.to_vec()],
+        };
+        IndexKeys { keys, from_array: true, from_elements: true, all_missing: false }
+    }
+
+    /// Removes the keys that a sparse index omits: that of a document without any of the fields, and that of an element
+    /// without any. Otherwise two records with such elements would collide in a unique index.
+    pub fn omit_missing(&self, keys: &mut IndexKeys) {
+        if keys.all_missing {
+            keys.keys.clear();
+        } else if keys.from_elements {
+            let missing = self.key(&vec![&Value::Null; self.0.len()]);
+            keys.keys.retain(|key| !missing.as_ref().is_ok_and(|missing| key == missing));
+        }
+    }
+
+    /// Refuses a document with values in the objects of an array if its keys do not show whether it is unique. That is
+    /// the case for the overflow key, and for combinations of values that no single element has.
+    pub fn check_comparable(&self, document: &Object) -> Result<()> {
+        let fields = self.encodings(document)?;
+        let mut several = self.0.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
+        match (several.next(), several.next()) {
+            (Some((first, _)), Some((second, _))) => Err(Error::invalid(format!(
+                "the fields {} and {} both have several values; a unique index takes several values in only one \
+                 field of a document",
+                first.path, second.path
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The values of each field. Returns `too_large` if a value or the combinations exceed their limit.
+    fn encodings(&self, document: &Object) -> Result<Vec<Encodings>> {
+        let (mut fields, mut keys, mut bytes) = (Vec::new(), 1, 0);
+        for field in &self.0 {
+            let values = encodings_of(field, document)?;
+            bytes = bytes * values.len() + keys * values.iter().map(Vec::len).sum::<usize>();
+            keys *= values.len();
+            if keys > INDEX_ELEMENTS_MAX || bytes > INDEX_KEYS_BYTES_MAX {
+                let what = format!("the index keys that the values of {} give", field.path);
+                check_limit(&format!("the number of {what}"), keys, INDEX_ELEMENTS_MAX)?;
+                check_limit(&format!("the size in bytes of {what}"), bytes, INDEX_KEYS_BYTES_MAX)?;
+            }
+            fields.push(values);
+        }
+        Ok(fields)
+    }
+}
+
+/// The values of one field, each also with its elements if it is an array. Stops after one more than an index can take.
+fn encodings_of(field: &IndexField, document: &Object) -> Result<Encodings> {
+    let mut encodings = Encodings::new();
+    for whole in Reached::in_object(document, &field.path).values() {
+        for value in whole.as_array().unwrap_or(&[]).iter().chain([whole.as_ref()]) {
+            let mut encoded = Vec::new();
+            encode_field(field, value, &mut encoded)?;
+            encodings.insert(encoded);
+            if encodings.len() > INDEX_ELEMENTS_MAX {
+                return Ok(encodings);
+            }
+        }
+    }
+    Ok(encodings)
+}
+
+/// One key for each combination. The keys are sorted and unique, because no encoding is a prefix of another.
+fn combinations(fields: &[Encodings]) -> Vec<Vec<u8>> {
+    fields.iter().fold(vec![Vec::new()], |prefixes: Vec<Vec<u8>>, values| {
+        let mut keys = Vec::with_capacity(prefixes.len() * values.len());
+        for prefix in &prefixes {
+            keys.extend(values.iter().map(|value| [&prefix[..], value].concat()));
+        }
+        keys
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Code;
+    use crate::limits::INDEX_VALUE_BYTES_MAX;
+    use crate::{Document, doc};
+
+    fn scores(count: usize) -> Document {
+        let score = |n: usize| Value::Object(doc! { "n": n as i64, "m": n as i64 }.to_object());
+        doc! { "s": Value::Array((0..count).map(score).collect()) }
+    }
+
+    #[test]
+    fn each_combination_of_values_is_a_key() {
+        let fields = IndexFields::parse(&["s.t", "-s.n"]).unwrap();
+        let document = doc! { "s": [{ "t": "b", "n": 1 }, { "t": "b" }, { "n": 1.0 }, 5] };
+        let mut keys = fields.keys(&document.to_object()).unwrap();
+        let shown = |keys: &IndexKeys| {
+            let values = keys.keys.iter().map(|key| Value::Array(fields.decode(key).unwrap()));
+            doc! { "keys": Value::Array(values.collect()) }
+        };
+        assert_eq!(shown(&keys), doc! { "keys": [[null, 1], [null, null], ["b", 1], ["b", null]] });
+        fields.omit_missing(&mut keys);
+        assert_eq!(shown(&keys), doc! { "keys": [[null, 1], ["b", 1], ["b", null]] });
+    }
+
+    #[test]
+    fn an_array_without_the_field_is_indexed_as_missing() {
+        let fields = IndexFields::parse(&["s.t"]).unwrap();
+        let missing = fields.keys(&Object::new()).unwrap();
+        assert_eq!(fields.keys(&scores(3).to_object()).unwrap(), missing);
+    }
+
+    #[test]
+    fn a_document_beyond_a_limit_has_the_overflow_key_and_cannot_be_unique() {
+        let long = doc! { "s": [{ "n": "x".repeat(INDEX_VALUE_BYTES_MAX) }] };
+        let many = scores(INDEX_ELEMENTS_MAX + 1);
+        for (fields, document) in
+            [(&["s.n"][..], long), (&["s.n"], many), (&["s.n", "s.m"], scores(32))]
+        {
+            let (fields, object) = (IndexFields::parse(fields).unwrap(), document.to_object());
+            assert_eq!(fields.keys(&object).unwrap().keys, [OVERFLOW_KEY]);
+            assert_eq!(fields.check_comparable(&object).unwrap_err().code(), Code::TooLarge);
+        }
+        let (fields, fits) = (IndexFields::parse(&["s.n"]).unwrap(), scores(INDEX_ELEMENTS_MAX));
+        assert_eq!(fields.keys(&fits.to_object()).unwrap().keys.len(), INDEX_ELEMENTS_MAX);
+    }
+
+    #[test]
+    fn a_unique_index_takes_several_values_in_one_field() {
+        let fields = IndexFields::parse(&["s.n", "s.m"]).unwrap();
+        assert!(fields.check_comparable(&scores(1).to_object()).is_ok());
+        let error = fields.check_comparable(&scores(2).to_object()).unwrap_err();
+        assert!(error.detail().contains("s.n and s.m"), "{error}");
+    }
+}

@@ -1,0 +1,167 @@
+//! Indexes of a version that did not index the objects of arrays. Queries must be right before, during and after their
+//! rebuild.
+//!
+//! The golden database `nested-indexes` has the keys `e-00` to `e-39`, and indexes on `scores.type,-scores.score`, on
+//! `tags,scores.type`, on `address.city`, and a unique sparse one on `contacts.mail`. Two records share the mail `both@x`.
+//! `e-30` has too many scores for an index, and `e-31` has a mail that is too long.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use blockdb::disk::simulated::{CrashMode, Fault, SimDisk};
+use blockdb::host::Host;
+use blockdb::host::simulated::SimClock;
+use blockdb::{Code, EraseOptions, ErasedRevisions, Options, Result, doc};
+
+use super::*;
+
+/// A disk with the golden database in `/db`.
+fn golden() -> SimDisk {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/nested-indexes/db");
+    let stored = SimDisk::load_from(&*Host::real().vfs, &folder).expect("it is there");
+    let disk = SimDisk::new();
+    for file in stored.files() {
+        let name = file.strip_prefix(&folder).expect("a file of the folder");
+        disk.write_file(Path::new("/db").join(name), stored.read_file(&file));
+    }
+    disk
+}
+
+fn options(disk: &SimDisk) -> Options {
+    let clock = SimClock::new(1_800_000_000_000_000);
+    Options::new().create(false).host(Host::simulated(Arc::new(disk.clone()), clock, disk.ops()))
+}
+
+/// Checks the results of queries and all files. Returns whether the indexes are used.
+fn check(db: &Db) -> Result<bool> {
+    let events = db.collection("events");
+    assert_eq!(events.count()?, 40);
+    let mut used = Vec::new();
+    for (filter, numbers) in [
+        (doc! { "scores.type": "exam", "scores.score": { "$lt": 9 } }, &[0, 4, 8][..]),
+        (doc! { "scores.type": "many", "scores.score": 1500 }, &[30]),
+        (doc! { "tags": "t37", "scores.type": "quiz" }, &[37]),
+        (doc! { "contacts.mail": "both@x" }, &[1, 2]),
+        (doc! { "contacts.mail": "m31@x" }, &[31]),
+        (doc! { "address.city": "c5" }, &[5]),
+    ] {
+        let find = events.find(filter.clone())?;
+        used.push(find.explain()?.index.is_some());
+        let found: Vec<String> = find.sort("$key")?.all()?.into_iter().map(|it| it.key).collect();
+        let expected: Vec<String> = numbers.iter().map(|n| format!("e-{n:02}")).collect();
+        assert_eq!(found, expected, "{filter:?}");
+    }
+    assert_eq!(events.find(doc! { "scores.type": null })?.count()?, 0);
+    let report = db.verify(&Default::default(), &|_, _| {})?;
+    assert!(report.is_clean(), "{:?}", report.faults);
+    assert!(has_usable_index(&events)? || !used.contains(&true), "{used:?}");
+    has_usable_index(&events)
+}
+
+/// Asks a query for which an index is better than the ledger, even with so few records.
+fn has_usable_index(events: &Collection) -> Result<bool> {
+    Ok(events.find(doc! {})?.sort("address.city,-$seq")?.limit(1).explain()?.index.is_some())
+}
+
+fn erase(events: &Collection, key: &str) -> Result<bool> {
+    let (revisions, reason) = (ErasedRevisions::All, "test".to_owned());
+    Ok(events.erase(&[key], &EraseOptions { revisions, reason, in_background: false })?.is_removed)
+}
+
+#[test]
+fn an_old_index_is_not_used_until_a_writer_has_rebuilt_it() -> Result<()> {
+    let disk = golden();
+    assert!(!check(&options(&disk).read_only(true).open("/db")?)?);
+    let db = options(&disk).open("/db")?;
+    assert!(check(&db)?);
+    db.close()?;
+    assert!(check(&options(&disk).read_only(true).open("/db")?)?);
+    let rebuilt = disk.files();
+    options(&disk).open("/db")?.close()?;
+    let mut tables = rebuilt.iter().filter(|file| file.extension().is_some_and(|end| end == "idx"));
+    assert!(tables.all(|table| disk.files().contains(table)), "it is rebuilt once");
+    Ok(())
+}
+
+#[test]
+fn a_crash_at_every_step_of_the_rebuild_leaves_right_results() -> Result<()> {
+    let (disk, images) = (golden(), Arc::new(Mutex::new(Vec::new())));
+    let into = images.clone();
+    disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
+        let lost = disk.crash_image(CrashMode::M3, disk.ops());
+        into.lock().expect("no panic").extend([disk.process_crash_image(), lost]);
+    })));
+    let _db = options(&disk).open("/db")?;
+    disk.observe(None);
+    let images = std::mem::take(&mut *images.lock().expect("no panic"));
+    let stride = if blockdb_tests::is_debug_build() { 3 } else { 1 };
+    let mut states = Vec::new();
+    for image in images.iter().step_by(stride) {
+        let reader = options(image).read_only(true).open("/db")?;
+        let find = reader.collection("events").find(doc! { "contacts.mail": "both@x" })?;
+        assert_eq!(find.count()?, 2);
+        states.push(has_usable_index(&reader.collection("events"))?);
+        reader.close()?;
+        assert!(check(&options(image).open("/db")?)?);
+    }
+    assert!(states.contains(&false) && states.contains(&true), "{states:?}");
+    Ok(())
+}
+
+#[test]
+fn a_full_disk_postpones_the_rebuild() -> Result<()> {
+    let traced = golden();
+    traced.record_trace(true);
+    options(&traced).open("/db")?.close()?;
+    let trace = traced.trace();
+    let first = trace.iter().find(|op| op.path.extension().is_some_and(|end| end == "idx"));
+    let disk = golden();
+    disk.fail_at(first.expect("a new table").index, Fault::Once(std::io::ErrorKind::StorageFull));
+    let db = options(&disk).open("/db")?;
+    assert!(!check(&db)?);
+    // The old tables have another key for this record, which contains its tag.
+    let has_tag = || {
+        let tables =
+            disk.files().into_iter().filter(|file| file.to_string_lossy().contains("by_tag"));
+        tables
+            .map(|file| disk.read_file(file))
+            .any(|bytes| bytes.windows(6).any(|it| it == b"Zq7Xw9"))
+    };
+    assert!(has_tag());
+    let events = db.collection("events");
+    assert!(erase(&events, "e-20")? && !has_tag());
+    events.insert(("e-40", doc! { "scores": [{ "type": "late" }] }))?;
+    db.rotate("events")?;
+    db.settle()?;
+    assert!(!check(&db)?);
+    db.close()?;
+    assert!(!check(&options(&disk).read_only(true).open("/db")?)?);
+    assert!(check(&options(&disk).open("/db")?)?);
+    Ok(())
+}
+
+#[test]
+fn old_records_may_share_a_unique_value_and_new_ones_may_not() -> Result<()> {
+    for loses_manifest in [false, true] {
+        let disk = golden();
+        let is_events = |file: &Path| {
+            disk.files().iter().any(|it| it.starts_with(file.with_file_name("indexes")))
+        };
+        let lost = |file: &Path| loses_manifest && file.ends_with("MANIFEST") && is_events(file);
+        let left = SimDisk::new();
+        for file in disk.files().iter().filter(|file| !lost(file)) {
+            left.write_file(file, disk.read_file(file));
+        }
+        let db = options(&left).open("/db")?;
+        db.settle()?;
+        assert!(check(&db)?);
+        let events = db.collection("events");
+        let insert = || events.insert(doc! { "contacts": [{ "mail": "both@x" }] }).map(drop);
+        for key in ["e-02", "e-01"] {
+            assert_eq!(insert().map_err(|error| error.code()), Err(Code::DuplicateKey));
+            erase(&events, key)?;
+        }
+        insert()?;
+    }
+    Ok(())
+}
