@@ -17,9 +17,9 @@ kinds of servers take turns. The watched one
 
 A turn is shorter than the default intervals. So the monitor and the publisher run every
 `--interval` seconds instead of every 60 and 30, and their fixed costs are higher than in use.
-Witnesses, authority and monitor belong on other machines, so they have the lowest priority here.
-They still share the disk with the server. A turn counts only if all five have worked during its
-writes, and if their results are valid.
+Witnesses, authority and monitor belong on other machines, but here they share processors and disk
+with the server. The monitor hashes all records again, so it has a low priority. A turn counts only
+if all five have worked during its writes, and if their results are valid.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ PATIENCE_SECONDS = 60
 WARM_UP_SECONDS = 0.3
 # The monitor must verify more leaves than this. An empty collection has fewer.
 LEAVES_MIN = 10
-LOW_PRIORITY = ["nice", "-n", "19"]
+LOW_PRIORITY = ["nice", "-n", "10"]
 
 Command = list[str | Path]
 
@@ -142,7 +142,7 @@ class Stamp(BaseHTTPRequestHandler):
         """Passes the request to `openssl ts`."""
         folder = self.server.folder
         (folder / "query").write_bytes(self.rfile.read(int(self.headers["content-length"])))
-        run([*LOW_PRIORITY, *ANSWER_OF_AUTHORITY.split()], folder)
+        run([*ANSWER_OF_AUTHORITY.split()], folder)
         answer = (folder / "answer").read_bytes()
         self.send_response(200)
         self.send_header("content-type", "application/timestamp-reply")
@@ -291,7 +291,7 @@ class Turn:
     def witness(self, stack: ExitStack, name: str) -> str:
         """Starts a witness, and returns its URL and its key."""
         key = self.command("witness", "serve", name, "--name", f"{name}.example", "--print-key")
-        command: Command = [*LOW_PRIORITY, self.blockdb, "witness", "serve", name]
+        command: Command = [self.blockdb, "witness", "serve", name]
         log = self.folder / f"{name}.log"
         stack.enter_context(
             started([*command, "--logs", "logs.txt", "--listen", "127.0.0.1:0"], log)
