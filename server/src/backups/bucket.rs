@@ -17,13 +17,10 @@
 //! because it only reuses parts of the list before.
 
 mod fetch;
+mod sums;
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::{File, read_dir};
-use std::io::{Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::path::Path;
 
 use blockdb::{Code, Error, Result};
 use blockdb_storage::Place;
@@ -34,7 +31,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use super::plan::blocking;
-pub use fetch::fetch;
+pub use fetch::{fetch, reset};
+pub use sums::Sums;
 
 /// Size of a part. A change near the end of a file sends at most one unchanged part again.
 const PART_BYTES: u64 = 8 << 20;
@@ -73,15 +71,6 @@ struct Part {
     bytes: u64,
     /// The SHA-256 of the content, in hexadecimal.
     sha256: String,
-}
-
-impl List {
-    /// Whether the backup folder `folder` still has all ledgers of this list. It can have newer ones, too.
-    pub fn is_in(&self, folder: &Path) -> bool {
-        let is_needed = |path: &str| path.starts_with("collections/") || path.ends_with("/restart");
-        let mut needed = self.files.iter().filter(|file| is_needed(&file.path));
-        needed.all(|file| folder.join(&file.path).is_file())
-    }
 }
 
 /// Returns the newest list and its number; `None` if the place has no backup.
@@ -140,41 +129,13 @@ fn sha256(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Length and time of the last change of a file. If both are the same, the file is taken for unchanged.
-type Stamp = (u64, SystemTime);
-
-/// The large files that this process has stored last, so that unchanged ones are not read again.
-#[derive(Debug, Default)]
-pub struct Stored {
-    /// The number of the list that has these parts.
-    number: u64,
-    files: HashMap<String, (Stamp, Vec<Part>)>,
-}
-
-/// A file of a backup folder.
-#[derive(Debug)]
-struct FoundFile {
-    /// Its path in the backup folder, with `/`.
-    name: String,
-    path: PathBuf,
-    stamp: Stamp,
-}
-
-/// A range of a file that becomes a part.
-#[derive(Debug)]
-struct Range {
-    /// The index of the file.
-    file: usize,
-    path: PathBuf,
-    offset: u64,
-    bytes: u64,
-}
-
 /// A backup folder that is to be stored.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     /// Nobody may change it meanwhile.
     pub folder: &'a Path,
+    /// Its content.
+    pub sums: &'a Sums,
     /// The id of the folder.
     pub copy: &'a str,
     /// The id of the database.
@@ -183,9 +144,9 @@ pub struct Source<'a> {
     pub time_us: i64,
 }
 
-/// Stores the backup in a folder as the next one.
-pub async fn store(place: &Place, source: Source<'_>, stored: &mut Stored) -> Result<()> {
-    let Source { folder, copy, database, time_us } = source;
+/// Stores the backup in a folder as the next one. Returns its number.
+pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
+    let Source { folder, sums, copy, database, time_us } = source;
     let (last, files_before) = match newest_of(place, database).await? {
         None => (0, Vec::new()),
         Some((number, list)) => (number, list.files),
@@ -205,47 +166,34 @@ pub async fn store(place: &Place, source: Source<'_>, stored: &mut Stored) -> Re
     });
     let begun: HashMap<String, String> = begun.collect();
     let run = format!("{own}{}", random_id()?);
-    let root = folder.to_owned();
-    let found = blocking(move || files(&root)).await?;
-    let unchanged = |file: &FoundFile| {
-        let (stamp, parts) = stored.files.get(&file.name).filter(|_| stored.number == last)?;
-        (*stamp == file.stamp && parts.iter().all(is_held)).then(|| parts.clone())
-    };
-    let mut parts: Vec<Vec<Part>> =
-        found.iter().map(|file| unchanged(file).unwrap_or_default()).collect();
-    let due = found.iter().enumerate().filter(|(file, _)| parts[*file].is_empty());
-    let due: Vec<Range> = due.flat_map(|(file, found)| ranges(file, found)).collect();
-    let known = Arc::new((known, begun, run));
-    let sending = due.into_iter().map(|range| {
-        let known = known.clone();
-        async move {
-            let (known, begun, run) = &*known;
-            let file = range.file;
-            let (bytes, sha256) = blocking(move || read_range(&range)).await?;
-            if let Some(part) = known.get(&sha256) {
-                return Ok::<_, Error>((file, part.clone()));
-            }
-            let (length, object) = (bytes.len() as u64, format!("{run}/{sha256}"));
-            let object = send(place, begun.get(&sha256), object, bytes).await?;
-            Ok((file, Part { object, bytes: length, sha256 }))
+    let mut files = Vec::new();
+    let mut due = Vec::new();
+    for (file, (name, parts)) in sums.files().enumerate() {
+        files.push(StoredFile { path: name.clone(), parts: Vec::new() });
+        let ranges = (0..).step_by(PART_BYTES as usize).zip(parts);
+        due.extend(ranges.map(|(offset, sum)| (file, folder.join(name), offset, sum.clone())));
+    }
+    let (known, begun, run) = (&known, &begun, &run);
+    let sending = due.into_iter().map(|(file, path, offset, sum)| async move {
+        if let Some(part) = known.get(&sum.sha256) {
+            return Ok::<_, Error>((file, part.clone()));
         }
+        let (length, sha256) = (sum.bytes, sum.sha256.clone());
+        let bytes = blocking(move || sums::read_part(&path, offset, &sum)).await?;
+        let object = send(place, begun.get(&sha256), format!("{run}/{sha256}"), bytes).await?;
+        Ok((file, Part { object, bytes: length, sha256 }))
     });
     let mut sending = stream::iter(sending).buffered(PARTS_AT_ONCE);
     while let Some((file, part)) = sending.try_next().await? {
-        parts[file].push(part);
+        files[file].parts.push(part);
     }
-    let files = found.iter().zip(&parts);
-    let files =
-        files.map(|(file, parts)| StoredFile { path: file.name.clone(), parts: parts.clone() });
     let (copy, database) = (copy.to_owned(), database.to_owned());
-    let list = List { format: FORMAT, time_us, copy, database, files: files.collect() };
+    let list = List { format: FORMAT, time_us, copy, database, files };
     put_list(place, number, &list).await?;
-    let large = found.into_iter().zip(parts).filter(|(file, _)| file.stamp.0 >= PART_BYTES);
-    let files = large.map(|(file, parts)| (file.name, (file.stamp, parts))).collect();
-    *stored = Stored { number, files };
     clean(place, number, &list).await.map_err(|error| {
         error.note("the new backup is stored, but parts of earlier ones could not be deleted")
-    })
+    })?;
+    Ok(number)
 }
 
 /// A random text for names.
@@ -316,52 +264,4 @@ async fn clean(place: &Place, number: u64, list: &List) -> Result<()> {
         .buffer_unordered(PARTS_AT_ONCE)
         .try_collect()
         .await
-}
-
-/// The files of a backup folder, in order.
-#[allow(clippy::disallowed_methods, reason = "a backup folder, whose files are sent as they are")]
-fn files(folder: &Path) -> Result<Vec<FoundFile>> {
-    let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
-    while let Some(dir) = folders.pop() {
-        let failed = |error| Error::storage("list", &dir, error);
-        for entry in read_dir(&dir).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            let metadata = entry.metadata().map_err(failed)?;
-            let (path, own_name) = (entry.path(), entry.file_name());
-            if metadata.is_dir() {
-                folders.push(path);
-            } else if own_name != "LOCK" && !own_name.to_string_lossy().ends_with(".tmp") {
-                let inner = path.strip_prefix(folder).unwrap_or(&path).components();
-                let inner: Vec<_> = inner.map(|it| it.as_os_str().to_string_lossy()).collect();
-                let stamp = (metadata.len(), metadata.modified().map_err(failed)?);
-                found.push(FoundFile { name: inner.join("/"), path, stamp });
-            }
-        }
-    }
-    found.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(found)
-}
-
-/// The ranges of which a file consists.
-fn ranges(file: usize, found: &FoundFile) -> impl Iterator<Item = Range> + use<> {
-    let (path, length) = (found.path.clone(), found.stamp.0);
-    (0..length).step_by(PART_BYTES as usize).map(move |offset| {
-        let bytes = PART_BYTES.min(length - offset);
-        Range { file, path: path.clone(), offset, bytes }
-    })
-}
-
-/// Returns the content of a range, and its hash.
-#[allow(clippy::disallowed_methods, reason = "a backup folder, whose files are sent as they are")]
-fn read_range(range: &Range) -> Result<(Bytes, String)> {
-    let read = || {
-        let mut file = File::open(&range.path)?;
-        file.seek(SeekFrom::Start(range.offset))?;
-        let mut bytes = vec![0; range.bytes as usize];
-        file.read_exact(&mut bytes).map(|()| {
-            let sha256 = sha256(&bytes);
-            (Bytes::from(bytes), sha256)
-        })
-    };
-    read().map_err(|error| Error::storage("read", &range.path, error))
 }

@@ -30,9 +30,8 @@ use tokio::time::sleep;
 
 use crate::config::BackupSettings;
 use crate::running::Running;
-use bucket::Stored;
-use plan::Plan;
 pub use plan::folder_of;
+use plan::{Plan, Stored};
 
 /// How often the schedule is looked at.
 const LOOK: Duration = Duration::from_secs(1);

@@ -6,8 +6,9 @@
 //! ```text
 //!   <backup.copy>/id        identifies the copy in the bucket
 //!   <backup.copy>/current   the backup folder
-//!   <backup.copy>/incoming  the last backup of another node, while it is fetched
 //! ```
+//!
+//! The bucket decides what the last backup is. A copy that differs from it is reset to it before the engine continues.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::bucket::{self, Source, Stored};
+use super::bucket::{self, List, Source, Sums};
 use super::schedule::Schedule;
 use crate::config::BackupSettings;
 
@@ -35,8 +36,9 @@ const CLAIM_US: i64 = 600 * 1_000_000;
 const CLAIM_AGAIN: Duration = Duration::from_secs(120);
 /// The object with the claim.
 const CLAIM: &str = "running";
-/// Folders in the local copy.
+/// The backup folder in the local copy.
 const CURRENT: &str = "current";
+/// A folder in the local copy that an interrupted run of an earlier version can have left.
 const INCOMING: &str = "incoming";
 
 /// Scheduled backups as the settings describe them.
@@ -52,6 +54,14 @@ pub struct Plan {
 enum Target {
     Folder(PathBuf),
     Bucket { place: Place, copy: PathBuf },
+}
+
+/// What this process knows about the local copy, so that unchanged files are not read again.
+#[derive(Debug, Default)]
+pub struct Stored {
+    /// The number of the backup that the copy equals, or continues if storing the next one has failed.
+    number: u64,
+    sums: Option<Sums>,
 }
 
 /// The node that makes a backup now.
@@ -84,7 +94,8 @@ impl Plan {
     /// Backups in `place`, as if it were a bucket.
     #[cfg(test)]
     pub fn for_test(place: Place, copy: PathBuf) -> Plan {
-        let (schedule, keep) = (Schedule::Every(3_600_000_000), Keep::default());
+        let (schedule, keep) =
+            (Schedule::Every(3_600_000_000), Keep { last: 1000, ..Keep::default() });
         Plan { schedule, keep, target: Target::Bucket { place, copy } }
     }
 
@@ -145,27 +156,27 @@ impl Plan {
     ) -> Result<(BackupReport, i64)> {
         let current = copy.join(CURRENT);
         let database_id = database_id(database);
-        let last = bucket::newest_of(place, &database_id).await?;
-        let is_usable = match last {
-            None => true,
-            Some((_, list)) => {
-                let (id, dir) = (id.to_owned(), current.clone());
-                blocking(move || Ok(list.copy == id && list.is_in(&dir))).await?
-            }
-        };
-        if !is_usable {
-            // Another node has stored the last backup, or files of the copy were lost. The earlier states must remain.
-            let incoming = copy.join(INCOMING);
-            let old = [current.clone(), incoming.clone()];
-            blocking(move || old.iter().try_for_each(|dir| remove(dir))).await?;
-            bucket::fetch(place, &incoming).await?;
-            let to = current.clone();
-            blocking(move || rename(&incoming, &to)).await?;
+        loop {
+            let last = bucket::newest_of(place, &database_id).await?;
+            let number = last.as_ref().map_or(0, |(number, _)| *number);
+            // Without a backup in the bucket, a known copy still has the earlier states.
+            let is_current = last
+                .as_ref()
+                .is_none_or(|(number, list)| *number == stored.number && list.copy == id);
+            let known = stored.sums.take().filter(|_| is_current);
+            let checked = prepare(place, copy, last.map(|(_, list)| list), known).await?;
+            let (report, time_us) = self.back_up(database, &current).await?;
+            let dir = current.clone();
+            // The second round knows nothing and reads all files, so there is no third one.
+            let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
+            let (folder, database) = (current.as_path(), database_id.as_str());
+            let source = Source { folder, sums: &sums, copy: id, database, time_us };
+            let done = bucket::store(place, source).await;
+            let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
+            let number = *done.as_ref().unwrap_or(&number);
+            *stored = Stored { number, sums: (!is_damaged).then_some(sums) };
+            return done.map(|_| (report, time_us));
         }
-        let (report, time_us) = self.back_up(database, &current).await?;
-        let source = Source { folder: &current, copy: id, database: &database_id, time_us };
-        bucket::store(place, source, stored).await?;
-        Ok((report, time_us))
     }
 
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
@@ -178,6 +189,45 @@ impl Plan {
         })
         .await
     }
+}
+
+/// Makes sure that the local copy has the content `known`, or else that of the last backup. Returns its hashes.
+async fn prepare(
+    place: &Place,
+    copy: &Path,
+    last: Option<List>,
+    known: Option<Sums>,
+) -> Result<Sums> {
+    let (current, incoming) = (copy.join(CURRENT), copy.join(INCOMING));
+    blocking(move || remove(&incoming)).await?;
+    let check = |sums: Sums| {
+        let dir = current.clone();
+        blocking(move || sums.check(&dir))
+    };
+    if let Some(expected) = known.or_else(|| last.as_ref().map(Sums::of))
+        && let Some(checked) = check(expected).await?
+    {
+        return Ok(checked);
+    }
+    let Some(list) = last else {
+        // There is nothing to compare the copy with, so the engine writes it again.
+        let dir = current.clone();
+        return blocking(move || remove(&dir)).await.map(|()| Sums::default());
+    };
+    // The copy is damaged, a run was interrupted, or another node has stored the last backup.
+    tracing::info!(copy = %copy.display(), "the local copy differs from the last backup and is reset to it");
+    let expected = Sums::of(&list);
+    bucket::reset(place, list, &current).await.map_err(|error| match error.code() {
+        Code::Corrupt => {
+            error.note("the local copy lacks this part too; set backup.place to a new prefix")
+        }
+        _ => error,
+    })?;
+    let changed = || {
+        let detail = format!("{place}: the backup or its local copy has changed meanwhile");
+        Error::new(Code::Unavailable, detail)
+    };
+    check(expected).await?.ok_or_else(changed)
 }
 
 /// The folder with an address like `file:///path`. `None` for other addresses.
@@ -298,11 +348,6 @@ fn remove(dir: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-#[allow(clippy::disallowed_methods, reason = "the folder of a backup, not the database's")]
-fn rename(from: &Path, to: &Path) -> Result<()> {
-    std::fs::rename(from, to).map_err(|error| Error::storage("rename", from, error))
 }
 
 /// Runs `work` on a thread that may wait for a disk.

@@ -13,6 +13,8 @@ use tempfile::TempDir;
 
 use super::*;
 
+mod damage;
+
 struct Setup {
     dir: TempDir,
     db: Db,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
+use super::sums::{self, Sum};
 use super::{List, PARTS_AT_ONCE, Part, StoredFile, changed, damaged, lists, newest, sha256};
 use crate::backups::plan::blocking;
 
@@ -32,19 +33,44 @@ struct Received<'a> {
 
 /// Writes the files of the newest backup into the new folder `folder`.
 pub async fn fetch(place: &Place, folder: &Path) -> Result<()> {
-    let mut received = Received { folder, files: HashMap::new(), last: None };
-    loop {
-        let Err(error) = received.update(place).await else { return Ok(()) };
-        // Before the first part, the address or the network may be wrong.
-        let can_continue = received.last.is_some_and(|last| last.elapsed() < PATIENCE);
-        if error.code() != Code::Unavailable || !can_continue {
-            return Err(error);
-        }
-        sleep(PAUSE).await;
-    }
+    Received { folder, files: HashMap::new(), last: None }.complete(place).await
+}
+
+/// Changes the local copy in `folder` into the newest backup, whose list is `list`. Only the parts from the first difference
+/// of each file on are received.
+pub async fn reset(place: &Place, list: List, folder: &Path) -> Result<()> {
+    let root = folder.to_owned();
+    let files = blocking(move || keep_matching(&root, list)).await?;
+    Received { folder, files, last: None }.complete(place).await
+}
+
+/// Cuts each file in `folder` at the first part that differs from `list`. Returns the parts that remain.
+fn keep_matching(folder: &Path, list: List) -> Result<HashMap<String, Vec<Part>>> {
+    let mut listed: HashMap<_, _> = list.files.into_iter().map(|it| (it.path, it.parts)).collect();
+    let kept = sums::files(folder)?.into_iter().map(|file| {
+        let mut parts = listed.remove(&file.name).unwrap_or_default();
+        parts.truncate(file.matching(&parts.iter().map(Sum::from).collect::<Vec<_>>())?);
+        let cut = open(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
+        cut.sync_all().map_err(|error| Error::storage("sync", &file.path, error))?;
+        Ok((file.name, parts))
+    });
+    kept.collect()
 }
 
 impl Received<'_> {
+    /// Repeats [`Received::update`] while the storage fails or the backup is replaced.
+    async fn complete(mut self, place: &Place) -> Result<()> {
+        loop {
+            let Err(error) = self.update(place).await else { return Ok(()) };
+            // Before the first part, the address or the network may be wrong.
+            let can_continue = self.last.is_some_and(|last| last.elapsed() < PATIENCE);
+            if error.code() != Code::Unavailable || !can_continue {
+                return Err(error);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
     /// Changes the files into those of the newest backup.
     async fn update(&mut self, place: &Place) -> Result<()> {
         let Some((number, List { files, .. })) = newest(place).await? else {

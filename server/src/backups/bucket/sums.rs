@@ -1,0 +1,189 @@
+//! The hashes of the files of the local copy, which keep damage in the copy out of the bucket.
+//!
+//! ```text
+//!   check: the copy is as it was left ─▶ the engine extends it ─▶ update: hashes of changed files ─▶ parts are sent
+//! ```
+//!
+//! The engine verifies only the blocks that it adds. All other bytes must have the hashes of the last backup before a new hash
+//! is computed over them. Large files that do not change are not read, and their parts in the bucket remain.
+#![allow(clippy::disallowed_methods, reason = "a backup folder, whose files are sent as they are")]
+
+use std::collections::BTreeMap;
+use std::fs::{File, read_dir};
+use std::io::{ErrorKind, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use blockdb::{Error, Result};
+use bytes::Bytes;
+
+use super::{List, PART_BYTES, Part, sha256};
+
+/// Length and time of the last change of a file. If both are the same, a large file is taken for unchanged.
+type Stamp = (u64, SystemTime);
+
+/// The expected content of a backup folder.
+#[derive(Clone, Debug, Default)]
+pub struct Sums {
+    /// By the path in the folder, with `/`.
+    files: BTreeMap<String, FileSums>,
+}
+
+#[derive(Clone, Debug)]
+struct FileSums {
+    parts: Vec<Sum>,
+    /// `None` if this process has not read the file.
+    stamp: Option<Stamp>,
+    /// Whether the file is large, and the last backup has not changed it. [`Sums::check`] does not read such files.
+    is_settled: bool,
+}
+
+/// Length and hash of a part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Sum {
+    pub bytes: u64,
+    pub sha256: String,
+}
+
+/// A file of a backup folder.
+#[derive(Debug)]
+pub(super) struct FoundFile {
+    /// Its path in the backup folder, with `/`.
+    pub name: String,
+    pub path: PathBuf,
+    stamp: Stamp,
+}
+
+impl From<&Part> for Sum {
+    fn from(part: &Part) -> Sum {
+        Sum { bytes: part.bytes, sha256: part.sha256.clone() }
+    }
+}
+
+impl Sums {
+    /// The content of the backup with this list.
+    pub fn of(list: &List) -> Sums {
+        let files = list.files.iter().map(|file| {
+            let parts = file.parts.iter().map(Sum::from).collect();
+            (file.path.clone(), FileSums { parts, stamp: None, is_settled: false })
+        });
+        Sums { files: files.collect() }
+    }
+
+    /// The paths and parts of all files, in order.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&String, &[Sum])> {
+        self.files.iter().map(|(name, file)| (name, file.parts.as_slice()))
+    }
+
+    /// Compares `folder` with these hashes. `None` if a file differs, is missing or is not expected.
+    pub fn check(mut self, folder: &Path) -> Result<Option<Sums>> {
+        let found = files(folder)?;
+        if found.len() != self.files.len() {
+            return Ok(None);
+        }
+        for file in found {
+            let Some(known) = self.files.get_mut(&file.name) else { return Ok(None) };
+            if known.is_settled && known.stamp == Some(file.stamp) {
+                continue;
+            }
+            let length: u64 = known.parts.iter().map(|part| part.bytes).sum();
+            if length != file.stamp.0 || file.matching(&known.parts)? < known.parts.len() {
+                return Ok(None);
+            }
+            (known.stamp, known.is_settled) = (Some(file.stamp), false);
+        }
+        Ok(Some(self))
+    }
+
+    /// Returns the hashes of `folder` after the engine has extended it. `None` if a file that [`Sums::check`] has not read no
+    /// longer begins with its earlier content. The cause can be an erasure, or damage.
+    pub fn update(mut self, folder: &Path) -> Result<Option<Sums>> {
+        let mut next = Sums::default();
+        for file in files(folder)? {
+            let (stamp, is_large) = (Some(file.stamp), file.stamp.0 >= PART_BYTES);
+            let sums = match self.files.remove(&file.name) {
+                Some(known) if is_large && known.stamp == stamp => {
+                    FileSums { is_settled: true, ..known }
+                }
+                Some(known)
+                    if known.is_settled && file.matching(&known.parts)? < known.parts.len() =>
+                {
+                    return Ok(None);
+                }
+                _ => FileSums { parts: file.parts()?, stamp, is_settled: false },
+            };
+            next.files.insert(file.name, sums);
+        }
+        Ok(Some(next))
+    }
+}
+
+impl FoundFile {
+    /// The number of `parts` with which the file begins.
+    pub fn matching(&self, parts: &[Sum]) -> Result<usize> {
+        let mut offset = 0;
+        for (index, part) in parts.iter().enumerate() {
+            let is_within = part.bytes <= (self.stamp.0 - offset).min(PART_BYTES);
+            if !is_within || sha256(&read(&self.path, offset, part.bytes)?) != part.sha256 {
+                return Ok(index);
+            }
+            offset += part.bytes;
+        }
+        Ok(parts.len())
+    }
+
+    /// Cuts the file into parts.
+    fn parts(&self) -> Result<Vec<Sum>> {
+        let length = self.stamp.0;
+        let parts = (0..length).step_by(PART_BYTES as usize).map(|offset| {
+            let bytes = PART_BYTES.min(length - offset);
+            Ok(Sum { bytes, sha256: sha256(&read(&self.path, offset, bytes)?) })
+        });
+        parts.collect()
+    }
+}
+
+/// The files of a backup folder. A missing folder has none.
+pub(super) fn files(folder: &Path) -> Result<Vec<FoundFile>> {
+    let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+    while let Some(dir) = folders.pop() {
+        let failed = |error| Error::storage("list", &dir, error);
+        let entries = match read_dir(&dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound && dir == folder => break,
+            entries => entries.map_err(failed)?,
+        };
+        for entry in entries {
+            let entry = entry.map_err(failed)?;
+            let metadata = entry.metadata().map_err(failed)?;
+            let (path, own_name) = (entry.path(), entry.file_name());
+            if metadata.is_dir() {
+                folders.push(path);
+            } else if own_name != "LOCK" && !own_name.to_string_lossy().ends_with(".tmp") {
+                let inner = path.strip_prefix(folder).unwrap_or(&path).components();
+                let inner: Vec<_> = inner.map(|it| it.as_os_str().to_string_lossy()).collect();
+                let stamp = (metadata.len(), metadata.modified().map_err(failed)?);
+                found.push(FoundFile { name: inner.join("/"), path, stamp });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the content of a part. `corrupt` if the file has changed since its hashes were computed.
+pub(super) fn read_part(path: &Path, offset: u64, sum: &Sum) -> Result<Bytes> {
+    let bytes = read(path, offset, sum.bytes)?;
+    match sha256(&bytes) == sum.sha256 {
+        true => Ok(Bytes::from(bytes)),
+        false => Err(Error::corrupt(path, offset, "the local copy differs from its hash")),
+    }
+}
+
+fn read(path: &Path, offset: u64, length: u64) -> Result<Vec<u8>> {
+    let read = || {
+        let mut file = File::open(path)?;
+        file.seek(SeekFrom::Start(offset))?;
+        let mut bytes = vec![0; length as usize];
+        file.read_exact(&mut bytes).map(|()| bytes)
+    };
+    read().map_err(|error| Error::storage("read", path, error))
+}
