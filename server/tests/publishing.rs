@@ -70,6 +70,25 @@ fn each_new_checkpoint_is_copied_and_stays() {
 }
 
 #[test]
+fn new_records_are_published_although_no_client_requests_a_checkpoint() {
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let place = dir.path().join("audit");
+    let db = Db::open(dir.path().join("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let server = serve(&runtime, &db, &place);
+    events.insert(("e-1", doc! { "n": 1 })).unwrap();
+    let (seq, begin) = (events.get("e-1").unwrap().unwrap().seq, Instant::now());
+    let latest = place.join(events.origin().unwrap()).join("latest");
+    wait_until("the record was not published", || {
+        let note = std::fs::read_to_string(&latest).unwrap_or_default();
+        note.lines().nth(1).is_some_and(|size| size.parse::<u64>().unwrap() > seq)
+    });
+    // The engine alone signs after a minute.
+    assert!(begin.elapsed() < Duration::from_secs(30));
+    runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
 fn a_place_that_fails_is_counted_and_delays_no_write() {
     let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let file = dir.path().join("file");

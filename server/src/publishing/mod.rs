@@ -1,7 +1,8 @@
 //! Copies signed checkpoints to a place outside of the server, where the owner of the signing key cannot change them.
 //!
-//! Nothing waits for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of a
-//! cluster publishes.
+//! Each round first signs the logs that have new blocks, because the engine alone does so only every minute. Nothing waits
+//! for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of a cluster
+//! publishes.
 
 mod standing;
 
@@ -74,9 +75,13 @@ pub async fn run(running: Arc<Running>) {
     }
 }
 
-/// Publishes the newest checkpoint of each collection that has a new one.
+/// Signs the logs with new blocks, and publishes the newest checkpoint of each collection that has a new one.
 async fn round(running: &Running, place: &Place, sent: &mut Sent) {
     let db = &running.app.db;
+    if let Err(error) = sign(db.clone()).await {
+        // Checkpoints that were signed before are still copied.
+        tracing::warn!(%error, "new blocks cannot be signed for publishing");
+    }
     let due = changed(db, sent);
     if due.is_empty() {
         return running.published.note_complete();
@@ -108,6 +113,14 @@ async fn round(running: &Running, place: &Place, sent: &mut Sent) {
     if is_complete {
         running.published.note_complete();
     }
+}
+
+async fn sign(db: Db) -> Result<()> {
+    let signed = spawn_blocking(move || {
+        let shard = &db.database().shard;
+        shard.signing.sign_unsigned(shard, u64::MAX)
+    });
+    signed.await.map_err(|_| Error::new(Code::Internal, "signing the logs panicked"))?
 }
 
 /// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
