@@ -14,6 +14,8 @@ mod play;
 mod scenario;
 mod shell;
 
+#[path = "cluster/backups.rs"]
+mod backups;
 #[path = "cluster/conformance.rs"]
 mod conformance;
 #[path = "cluster/copying.rs"]

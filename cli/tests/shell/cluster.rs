@@ -32,6 +32,8 @@ pub struct Cluster {
     certs: Option<PathBuf>,
     /// Options for connections with the rights of an operator.
     pub options: ConnectOptions,
+    /// Environment variables of the nodes that start from now on.
+    pub variables: Vec<(&'static str, String)>,
 }
 
 /// Finds ports that are free now. Each port is returned only once, because another cluster of this process may need it
@@ -84,7 +86,8 @@ impl Cluster {
         let addresses = (1..).zip(ports.into_iter().take(3)).collect();
         let running = BTreeMap::new();
         let (folder, certs) = (folder.to_owned(), certs.map(Path::to_owned));
-        let mut cluster = Cluster { folder, addresses, running, key, certs, options };
+        let variables = Vec::new();
+        let mut cluster = Cluster { folder, addresses, running, key, certs, options, variables };
         (1..=3).for_each(|node| cluster.start_node(node));
         cluster
     }
@@ -96,8 +99,14 @@ impl Cluster {
         if let Some(certs) = &self.certs {
             arguments.extend(["--auth", "--certs", certs.to_str().unwrap()]);
         }
-        let server = Server::start_with(&folder, &arguments);
+        let variables = self.variables.iter().map(|(name, value)| (*name, value.as_str()));
+        let server = Server::start_in(&folder, &arguments, &variables.collect::<Vec<_>>());
         self.running.insert(node, server);
+    }
+
+    /// The log of a running node.
+    pub fn log(&self, node: u64) -> String {
+        self.running[&node].log()
     }
 
     /// Kills a node with SIGKILL.
