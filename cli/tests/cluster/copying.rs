@@ -11,6 +11,7 @@ use blockdb::cluster::receiving::ReceivingFolder;
 use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote, founding};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
 use blockdb_proto::cluster as wire;
+use blockdb_server::cluster::{Question, ask};
 
 use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, free_ports};
@@ -65,6 +66,26 @@ fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
     (0..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
+    check_stopped_folders(&shell);
+}
+
+#[test]
+fn a_node_that_has_led_before_stores_the_last_signatures_when_it_stops() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::start(&shell.path(""), |db| {
+        db.create_collection("events", CollectionOptions::new()).unwrap();
+    });
+    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    events.insert(("0", doc! {})).unwrap();
+    events.checkpoint().unwrap();
+    ask(&cluster.url(cluster.leader()), Question::TransferLead(None)).unwrap();
+    (1..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
+    cluster.terminate();
+    check_stopped_folders(&shell);
+}
+
+/// Checks that each of three nodes has the records 0 to 4, and a signed checkpoint with all of them.
+fn check_stopped_folders(shell: &Shell) {
     for node in 1..=3 {
         let db = Options::new().read_only(true).open(shell.path(&format!("node-{node}/data")));
         let db = db.unwrap();

@@ -303,7 +303,7 @@ pub(super) fn silent_ms(metrics: &Metrics, number: NodeId) -> Option<u64> {
     Some((TypeConfig::now() - **last).as_millis() as u64)
 }
 
-fn is_heard(metrics: &Metrics, number: NodeId) -> bool {
+pub(super) fn is_heard(metrics: &Metrics, number: NodeId) -> bool {
     metrics.id == number
         || silent_ms(metrics, number).is_some_and(|ms| u128::from(ms) < SILENT.as_millis())
 }

@@ -60,6 +60,7 @@ mod log_store;
 mod log_writer;
 pub mod members;
 mod missing;
+pub mod parting;
 pub mod peer;
 mod piggyback;
 mod raft_log;

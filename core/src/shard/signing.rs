@@ -10,6 +10,7 @@
 //! is computed, have no checksums. And the tree must contain the last signed one, so that a history that was rewritten
 //! while the database was closed is not signed.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -130,8 +131,12 @@ impl Signing {
     /// Signs checkpoints of all waiting collections, until `deadline_us`. If the key is not available now, they continue to
     /// wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of all others.
     pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        let waiting: Vec<CollectionId> = {
+            // Another thread removes collections from the list before their signatures are logged. Wait for its result.
+            let _turn = self.turn.lock();
+            shard.sealer.unsigned.lock().keys().copied().collect()
+        };
         let state = shard.snapshot();
-        let waiting: Vec<CollectionId> = shard.sealer.unsigned.lock().keys().copied().collect();
         let end = |view: &View| view.core.check_end();
         let ids = self.without_damaged(shard, &state, waiting, &end)?;
         let at_once = if deadline_us == u64::MAX { usize::MAX } else { SIGNED_AT_CLOSE };
@@ -185,7 +190,7 @@ impl Signing {
     }
 
     /// Stores the checkpoints that the leader has signed, so that the folder of this replica contains them. Stops at
-    /// `deadline_us`, in monotonic microseconds. Returns the number of collections whose last blocks are not signed.
+    /// `deadline_us`, in monotonic microseconds. Returns the number of collections whose last records are not signed.
     pub fn store_agreed_notes(&self, shard: &Shard, deadline_us: u64) -> Result<usize> {
         if self.signer().is_none() {
             return Ok(0);
@@ -198,11 +203,20 @@ impl Signing {
             let end_seq = view.core.ledger.position().end_seq;
             let is_signed = view.signed.is_some_and(|signed| signed.size == end_seq);
             let is_late = shard.env.host.clock.monotonic_us() > deadline_us;
-            if is_signed && !is_late && self.note_of(shard, view)?.is_some() {
+            if !is_signed || is_late {
+                continue;
+            }
+            if view.core.note.load().as_ref().is_some_and(|note| Some(note.signed) != view.signed) {
+                // The note is an earlier one, for example from the time when this node led.
+                view.core.note.store(None);
+            }
+            if self.note_of(shard, view)?.is_some() {
                 shard.sealer.unsigned.lock().remove(&id);
             }
         }
-        Ok(shard.sealer.unsigned.lock().len())
+        let mut left: BTreeSet<CollectionId> = state.unsealed().into_iter().collect();
+        left.extend(shard.sealer.unsigned.lock().keys());
+        Ok(left.len())
     }
 
     /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries again.

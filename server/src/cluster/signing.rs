@@ -3,23 +3,35 @@
 
 use std::time::Duration;
 
+use blockdb::cluster::parting;
 use blockdb::{Code, Error, Result};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, LOOK};
 
-/// Time limit for all steps. All nodes may be stopping at the same time, and then too few are left for an agreement.
+/// Time limit for the agreement, and for storing the signatures. All nodes may be stopping at the same time, and then too few
+/// are left for an agreement.
 const WITHIN: Duration = Duration::from_secs(1);
+/// How long the leader waits for the other nodes to learn the result. Some of them may have stopped, and clients wait for
+/// the next leader meanwhile.
+const ANNOUNCED_WITHIN: Duration = Duration::from_millis(250);
 
 impl Cluster {
     /// Signs all logs if a majority of the nodes runs, and stores the signatures in the folder of this node.
     pub async fn sign_logs(&self) {
-        let failure = match timeout(WITHIN, self.try_to_sign()).await {
-            Ok(Ok(0)) => return,
-            Ok(Ok(left)) => format!("{left} logs are left"),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no result within {} s", WITHIN.as_secs()),
+        let agreed = within(WITHIN, self.agree()).await;
+        if self.database.shard.leads()
+            && let Err(error) =
+                within(ANNOUNCED_WITHIN, parting::announce_committed(&self.node)).await
+        {
+            tracing::debug!(%error, "not all nodes have confirmed the last signatures");
+        }
+        // Also without an agreement: a leader that has just stopped has signed the logs before.
+        let failure = match (within(WITHIN, self.store_notes()).await, agreed) {
+            (Ok(0), _) => return,
+            (Err(error), _) | (_, Err(error)) => error.to_string(),
+            (Ok(left), Ok(())) => format!("{left} logs are left"),
         };
         tracing::warn!(
             failure,
@@ -27,30 +39,36 @@ impl Cluster {
         );
     }
 
-    /// Returns the number of logs whose signatures this node has not stored.
-    async fn try_to_sign(&self) -> Result<usize> {
-        let deadline_us = {
-            let clock = &self.database.shard.env.host.clock;
-            clock.monotonic_us() + WITHIN.as_micros() as u64
-        };
+    /// Lets the leader sign all logs, and waits until this node has applied the entry with the signatures.
+    async fn agree(&self) -> Result<()> {
         let database = self.database.clone();
         if database.shard.leads() {
             let signed = spawn_blocking(move || database.shard.signing.sign_all(&database.shard));
-            return signed.await.map_err(panicked)?.map(|_| 0);
+            return signed.await.map_err(panicked)?.map(drop);
         }
-        if let Ok((_, leader)) = self.way.leader()
-            && let Ok(applied) = leader.sign_logs().await
-        {
-            while self.applied() < applied {
-                sleep(LOOK).await;
-            }
+        let (_, leader) = self.way.leader()?;
+        let applied = leader.sign_logs().await?;
+        while self.applied() < applied {
+            sleep(LOOK).await;
         }
-        // If the leader has just stopped, it has signed the logs before.
+        Ok(())
+    }
+
+    /// Returns the number of logs whose signatures this node has not stored.
+    async fn store_notes(&self) -> Result<usize> {
+        let database = self.database.clone();
+        let deadline_us = database.shard.env.host.clock.monotonic_us() + WITHIN.as_micros() as u64;
+        parting::apply_committed(&self.node).await;
         let stored = spawn_blocking(move || {
             database.shard.signing.store_agreed_notes(&database.shard, deadline_us)
         });
         stored.await.map_err(panicked)?
     }
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::new(Code::Unavailable, format!("no result within {limit:?}"));
+    timeout(limit, step).await.map_err(late)?
 }
 
 fn panicked(_: tokio::task::JoinError) -> Error {
