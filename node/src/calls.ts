@@ -16,6 +16,7 @@ import {
   type Waiting,
   written,
 } from './line.js'
+import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
@@ -277,10 +278,11 @@ export class Feed<T> implements AsyncIterableIterator<T> {
 async function insertMany(
   asked: Request,
   items: Iterable<unknown> | AsyncIterable<unknown>,
+  model?: Model<object>,
 ): Promise<BulkResult> {
   checkSource(items, Symbol.iterator, Symbol.asyncIterator)
   const { signal, onError } = asked.options ?? {}
-  const pieces = new Pieces(onError === 'skip')
+  const pieces = new Pieces(onError === 'skip', model)
   const handle = await hold(asked, itself)
   const give = async (request: Written) => {
     try {

@@ -171,9 +171,12 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     options: Options,
   ): Found<M, Record<D>> {
     const request = (limit?: number) => this.#request(operation, () => args(limit), options)
-    // A part of a document has no model.
-    const read = options['fields'] === undefined ? this.#read : readRecord<D>
-    return this.#line.found(request, read as Reads<Record<D>>)
+    return this.#line.found(request, this.#reader(options))
+  }
+
+  /** Returns the function that reads the records of a query. A part of a document has no model. */
+  #reader(options: Options): Reads<Record<D>> {
+    return (options['fields'] === undefined ? this.#read : readRecord<D>) as Reads<Record<D>>
   }
 
   /**
@@ -278,7 +281,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
       },
       options,
     )
-    return this.#line.insertMany(request, items)
+    return this.#line.insertMany(request, items, this.#model)
   }
 
   /** Returns the newest revision of a key, or the given one; `null` if it does not exist. */
@@ -331,7 +334,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
   ): Answer<M, Page<D>> {
     const read = (answer: Reader) => {
       const nextCursor = answer.value() as string | null
-      return { records: readAll(this.#read as Reads<Record<D>>)(answer), nextCursor }
+      return { records: readAll(this.#reader(options))(answer), nextCursor }
     }
     return this.#ask(
       'page',

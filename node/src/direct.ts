@@ -12,6 +12,7 @@ import {
   type Request,
   written,
 } from './line.js'
+import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
@@ -134,9 +135,9 @@ export class DirectFeed<T> implements IterableIterator<T> {
   }
 }
 
-function insertMany(asked: Request, items: Iterable<unknown>): BulkResult {
+function insertMany(asked: Request, items: Iterable<unknown>, model?: Model<object>): BulkResult {
   checkSource(items, Symbol.iterator)
-  const pieces = new Pieces(asked.options?.['onError'] === 'skip')
+  const pieces = new Pieces(asked.options?.['onError'] === 'skip', model)
   const handle = carryOut(asked) as Handle
   const give = (request: Written) => {
     try {

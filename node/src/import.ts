@@ -3,6 +3,7 @@
 
 import { BlockDBError, invalid } from './errors.js'
 import { keyOf } from './arguments.js'
+import { documentOf, type Model } from './models.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import { readInfo } from './info.js'
@@ -19,9 +20,9 @@ export function checkSource(items: unknown, ...ways: symbol[]): void {
 }
 
 /**
- * Encodes chunks of items. An item that cannot be encoded, such as a `Map` or a `NaN`, is replaced by one with an
- * empty key, which the engine rejects. So only the engine counts the items and decides about their batch. In its
- * result, the error of such an item is replaced by the original one.
+ * Encodes chunks of items. An item that cannot be encoded, such as a `Map` or a `NaN`, or that its model refuses, is
+ * replaced by one with an empty key, which the engine rejects. So only the engine counts the items and decides about
+ * their batch. In its result, the error of such an item is replaced by the original one.
  */
 export class Pieces {
   /** Whether no more items are needed, because one was rejected and the insert stops there. */
@@ -31,11 +32,13 @@ export class Pieces {
   readonly #writer = new Writer()
   readonly #refused = new Map<number, BlockDBError>()
   readonly #skips: boolean
+  readonly #model: Model<object> | undefined
   #count = 0
   #inPiece = 0
 
-  constructor(skips: boolean) {
+  constructor(skips: boolean, model: Model<object> | undefined) {
     this.#skips = skips
+    this.#model = model
     this.#begin()
   }
 
@@ -49,7 +52,9 @@ export class Pieces {
     const start = this.#writer.length
     try {
       const [key, document] = Array.isArray(item) ? item : [undefined, item]
-      this.#writer.put(key === undefined ? key : keyOf(key)).put(new Encoded(document))
+      this.#writer
+        .put(key === undefined ? key : keyOf(key))
+        .put(new Encoded(this.#parsed(document)))
     } catch (error) {
       if (!(error instanceof BlockDBError)) throw error
       this.#writer.cut(start)
@@ -60,6 +65,16 @@ export class Pieces {
     this.#count++
     this.#inPiece++
     return this.#inPiece === PIECE_ITEMS || this.#writer.length >= PIECE_BYTES
+  }
+
+  /** Returns the document as its model defines it. A refusal becomes the error of this item. */
+  #parsed(document: object): object {
+    try {
+      return documentOf(this.#model, document)
+    } catch (error) {
+      const reason = error instanceof Error ? error.message : String(error)
+      throw invalid(`the model refuses the document: ${reason}`)
+    }
   }
 
   /**

@@ -4,6 +4,7 @@
 import type { Feed, Results } from './calls.js'
 import type { DirectFeed, DirectResults } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
+import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
 import type { BulkResult, Record } from './records.js'
@@ -64,7 +65,11 @@ export interface Line<M extends Mode> {
   /** Returns a feed of future events. */
   following<T>(request: Request, read: (answer: Reader) => T): Following<M, T>
   /** Passes documents to the bulk insert started by the request. */
-  insertMany(request: Request, items: Source<M, unknown>): Answer<M, BulkResult>
+  insertMany(
+    request: Request,
+    items: Source<M, unknown>,
+    model?: Model<object>,
+  ): Answer<M, BulkResult>
   /** Runs `body` in a transaction, and retries after conflicts. */
   transact<T>(
     begin: () => Answer<M, Transaction<M>>,

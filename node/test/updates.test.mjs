@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { open } from 'blockdb'
 import * as sync from 'blockdb/sync'
+import { z } from 'zod'
 import { folder } from './support/after.mjs'
 
 test('concurrent updates take turns and run their function once', async t => {
@@ -46,3 +47,27 @@ test('a model checks and completes documents', async t => {
   assert.deepEqual(users.find({}, { fields: 'role' }).all()[0].document, {})
   db.close()
 })
+
+for (const [name, module] of Object.entries({ blockdb: { open }, 'blockdb/sync': sync })) {
+  test(`all writes and reads use a type of zod (${name})`, async t => {
+    const db = await module.open(':memory:')
+    t.after(() => db.close())
+    const User = z.object({ user: z.string(), role: z.string().default('guest') })
+    const stored = await db.createCollection('users', { revisions: true })
+    const users = db.collection('users', User)
+    await assert.rejects(async () => users.insert({ user: 5 }), z.ZodError)
+
+    // A refused item ends a bulk insert like one that breaks a schema: its batch is not stored.
+    const items = [['a', { user: 'ada' }], ['b', { user: 5 }], { user: 'cy', password: 'x' }]
+    const refused = { code: 'invalid_argument', message: /model refuses.*it is item 1,/s }
+    await assert.rejects(async () => users.insertMany(items), refused)
+    assert.equal(await users.count(), 0)
+    const { inserted, errors } = await users.insertMany(items, { onError: 'skip' })
+    assert.deepEqual([inserted, errors.map(error => error.index)], [2, [1]])
+    assert.deepEqual((await stored.findOne({ user: 'cy' })).document, { role: 'guest', user: 'cy' })
+
+    await assert.rejects(async () => users.update('a', it => ({ ...it, role: 5 })), z.ZodError)
+    const { records } = await users.page({ user: 'ada' }, { limit: 1, fields: 'role' })
+    assert.deepEqual(records[0].document, { role: 'guest' })
+  })
+}

@@ -10,6 +10,7 @@ import {
   Timestamp,
 } from 'blockdb'
 import * as sync from 'blockdb/sync'
+import { z } from 'zod'
 
 interface Event {
   user: string
@@ -68,6 +69,10 @@ export async function promises(): Promise<void> {
   events.find({}, { sort: '-amount' })
   // @ts-expect-error the documents have no such field
   events.find({}, { fields: ['user', 'amount'] })
+  const users = db.collection('users', z.object({ name: z.string(), age: z.number().optional() }))
+  ;(await users.findOne({ age: 7 }, { sort: '-name' }))?.document.name.toUpperCase()
+  // @ts-expect-error the type of zod has no such field
+  users.find({ nmae: 'ada' })
   const orders = db.collection<Order>('orders')
   orders.find({ 'customer.city': 'Turku', $or: [{ $key: 'a' }, { 'extra.any': 5 }] })
   orders.find({ 'customer.tags': 'new' }, { sort: ['-customer.city', '$time'], fields: 'lines' })
