@@ -3,7 +3,9 @@
 
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import { constants } from 'node:os'
 import { dirname, join } from 'node:path'
+import { isatty } from 'node:tty'
 import { platforms } from './platform.js'
 
 /** The folders that can contain the program: that of a build in the source tree, and those of the platform packages. */
@@ -34,6 +36,11 @@ if (program === undefined) {
 const child = spawn(program, process.argv.slice(2), { stdio: 'inherit' })
 const signals = ['SIGTERM', 'SIGHUP'] as const
 for (const signal of signals) process.on(signal, () => child.kill(signal))
-// The terminal also sends Ctrl-C to the program, which then ends.
-process.on('SIGINT', () => {})
-child.on('exit', status => process.exit(status ?? 1))
+// A terminal also sends Ctrl-C to the program, and a second signal would end it without waiting for its calls. Process
+// managers and containers send the signal to this process only.
+const hasTerminal = process.platform === 'win32' || [0, 1, 2].some(isatty)
+process.on('SIGINT', () => hasTerminal || child.kill('SIGINT'))
+child.on('exit', (status, signal) => {
+  // Shells report the end by a signal in the same way.
+  process.exit(signal === null ? status : 128 + constants.signals[signal])
+})

@@ -1,7 +1,8 @@
 // Checks the package for tools that read it without running it: bundlers, and TypeScript with older settings.
 
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
@@ -95,3 +96,29 @@ test('the package starts the command', () => {
   const ran = spawnSync(process.execPath, [command, 'serve', '--help'], { encoding: 'utf8' })
   assert.match(ran.stdout, /--listen/, ran.stderr)
 })
+
+for (const signal of ['SIGINT', 'SIGTERM']) {
+  const skip = process.platform === 'win32'
+  test(`the server of the package ends cleanly after ${signal}`, { skip }, async t => {
+    const data = join(await folder(t), 'data')
+    const args = [
+      join(home, 'dist', 'command.js'),
+      '--db',
+      data,
+      'serve',
+      '--listen',
+      '127.0.0.1:0',
+    ]
+    const server = spawn(process.execPath, args, { stdio: ['ignore', 'ignore', 'pipe'] })
+    const ended = once(server, 'exit')
+    t.after(() => server.kill())
+    let log = ''
+    const listens = new Promise(resolve =>
+      server.stderr.on('data', text => /127\.0\.0\.1:[1-9]/.test((log += text)) && resolve()),
+    )
+    await Promise.race([listens, ended])
+    server.kill(signal)
+    assert.deepEqual(await ended, [0, null], log)
+    assert.equal(await readFile(join(data, 'LOCK'), 'utf8'), '')
+  })
+}
