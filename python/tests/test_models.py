@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import TypedDict
 
 import pytest
@@ -23,6 +25,36 @@ class Order:
     note: str | None = None
 
 
+class Level(IntEnum):
+    HIGH = 2
+
+
+@dataclass
+class Discount:
+    percent: int
+
+
+@dataclass
+class Fee:
+    percent: int
+
+
+@dataclass
+class Invoice:
+    lines: tuple[Line, ...]
+    first: tuple[Line, int]
+    gaps: Sequence[Line | None]
+    by_name: Mapping[str, list[Line] | None]
+    changes: list[Line | Discount | str]
+    level: Level
+    reminders: int = field(default=0, init=False)
+
+
+@dataclass
+class Offer:
+    change: Discount | Fee
+
+
 class Note(TypedDict):
     text: str
 
@@ -34,6 +66,23 @@ def test_documents_come_back_as_dataclasses(db: blockdb.Database) -> None:
     # Fields that a newer program has added are ignored.
     db["default"].insert({"user": "bo", "lines": [], "colour": "red"}, key="o-2")
     assert orders["o-2"].document == Order("bo")
+
+
+def test_a_dataclass_comes_back_with_the_types_of_all_its_fields(db: blockdb.Database) -> None:
+    db.create_collection("invoices", revisions=True)
+    invoices, pen = db.collection("invoices", Invoice), Line("pen", 120)
+    changes: list[Line | Discount | str] = [pen, Discount(5), "gift"]
+    invoice = Invoice((pen,), (pen, 1), [None, pen], {"a": [pen], "b": None}, changes, Level.HIGH)
+    invoice.reminders = 2
+    invoices.put("i-1", invoice)
+    found = invoices.update("i-1", lambda it: it).document
+    assert found == invoice and found.level is Level.HIGH
+
+
+def test_classes_with_the_same_fields_are_not_guessed(db: blockdb.Database) -> None:
+    record = db.collection("default", Offer).insert(Offer(Fee(5)))
+    with pytest.raises(blockdb.InvalidArgument, match="Discount or Fee"):
+        _ = record.document
 
 
 def test_typed_dicts_stay_dicts(db: blockdb.Database) -> None:

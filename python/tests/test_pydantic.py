@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pickle
 import uuid
+from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any
 
@@ -21,6 +23,28 @@ class Payment(pydantic.BaseModel):
 class Visit(pydantic.BaseModel):
     id: uuid.UUID
     at: datetime
+
+
+class Basket(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(strict=True, extra="forbid")
+
+    id: uuid.UUID
+    cents: tuple[int, ...]
+    tags: set[str]
+    options: pydantic.Json[dict[str, int]]
+
+    @pydantic.computed_field
+    def total(self) -> int:
+        return sum(self.cents)
+
+
+class Login(pydantic.BaseModel):
+    passwords: list[pydantic.SecretStr]
+
+
+@dataclass
+class Refund:
+    payment: Payment
 
 
 def test_the_schema_of_a_pydantic_model_checks_documents(db: blockdb.Database) -> None:
@@ -58,3 +82,23 @@ def test_values_of_pydantic_are_stored_and_read_by_the_model(db: blockdb.Databas
     record = db.collection("default", Visit).insert(visit)
     assert record.document == visit
     assert dict(record) == {"id": str(visit.id), "at": visit.at}
+
+
+def test_a_strict_model_reads_what_it_has_written(db: blockdb.Database) -> None:
+    given = {"id": uuid.UUID(int=1), "cents": (1, 2), "tags": {"new"}, "options": '{"gift": 1}'}
+    basket = Basket.model_validate(given)
+    record = db.collection("default", Basket).insert(basket)
+    assert record.document == basket
+    assert pickle.loads(pickle.dumps(record)).document == basket
+
+
+def test_a_secret_is_refused_and_not_stored_as_asterisks(db: blockdb.Database) -> None:
+    login = Login(passwords=[pydantic.SecretStr("open sesame")])
+    with pytest.raises(blockdb.InvalidArgument, match="passwords.0.*SecretStr") as raised:
+        db.collection("default", Login).insert(login)
+    assert "sesame" not in str(raised.value)
+
+
+def test_a_dataclass_can_contain_a_pydantic_model(db: blockdb.Database) -> None:
+    refund = Refund(Payment(user="ada", cents=5))
+    assert db.collection("default", Refund).insert(refund).document == refund

@@ -8,22 +8,27 @@ from __future__ import annotations
 import copy
 import dataclasses
 import functools
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Mapping, MutableMapping, MutableSequence, Sequence
 from datetime import datetime
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from enum import Enum
+from types import UnionType
+from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from blockdb.errors import InvalidArgument, NotFound
 
 _T = TypeVar("_T")
+
+_ARRAYS = (list, tuple, Sequence, MutableSequence)
+_OBJECTS = (dict, Mapping, MutableMapping)
 
 
 def reader(model: type[Any] | None) -> Callable[[dict[str, Any]], Any] | None:
     """Returns the function that converts a dict to an object of `model`; `None` for dicts."""
     if model is None or (isinstance(model, type) and issubclass(model, dict)):
         return None
-    validate: Callable[[dict[str, Any]], Any] | None = getattr(model, "model_validate", None)
-    if validate is not None:
-        return validate
+    if hasattr(model, "model_validate"):
+        return functools.partial(_validate, model)
     if isinstance(model, type) and dataclasses.is_dataclass(model):
         return functools.partial(build, model)
     raise InvalidArgument(
@@ -31,10 +36,17 @@ def reader(model: type[Any] | None) -> Callable[[dict[str, Any]], Any] | None:
     )
 
 
+def _validate(model: Any, document: dict[str, Any]) -> Any:
+    """Returns an object of a pydantic model."""
+    # A strict model would refuse what it has written, such as the string of a UUID.
+    return model.model_validate(document, strict=False)
+
+
 def fields(value: Any) -> dict[str, Any] | None:
     """Returns the fields of a pydantic model or a dataclass; `None` for other values."""
     if hasattr(type(value), "model_dump"):
-        stored: dict[str, Any] = _storable(value.model_dump(by_alias=True))
+        # With `round_trip`, the model accepts the result: it has no computed fields, for example.
+        stored: dict[str, Any] = _storable(value.model_dump(by_alias=True, round_trip=True))
         return stored
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
@@ -48,9 +60,12 @@ def _storable(value: Any) -> Any:
     """
     if isinstance(value, dict):
         return {name: _storable(each) for name, each in value.items()}
-    if isinstance(value, (list, tuple)):
+    if isinstance(value, (list, tuple, set, frozenset, deque)):
         return [_storable(each) for each in value]
     if value is None or isinstance(value, (str, int, float, bytes, datetime)):
+        return value
+    if hasattr(value, "get_secret_value"):
+        # pydantic would write asterisks. The caller refuses the value, with the path of its field.
         return value
     from pydantic_core import to_jsonable_python
 
@@ -60,32 +75,79 @@ def _storable(value: Any) -> Any:
 def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) -> Any:
     """Converts decoded JSON or a document to an object of the type `kind`.
 
-    Dataclasses can be nested, also in lists and dicts. `leaf` converts the other values.
+    Dataclasses can be nested, also in containers and unions. `leaf` converts the other values.
     """
     if value is None:
         return None
-    if get_origin(kind) is list:
-        (item,) = get_args(kind)
-        return [build(item, each, leaf) for each in value]
-    if get_origin(kind) is dict:
-        return {name: build(get_args(kind)[1], each, leaf) for name, each in value.items()}
-    if isinstance(kind, type) and dataclasses.is_dataclass(kind):
-        kinds = _kinds(kind)
-        # Ignore unknown fields, which a newer program may have written.
-        known = {name: each for name, each in value.items() if name in kinds}
-        return kind(**{name: build(kinds[name], each, leaf) for name, each in known.items()})
+    origin, parts = get_origin(kind) or kind, get_args(kind)
+    if origin is Union or origin is UnionType:
+        return build(_member(parts, value), value, leaf)
+    if isinstance(value, list) and origin in _ARRAYS:
+        is_fixed = origin is tuple and parts and parts[-1] is not ...
+        kinds = parts if is_fixed else (parts[:1] or (Any,)) * len(value)
+        items = [build(each, item, leaf) for each, item in zip(kinds, value, strict=True)]
+        return tuple(items) if origin is tuple else items
+    if isinstance(value, dict) and origin in _OBJECTS and parts:
+        return {name: build(parts[1], each, leaf) for name, each in value.items()}
+    if isinstance(origin, type):
+        if dataclasses.is_dataclass(origin):
+            return _instance(origin, value, leaf)
+        if hasattr(origin, "model_validate"):
+            return _validate(origin, value)
+        if issubclass(origin, Enum):
+            return origin(value)
     return value if leaf is None else leaf(kind, value)
 
 
+def _instance(kind: type, value: dict[str, Any], leaf: Callable[[Any, Any], Any] | None) -> Any:
+    """Returns an object of a dataclass. Ignores unknown fields, which a newer program may write."""
+    kinds, later = _kinds(kind)
+    known = {name: build(kinds[name], each, leaf) for name, each in value.items() if name in kinds}
+    assigned = {name: known.pop(name) for name in later if name in known}
+    instance = kind(**known)
+    for name, each in assigned.items():
+        # The class may be frozen.
+        object.__setattr__(instance, name, each)
+    return instance
+
+
 @functools.cache
-def _kinds(kind: type) -> dict[str, Any]:
-    """Returns the field types of a dataclass. Optional fields have the type of their value."""
-    kinds = get_type_hints(kind)
-    for name, each in kinds.items():
-        present = [part for part in get_args(each) if part is not type(None)]
-        if type(None) in get_args(each) and len(present) == 1:
-            (kinds[name],) = present
-    return {each.name: kinds[each.name] for each in dataclasses.fields(kind) if each.init}
+def _kinds(kind: type) -> tuple[dict[str, Any], list[str]]:
+    """Returns the field types of a dataclass, and the fields that `__init__` does not take."""
+    hints, described = get_type_hints(kind), dataclasses.fields(kind)
+    kinds = {each.name: hints[each.name] for each in described}
+    return kinds, [each.name for each in described if not each.init]
+
+
+def _member(members: tuple[Any, ...], value: Any) -> Any:
+    """Returns the member of a union to which a value belongs. `Any` leaves the value unchanged."""
+    present = [each for each in members if each is not type(None)]
+    if len(present) == 1:
+        return present[0]
+    if not isinstance(value, (list, dict)):
+        return Any
+    fitting = [each for each in present if _has_shape(each, value)]
+    if len(fitting) > 1 and isinstance(value, dict):
+        # A document does not contain the name of its class, so only the fields can decide.
+        classes = [each for each in fitting if dataclasses.is_dataclass(each)]
+        same = [each for each in classes if _kinds(each)[0].keys() == value.keys()]
+        if len(same) != 1 and len(classes) == len(fitting):
+            names = " or ".join(each.__name__ for each in classes)
+            raise InvalidArgument(
+                f"the fields {sorted(value)} do not show whether an object is {names}; give these "
+                "classes different fields, or use pydantic models with a discriminator"
+            )
+        fitting = same
+    return fitting[0] if len(fitting) == 1 else Any
+
+
+def _has_shape(kind: Any, value: list[Any] | dict[str, Any]) -> bool:
+    """Whether values of the type `kind` are stored like `value`: as arrays or as objects."""
+    origin = get_origin(kind) or kind
+    if isinstance(value, list):
+        return origin in _ARRAYS
+    is_model = dataclasses.is_dataclass(origin) or hasattr(origin, "model_validate")
+    return is_model or origin in _OBJECTS
 
 
 def before_update(document: _T | None, default: _T | None, key: str, name: str) -> _T:
