@@ -1,7 +1,6 @@
 // A collection: the operations on its records, log and settings. They are the same for embedded databases and
 // servers, and in `blockdb` and `blockdb/sync`.
 
-import { types } from 'node:util'
 import {
   checkOptions,
   keyOf,
@@ -36,13 +35,20 @@ import {
   type IndexInfo,
   readInfo,
   type Settings,
-  snakeCase,
   type Stats,
   type TlogExport,
   type VerifyReport,
 } from './info.js'
 import type { Handle } from './native.js'
 import { documentOf, type Model, modelled } from './models.js'
+import {
+  type EraseOptions,
+  type IndexOptions,
+  type ProveOptions,
+  settingsOf,
+  verifyArguments,
+  type VerifyOptions,
+} from './options.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -72,59 +78,6 @@ import {
 } from './records.js'
 import type { Transaction } from './transaction.js'
 import { type Argument, Encoded } from './writer.js'
-
-/** The revision to prove, and optional parts of the receipt. */
-export interface ProveOptions {
-  /** Revision number; the newest revision by default. */
-  revision?: number
-  /** An earlier checkpoint. The receipt then proves that the log only grew since then. */
-  since?: string
-  /** Include the header of the record's block, and its proof. */
-  block?: boolean
-  /** Include a COSE receipt (RFC 9942). */
-  cose?: boolean
-}
-
-/** Options of a new index. */
-export interface IndexOptions {
-  /** Reject records with equal values. */
-  unique?: boolean
-  /** Skip records that have none of the fields. */
-  sparse?: boolean
-  /** Return immediately and build the index in the background. */
-  background?: boolean
-  /** Accept an existing index with the same name and fields. */
-  ifNotExists?: boolean
-}
-
-/** The records to erase, and why. */
-export interface EraseOptions {
-  /** For example the number of a request. It stays in the log for ever, so it must not contain personal data. */
-  reason: string
-  /** Erase only this revision of each key. */
-  revision?: number
-  /** Erase all revisions. Needed if a key has several and `revision` is missing. */
-  allRevisions?: boolean
-  /** Return immediately and remove the documents from the files in the background. */
-  background?: boolean
-}
-
-/** Additional checks of a verification. */
-export interface VerifyOptions {
-  /** An earlier checkpoint that the log of the collection must continue. */
-  against?: string
-  /** An earlier receipt that must still be valid. */
-  expect?: Uint8Array
-  /** The first block to check, as reported by an interrupted run. */
-  fromBlock?: number
-}
-
-/** @internal */
-export function settingsOf(settings: Settings): Encoded {
-  return new Encoded(
-    Object.fromEntries(Object.entries(settings).map(([name, value]) => [snakeCase(name), value])),
-  )
-}
 
 /** A handle on a collection, returned by `db.collection(name)` or `db.createCollection(name)`. */
 export class Collection<D extends object = Document, M extends Mode = 'async'> {
@@ -640,16 +593,6 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
   exportTlog(folder: string, options: Waiting = {}): Answer<M, TlogExport> {
     return this.#ask('export_tlog', readInfo<TlogExport>, () => [textOf('folder', folder)], options)
   }
-}
-
-/** @internal */
-export function verifyArguments(name: string | undefined, options: VerifyOptions): Argument[] {
-  checkOptions(options, 'against', 'expect', 'fromBlock', 'collection')
-  const { expect } = options
-  if (expect !== undefined && expect !== null && !types.isUint8Array(expect)) {
-    throw invalid(`expect must be a Buffer or Uint8Array, got ${typeof expect}`)
-  }
-  return [name, options.against, expect, options.fromBlock]
 }
 
 type Reads<T> = (answer: Reader) => T

@@ -1,7 +1,7 @@
 // A database in this process or on a server, with the same operations.
 
 import { checkOptions, keyOf, optionalWholeOf, textOf } from './arguments.js'
-import { Collection, settingsOf, verifyArguments, type VerifyOptions } from './collection.js'
+import { Collection } from './collection.js'
 import { invalid } from './errors.js'
 import {
   type BackupReport,
@@ -27,6 +27,7 @@ import {
 } from './line.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
+import { settingsOf, verifyArguments, type VerifyOptions } from './options.js'
 import type { Reader } from './reader.js'
 import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'

@@ -1,6 +1,7 @@
 // The common exports of `blockdb` and `blockdb/sync`.
 
 export type * from './collection.js'
+export type * from './options.js'
 export type * from './database.js'
 export type * from './info.js'
 export type { Waiting } from './line.js'
