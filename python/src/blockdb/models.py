@@ -129,7 +129,7 @@ def _member(members: tuple[Any, ...], value: Any) -> Any:
     fitting = [each for each in present if _has_shape(each, value)]
     if len(fitting) > 1 and isinstance(value, dict):
         # A document does not contain the name of its class, so only the fields can decide.
-        classes = [each for each in fitting if dataclasses.is_dataclass(each)]
+        classes: list[Any] = [each for each in fitting if dataclasses.is_dataclass(each)]
         same = [each for each in classes if _kinds(each)[0].keys() == value.keys()]
         if len(same) != 1 and len(classes) == len(fitting):
             names = " or ".join(each.__name__ for each in classes)
