@@ -60,19 +60,23 @@ impl Cli {
         Ok(db)
     }
 
-    /// Opens the existing database for writing, runs `act` and closes it.
+    /// Opens the existing database for writing, runs `act` and closes it. If another process shares the folder, `act` uses
+    /// the database there.
     pub fn write<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        self.join_or_act(self.writing()?.create(false), act)
+    }
+
+    /// Like [`Cli::write`], but waits for a shared folder. So `act` can use [`Db::database`] unless `--db` is a URL.
+    pub fn write_alone<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.act(self.writing()?.create(false), act)
     }
 
-    /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs. If another process shares the folder, the
-    /// call uses the database there.
+    /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs.
     pub fn write_once<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.join_or_act(self.writing()?.create(false).for_one_write(), act)
     }
 
-    /// Like [`Cli::write`], but creates the database if it does not exist. If another process shares the folder, `act` uses the
-    /// database there.
+    /// Like [`Cli::write`], but creates the database if it does not exist.
     pub fn write_or_create<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.join_or_act(self.writing()?.create(true), act)
     }

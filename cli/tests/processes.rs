@@ -381,3 +381,44 @@ fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
     assert_eq!(shared.collection("default").count().unwrap(), 3);
     db.close().unwrap();
 }
+
+#[test]
+fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
+    let temporary = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        command.current_dir(temporary.path()).args(["--db", "data", "--wait", "0"]);
+        let done = command.args(line.split(' ')).output().unwrap();
+        (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
+    };
+    let ok = |line: &str| {
+        let (is_done, message) = run(line);
+        assert!(is_done, "{line}: {message}");
+    };
+    let db = open(&temporary.path().join("data"));
+    let users = db.create_collection("users", CollectionOptions::new()).unwrap();
+    for name in ["ada", "bo"] {
+        users.insert((name, doc! { "name": name })).unwrap();
+    }
+    let schema = r#"{"properties":{"name":{"x-subject":true}}}"#;
+    std::fs::write(temporary.path().join("schema.json"), schema).unwrap();
+    ok("schema set users schema.json");
+    ok("index create users by_name name");
+    ok("configure users retain_max_days=90");
+    ok("hold set users case-7");
+    assert!(run("erase users bo --reason first --yes").1.contains("retained"));
+    ok("hold release users case-7");
+    ok("erase users bo --all --reason first --yes");
+    ok("erase --subject ada --reason second --yes");
+    for name in ["ada", "bo"] {
+        assert_eq!(users.get(name).unwrap_err().code(), Code::Erased);
+    }
+    // The path is relative to the folder of the command.
+    ok("backup copy");
+    assert!(temporary.path().join("copy/collections").exists());
+    ok("seal users");
+    ok("drop users --purge --yes");
+    for line in ["encrypt", "key rotate"] {
+        assert!(run(line).1.contains("locked"), "{line}");
+    }
+}

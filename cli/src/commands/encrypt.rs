@@ -47,7 +47,7 @@ impl Encrypt {
                 status
             }
             // This process ends, so it must not leave the work to a background thread.
-            (false, None) => cli.write(|db| {
+            (false, None) => cli.write_alone(|db| {
                 let mut told = crate::stopwatch::Stopwatch::start();
                 Ok(db.database().encrypt(&mut |left| {
                     if told.elapsed() >= TELL {

@@ -39,7 +39,7 @@ pub struct Erase {
     #[arg(long, value_name = "N", conflicts_with_all = ["all_revisions", "subject"])]
     revision: Option<u64>,
     /// Erase all revisions of each key
-    #[arg(long, conflicts_with = "subject")]
+    #[arg(long, alias = "all", conflicts_with = "subject")]
     all_revisions: bool,
     /// Confirm the operation
     #[arg(long)]

@@ -145,7 +145,7 @@ impl Key {
                 Ok(output.raw(format!("{}\n", *key).as_bytes())?)
             }
             Act::Rotate { master: true, new_master_key, .. } => {
-                let status = cli.write(|db| match new_master_key {
+                let status = cli.write_alone(|db| match new_master_key {
                     None => Ok(db.rotate_master_key()?),
                     Some(_) if cli.url().is_some() => Err(Error::invalid(
                         "a master key is never sent to a server: add it to the end of the server's own file, and leave \
@@ -179,7 +179,7 @@ impl Key {
                     .into());
                 }
                 let overlap = Duration::from_secs(overlap_days * 24 * 3600);
-                let keys = cli.write(|db| {
+                let keys = cli.write_alone(|db| {
                     db.rotate_key_with(&source.unwrap_or_default(), overlap)?;
                     Ok(verifier_key::all(db)?)
                 })?;
@@ -192,7 +192,7 @@ impl Key {
                 Ok(())
             }
             Act::Revoke { id } => {
-                let keys = cli.write(|db| {
+                let keys = cli.write_alone(|db| {
                     db.revoke_key(id)?;
                     Ok(verifier_key::all(db)?)
                 })?;
