@@ -183,6 +183,68 @@ fn the_copy_of_a_monitor_is_a_backup_with_the_same_logs() {
     shell.ok(&format!("blockdb --db again {verify}"));
 }
 
+/// Stores a marked text in each of these collections, without compression.
+fn insert_marked(shell: &Shell, names: &[&str]) {
+    for name in names {
+        shell.ok(&format!("blockdb create {name} && blockdb configure {name} compression=none"));
+        shell.ok(&format!("blockdb insert {name} --key k '{{\"text\":\"marked-{name}\"}}'"));
+    }
+}
+
+/// The marked texts in the files of the copy.
+fn marked_in_copy(shell: &Shell) -> String {
+    shell.ok("grep -raohE 'marked-(kept|erased|purged)' copy | sort -u | xargs")
+}
+
+#[test]
+fn erased_and_purged_documents_leave_the_files_of_the_copy() {
+    let shell = database();
+    insert_marked(&shell, &["kept", "erased", "purged"]);
+    let server = serve(&shell);
+    let on_server = |command: &str| shell.ok(&format!("blockdb --db {} {command}", server.url));
+    assert_eq!(monitor(&shell, &server.url, "--copy copy").status, 0);
+    assert_eq!(marked_in_copy(&shell), "marked-erased marked-kept marked-purged\n");
+    on_server("erase erased k --reason 'request 17' --yes");
+    // The copy never gets the last block of this log.
+    on_server("insert purged '{}'");
+    on_server("drop purged --purge --yes");
+    for _ in 0..2 {
+        let ran = monitor(&shell, &server.url, "--copy copy --ignore purged");
+        assert_eq!(ran.status, 0, "{ran:?}");
+        assert_eq!(marked_in_copy(&shell), "marked-kept\n");
+    }
+    shell.ok("blockdb --db again restore copy && blockdb --db again verify kept");
+    assert_eq!(shell.ok("blockdb --db again export kept"), on_server("export kept"));
+}
+
+#[test]
+fn a_monitor_with_a_master_key_encrypts_its_copy() {
+    let shell = database();
+    insert_marked(&shell, &["kept", "erased"]);
+    shell.ok("blockdb key master > master.key");
+    let server = serve(&shell);
+    let on_server = |command: &str| shell.ok(&format!("blockdb --db {} {command}", server.url));
+    let with_key = "BLOCKDB_MASTER_KEY=master.key blockdb";
+    let options = "--verifier-key auditor.key --once --folder seen --copy copy";
+    let round = || shell.ok(&format!("{with_key} monitor {} {options}", server.url));
+    // The copy is begun without a key.
+    assert_eq!(monitor(&shell, &server.url, "--copy copy").status, 0);
+    assert_eq!(marked_in_copy(&shell), "marked-erased marked-kept\n");
+    round();
+    assert_eq!(marked_in_copy(&shell), "\n");
+    on_server("insert kept '{\"text\":\"marked-kept\"}'");
+    on_server("erase erased k --reason 'request 17' --yes");
+    round();
+    assert_eq!(marked_in_copy(&shell), "\n");
+    let ran = monitor(&shell, &server.url, "--copy copy");
+    assert!(ran.status != 0 && ran.stderr.contains("BLOCKDB_MASTER_KEY"), "{ran:?}");
+
+    shell.ok(&format!("{with_key} --db again restore copy && {with_key} --db again verify"));
+    for export in ["export kept", "export erased"] {
+        assert_eq!(shell.ok(&format!("{with_key} --db again {export}")), on_server(export));
+    }
+}
+
 #[test]
 fn wrong_usage_and_a_damaged_memory_are_refused_at_once() {
     let shell = database();

@@ -58,7 +58,8 @@ or does not show a known collection any more, for longer than --patience. If a c
 dropped on purpose, add --ignore.
 
 With --copy, the folder DIR receives all verified data. It is a backup like those of blockdb backup,
-so blockdb restore makes a database of it, which can be read and verified.
+so blockdb restore makes a database of it, which can be read and verified. It is encrypted if
+BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key.
 
 Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the
 permissions read and prove, and audit for --copy. Exit status: 0 everything is verified, 1 something could not be

@@ -5,18 +5,20 @@
 //! ```
 //!
 //! The folder is an ordinary backup ([`crate::database::backup`]), which later calls extend. The restart point is replaced
-//! last, so an interrupted call leaves the previous state valid.
+//! last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted, with keys of its
+//! own.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::collection::CollectionId;
+use crate::collection::{CollectionId, Status};
+use crate::database::Options;
 use crate::database::backup::{BackupReport, check_own};
 use crate::database::copy::{Copy, take_folder};
-use crate::database::restore::erasures_from;
+use crate::database::restore::{descriptors, erasures_from};
 use crate::disk::VfsLock;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
@@ -28,6 +30,8 @@ use crate::shard::restart::{Copied, RestartPoint};
 #[derive(Debug)]
 pub struct Mirror {
     database_id: CollectionId,
+    host: Host,
+    dir: PathBuf,
     copy: Copy,
     restart: RestartPoint,
     growing: BTreeMap<CollectionId, Growing>,
@@ -48,12 +52,18 @@ struct Growing {
 
 impl Mirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
-    /// Errors are those of [`Database::backup`](crate::database::Database::backup).
-    pub fn open(host: &Host, dir: &Path, database_id: CollectionId) -> Result<Self> {
+    /// `options` have the master key. Errors are those of [`Database::backup`](crate::database::Database::backup).
+    pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
+        let host = options.host.clone();
         let check = |found| check_own(found, database_id, dir);
         let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
-        let copy = Copy::new(host, dir, LedgerOptions::default().segment_bytes);
-        Ok(Mirror { database_id, copy, restart, growing: BTreeMap::new(), _lock: lock })
+        if let Some(encryption) = host.vfs.encryption() {
+            // An earlier call may have begun the folder without a master key.
+            encryption.begin(dir, true)?;
+        }
+        let copy = Copy::new(&host, dir, LedgerOptions::default().segment_bytes);
+        let (dir, growing) = (dir.to_owned(), BTreeMap::new());
+        Ok(Mirror { database_id, host, dir, copy, restart, growing, _lock: lock })
     }
 
     /// The number of leaves that the folder has of a log.
@@ -102,7 +112,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure is in the logs.
+    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
     pub fn finish(mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
         for (id, growing) in &self.growing {
@@ -127,7 +137,24 @@ impl Mirror {
         (self.restart.clean, self.restart.copied) = (true, Some(Copied::Backup));
         self.copy.store(&self.restart, self.database_id)?;
         self.erase()?;
+        self.purge()?;
+        if let Some(encryption) = self.host.vfs.encryption() {
+            encryption.encrypt_files(&self.dir, &mut |_| Ok(()))?;
+            encryption.finish(&self.dir)?;
+        }
         Ok(report)
+    }
+
+    /// Removes the documents of purged collections. A restore would not return them either.
+    fn purge(&self) -> Result<()> {
+        let ends = &self.restart.collections;
+        let system = self.copy.ledger(self.database_id, ends[&self.database_id]);
+        for (id, descriptor) in descriptors(&system, u64::MAX)? {
+            if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged) {
+                self.copy.purge(id, *end)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the documents of records that were copied before their erasure.

@@ -280,7 +280,10 @@ fn check_new(found: Option<(CollectionId, RestartPoint)>, dir: &Path) -> Result<
 
 /// The newest descriptor of each collection, read from the leaves of the system collection before
 /// `end_seq`.
-fn descriptors(system: &Ledger, end_seq: u64) -> Result<BTreeMap<CollectionId, Descriptor>> {
+pub(super) fn descriptors(
+    system: &Ledger,
+    end_seq: u64,
+) -> Result<BTreeMap<CollectionId, Descriptor>> {
     let mut newest = BTreeMap::new();
     for leaf in system.iter(0, true) {
         let leaf = leaf?;

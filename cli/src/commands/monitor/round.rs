@@ -8,9 +8,8 @@ use std::sync::mpsc::Sender;
 use blockdb::api::leaves::VerifiedLeaf;
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
 use blockdb::database::mirror::Mirror;
-use blockdb::host::Host;
 use blockdb::proof::Progress;
-use blockdb::{BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Result};
+use blockdb::{BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Options, Result};
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;
@@ -156,7 +155,7 @@ impl Running<'_> {
             let system = self.db.collection(SYSTEM_NAME).describe().map_err(|error| {
                 error.note("a copy needs a token with the permission `audit`, to read _system")
             })?;
-            self.copy = Some(Mirror::open(&Host::real(), dir, id_of(&system)?)?);
+            self.copy = Some(Mirror::open(&Options::new(), dir, id_of(&system)?)?);
         }
         Ok(None)
     }
