@@ -193,7 +193,10 @@ export interface SubjectReport {
     /** As in `EraseResult`. */
     isRemoved: boolean
   }[]
-  /** The other collections, because no field of their schema is marked with `x-subject`. */
+  /**
+   * The other collections, because no field of their schema is marked with `x-subject`. Dropped collections whose
+   * documents are still in the files follow as `NAME (dropped)`.
+   */
   notSearched: string[]
 }
 

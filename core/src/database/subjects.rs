@@ -4,11 +4,13 @@
 //! The call can be repeated at any time, for example after a crash: it then erases what is left. The report is not
 //! stored. It follows from the erasure leaves with the same reason, so it is complete after a repetition too.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::collection::Status;
 use crate::collection::name::is_reserved;
 use crate::collection::query::{Filter, Sort};
 use crate::collection::schema::subject_paths;
@@ -19,7 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::shard::entry::Actor;
 use crate::shard::find::{Query, encoded};
-use crate::shard::state::View;
+use crate::shard::state::{ShardState, View};
 use crate::transaction::{self, Caller, Chosen};
 
 /// Keys whose records one leaf erases.
@@ -35,7 +37,8 @@ pub struct SubjectReport {
     pub made_at: String,
     /// The collections whose schema marks the subject, in alphabetical order.
     pub collections: Vec<ErasedFrom>,
-    /// Collections that were not searched, because no field of their schema is marked with `x-subject`.
+    /// Collections that were not searched, because no field of their schema is marked with `x-subject`. Dropped
+    /// collections whose documents are still in the files follow as `NAME (dropped)`.
     pub not_searched: Vec<String>,
 }
 
@@ -86,12 +89,12 @@ impl fmt::Display for SubjectReport {
                 writeln!(f, "  nothing erased")?;
             }
             for ErasureEntry { seq, time, records } in erasures {
-                writeln!(f, "  {time}  {records} records, by the log entry {seq}")?;
+                writeln!(f, "  {time}  erased records: {records}, by the log entry {seq}")?;
             }
             if *retained > 0 {
                 writeln!(
                     f,
-                    "  {retained} records are kept, because a retention rule or a legal hold protects them"
+                    "  records that a retention rule or a legal hold protects: {retained}"
                 )?;
             }
             if !is_removed {
@@ -100,7 +103,10 @@ impl fmt::Display for SubjectReport {
         }
         if !self.not_searched.is_empty() {
             let names = self.not_searched.join(", ");
-            writeln!(f, "\nNot searched, because no field of the schema names a person: {names}")?;
+            writeln!(
+                f,
+                "\nNot searched, because they were dropped or no field of the schema names a person: {names}"
+            )?;
         }
         Ok(())
     }
@@ -134,6 +140,7 @@ impl Database {
                 _ => report.not_searched.push(name.clone()),
             }
         }
+        report.not_searched.extend(dropped(&state));
         for (view, filter) in marked {
             let retained = self.erase_matching(view, &filter, reason, actor)?;
             let is_removed = match self.shard.finish_erasures(view.core.id) {
@@ -174,10 +181,20 @@ impl Database {
     }
 }
 
+/// The dropped collections that still have their documents, as the report names them. Their logs are closed, so they
+/// cannot get an erasure.
+fn dropped(state: &ShardState) -> BTreeSet<String> {
+    let descriptors = state.collections.values().map(|view| &view.descriptor);
+    let dropped = descriptors.filter(|descriptor| descriptor.status == Status::Dropped);
+    dropped.map(|descriptor| format!("{} (dropped)", descriptor.name)).collect()
+}
+
 /// The condition that one of the fields `paths` is `subject`.
 fn about(paths: &[String], subject: &str) -> Result<Filter> {
     let mut values = vec![Value::String(subject.to_owned())];
-    values.extend(subject.parse::<i64>().ok().map(Value::Int));
+    // "007" and "+7" are not the number 7, which can identify another person.
+    let number = subject.parse::<i64>().ok().filter(|number| number.to_string() == subject);
+    values.extend(number.map(Value::Int));
     let condition = |path: &String| {
         let mut is_in = Object::new();
         is_in.insert("$in", Value::Array(values.clone()));
@@ -202,7 +219,7 @@ fn matching_keys(view: &View, filter: &Filter) -> Result<Vec<String>> {
         return view.find(&query)?.map(|leaf| leaf.map(|leaf| key(&leaf))).collect();
     }
     // Queries find only the newest revisions.
-    let mut keys = std::collections::BTreeSet::new();
+    let mut keys = BTreeSet::new();
     for leaf in view.leaves(0) {
         let leaf = leaf?;
         if leaf.key.is_some()

@@ -49,6 +49,33 @@ fn everything_about_a_person_is_erased_and_reported() {
 }
 
 #[test]
+fn a_subject_matches_only_the_number_that_is_written_the_same() {
+    let (db, _) = open();
+    let schema = doc! { "properties": { "customer": { "x-subject": true } } };
+    let marked = CollectionOptions::new().schema(schema.try_to_object().unwrap());
+    let orders = db.create_collection("orders", marked).unwrap();
+    orders.insert(("text", doc! { "customer": "007" })).unwrap();
+    orders.insert(("number", doc! { "customer": 7 })).unwrap();
+    assert_eq!(db.erase_subject("+7", "request 1").unwrap().records(), 0);
+    assert_eq!(db.erase_subject("007", "request 2").unwrap().records(), 1);
+    assert!(orders.get("number").unwrap().is_some());
+    assert_eq!(db.erase_subject("7", "request 3").unwrap().records(), 1);
+}
+
+#[test]
+fn a_report_names_dropped_collections_that_still_have_their_documents() {
+    let (db, _) = open();
+    for (name, purge) in [("old", false), ("old", false), ("purged", true)] {
+        let collection = db.create_collection(name, Default::default()).unwrap();
+        collection.insert(doc! { "customer": "ada" }).unwrap();
+        db.drop_collection(name, purge).unwrap();
+    }
+    let report = db.erase_subject("ada", "request 17").unwrap();
+    assert_eq!(report.not_searched, ["old (dropped)"]);
+    assert!(report.to_string().contains("old (dropped)"));
+}
+
+#[test]
 fn a_legal_hold_prevents_erasing_and_dropping() {
     let (db, _) = open();
     let invoices = db.create_collection("invoices", Default::default()).unwrap();

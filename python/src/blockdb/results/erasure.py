@@ -51,7 +51,10 @@ class SubjectReport:
     collections: list[ErasedFrom]
     """The collections whose schema marks the subject."""
     not_searched: list[str]
-    """The other collections, because no field of their schema is marked with `x-subject`."""
+    """The other collections, because no field of their schema is marked with `x-subject`.
+
+    Dropped collections whose documents are still in the files follow as `NAME (dropped)`.
+    """
 
     @property
     def records(self) -> int:

@@ -121,7 +121,7 @@ public struct EraseResult: Codable, Hashable, Sendable {
 }
 
 /// The report of erasing all records about a person. It does not name the person. `notSearched` lists the collections
-/// whose schema marks no field with `x-subject`.
+/// whose schema marks no field with `x-subject`, and dropped ones that still have their documents.
 public struct SubjectReport: Codable, Hashable, Sendable {
     public let reason: String
     public let madeAt: String

@@ -136,7 +136,7 @@ data class EraseResult(val records: Long, val seq: Long?, val isRemoved: Boolean
 
 /**
  * The report of erasing all records about a person. It does not name the person. [notSearched] lists the collections
- * whose schema marks no field with `x-subject`.
+ * whose schema marks no field with `x-subject`, and dropped ones that still have their documents.
  */
 @Serializable
 data class SubjectReport(
