@@ -88,6 +88,26 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
 }
 
 #[test]
+fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
+    let shell = Shell::new();
+    let warning = "run `chmod o-rwx data`";
+    // Starts the server, stops it when it listens, and returns its log.
+    let log = || {
+        let line = "umask 022; blockdb --db data serve --auth --listen 127.0.0.1:0 2> log & \
+                    while kill -0 $! && ! grep -q '127.0.0.1:[1-9]' log; do sleep 0.1; done; kill $!; wait; cat log";
+        shell.write("log", "");
+        shell.ok(line)
+    };
+    let first = log();
+    assert!(first.contains("127.0.0.1:") && !first.contains(warning), "{first}");
+    assert!(shell.ok("ls -ld data").starts_with("drwx------"));
+    shell.ok("chmod 755 data");
+    assert!(log().contains(warning));
+    shell.ok("chmod o-rwx data");
+    assert!(!log().contains(warning));
+}
+
+#[test]
 fn an_open_server_says_so_again_and_again() {
     let shell = Shell::new();
     let server = Server::start_with(&shell.path(""), &["--insecure"]);
@@ -326,4 +346,37 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
         assert_ne!(shell.run(&line).status, 0, "{certs}");
         assert!(!shell.path("joined/shard/0/restart").exists(), "{certs}");
     }
+}
+
+#[test]
+fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
+    let shell = Shell::new();
+    let ports = free_ports(4);
+    let on = |node: &str| format!("BLOCKDB_MASTER_KEY={node}/key blockdb --db {node}/data");
+    let start = |node: &str, arguments: &[&str]| {
+        Server::start_in(&shell.path(node), arguments, &[("BLOCKDB_MASTER_KEY", "key")])
+    };
+    shell.ok("for node in a b; do mkdir $node && blockdb key master > $node/key; done");
+    let (a, b) = (on("a"), on("b"));
+    shell.ok(&format!("{a} create notes && {a} configure notes compression=none"));
+    shell.ok(&format!("{a} insert notes --key copied '{{\"text\":\"marked text\"}}'"));
+    shell.ok(&format!("{a} cluster init --listen {} --peer-listen {}", ports[0], ports[1]));
+    let first = start("a", &["--listen", &ports[0]]);
+    let second =
+        start("b", &["--join", &ports[1], "--listen", &ports[2], "--peer-listen", &ports[3]]);
+    let client = format!("blockdb --db http://{}", ports[2]);
+    shell.ok(&format!("{client} insert notes --key logged '{{\"text\":\"marked text\"}}'"));
+    shell.ok(&format!("{client} seal notes"));
+    let begun = Instant::now();
+    while shell.run(&format!("{b} scan notes")).stdout.matches("marked text").count() < 2 {
+        assert!(begun.elapsed() < PATIENCE, "the second node lacks records");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    // The status 1 means that grep has found nothing.
+    assert_eq!(shell.run("grep -rl 'marked text' a b").status, 1);
+    second.terminate();
+    first.terminate();
+    shell.ok(&format!("{a} verify && {b} verify"));
+    let other = shell.run("BLOCKDB_MASTER_KEY=a/key blockdb --db b/data scan notes");
+    assert!(other.stderr.contains("wrong master key"), "{other:?}");
 }
