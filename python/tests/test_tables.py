@@ -176,3 +176,62 @@ def test_a_sheet_is_chosen_by_its_name(folder: Path) -> None:
         list(blockdb.read_excel(folder / "file.xlsx", sheet="People"))
     with pytest.raises(blockdb.InvalidArgument, match=r"rename them: \['a'\]"):
         list(blockdb.read_excel(folder / "file.xlsx"))
+
+
+@pytest.mark.parametrize(
+    ("last", "words", "document"),
+    [
+        (["b", "#DIV/0!"], "cell B3 has the error #DIV/0!", {"id": "b"}),
+        (["b", "12,5"], "column 'n' has both texts and other values", {"id": "b", "n": "12,5"}),
+        (["Total", 1], "row 3 looks like a total", {"id": "Total", "n": 1}),
+    ],
+)
+def test_a_doubtful_cell_of_an_excel_file_is_named_in_a_warning(
+    folder: Path, last: list[Any], words: str, document: dict[str, Any]
+) -> None:
+    workbook(folder / "file.xlsx", [["id ", " n"], ["a", 1], last])
+    with pytest.warns(UserWarning, match=words) as caught:
+        rows = list(blockdb.read_excel(folder / "file.xlsx"))
+    assert (rows, len(caught)) == ([(None, {"id": "a", "n": 1}), (None, document)], 1)
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_table_in_a_later_sheet_is_named_in_a_warning(folder: Path) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    book.active.append(["Notes"])
+    data = book.create_sheet("data")
+    data.append(["n"])
+    data.append([1])
+    book.save(folder / "file.xlsx")
+    with pytest.warns(UserWarning, match=r"and not \['data'\]"):
+        assert list(blockdb.read_excel(folder / "file.xlsx")) == []
+    assert list(blockdb.read_excel(folder / "file.xlsx", sheet="data")) == [(None, {"n": 1})]
+
+
+def test_a_formula_without_a_result_is_refused_and_an_empty_cell_is_not(folder: Path) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["a", "b"], [1], [], [2, "=A4*2"]):
+        book.active.append(row)
+    book.active["B2"].number_format = "0.00"
+    book.save(folder / "file.xlsx")
+    rows = blockdb.read_excel(folder / "file.xlsx")
+    assert next(rows) == (None, {"a": 1})
+    with pytest.raises(blockdb.InvalidArgument, match="formula in cell B4 has no stored result"):
+        next(rows)
+
+
+def test_a_time_that_is_shown_as_a_date_keeps_its_hour(folder: Path) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    book.active.append(["at"])
+    book.active.append([datetime(2026, 1, 31, 12)])
+    book.active["A2"].number_format = "yyyy-mm-dd"
+    book.save(folder / "file.xlsx")
+    assert list(blockdb.read_excel(folder / "file.xlsx")) == [(None, {"at": "2026-01-31T12:00:00"})]
+
+
+@pytest.mark.parametrize("name", ["file.xlsx", "file.xls", "file.csv"])
+def test_a_file_in_another_format_is_refused(folder: Path, name: str) -> None:
+    pytest.importorskip("openpyxl")
+    (folder / name).write_text("a,b\n")
+    with pytest.raises(blockdb.InvalidArgument, match=r"not in the format \.xlsx"):
+        list(blockdb.read_excel(folder / name))
