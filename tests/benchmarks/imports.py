@@ -16,7 +16,11 @@ Both programs read the same file into a new database on the same disk, and take 
   that of the whole process.
 - DuckDB inserts the rows into a table with a primary key, so it refuses repeated keys, too. It
   writes to a file and ends with a checkpoint. It stores columns and makes no proofs. The time
-  includes opening and closing the database, but not the start of Python.
+  includes opening and closing the database, but not the start of Python. It gets the types of
+  the columns, and commits once at the end. Its memory includes that of Python.
+
+Keys are ascending, so BlockDB needs no lookups to refuse repeated ones. With `--scattered` they
+come in no order.
 
 The last row counts the records of one customer. BlockDB reads all documents, because there is no
 index. DuckDB reads one column.
@@ -47,24 +51,28 @@ GIGABYTE = 10**9
 
 Command = list[str | Path]
 
+# The statements have no parameters, because DuckDB imports pandas for them if it is installed.
 DUCKDB = """
 import sys, time, duckdb
 database, action, text = sys.argv[1:]
+text = "'" + text.replace("'", "''") + "'"
+types = {"id": "VARCHAR", "customer": "VARCHAR", "amount": "DOUBLE", "items": "BIGINT",
+         "paid": "BOOLEAN", "day": "VARCHAR", "note": "VARCHAR"}
 start = time.perf_counter()
-with duckdb.connect(database) as db:
+with duckdb.connect(database, read_only=action == "count") as db:
+    db.execute("SET enable_progress_bar = false")
     if action == "count":
-        found = db.execute("SELECT count(*) FROM c WHERE customer = ?", [text]).fetchone()
+        found = db.execute(f"SELECT count(*) FROM c WHERE customer = {text}").fetchone()
     else:
-        db.execute("CREATE TABLE c (id VARCHAR PRIMARY KEY, customer VARCHAR, amount DOUBLE,"
-                   " items BIGINT, paid BOOLEAN, day VARCHAR, note VARCHAR)")
+        columns = ", ".join(f"{name} {kind}" for name, kind in types.items())
+        db.execute(f"CREATE TABLE c ({columns}, PRIMARY KEY (id))")
         read = {
-            "lines": "read_json(?, format = 'newline_delimited')",
-            "array": "read_json(?, format = 'array')",
-            "csv": "read_csv(?)",
+            "lines": f"read_json({text}, columns = {types}, format = 'newline_delimited')",
+            "array": f"read_json({text}, columns = {types}, format = 'array')",
+            "csv": f"read_csv({text}, columns = {types}, header = true)",
         }[action]
-        db.execute(f"INSERT INTO c BY NAME SELECT * FROM {read}", [text])
+        found = db.execute(f"INSERT INTO c SELECT * FROM {read}").fetchone()
         db.execute("CHECKPOINT")
-        found = db.execute("SELECT count(*) FROM c").fetchone()
 print(time.perf_counter() - start, found[0])
 """
 
@@ -100,12 +108,12 @@ def wait(process: subprocess.Popen[bytes]) -> int:
     return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
 
 
-def rows(count: int) -> Iterator[dict[str, object]]:
+def rows(count: int, scattered: bool = False) -> Iterator[dict[str, object]]:
     """Returns the records, which are the same in every run."""
     for number in range(count):
         mixed = number * 2654435761 % 2**32
         yield {
-            "id": f"p-{number:09}",
+            "id": f"p-{mixed if scattered else number:010}",
             "customer": f"c-{mixed % CUSTOMERS}",
             "amount": mixed % 100_000 / 4,
             "items": mixed % 7 + 1,
@@ -115,7 +123,7 @@ def rows(count: int) -> Iterator[dict[str, object]]:
         }
 
 
-def write_files(folder: Path, count: int) -> dict[str, Path]:
+def write_files(folder: Path, count: int, scattered: bool) -> dict[str, Path]:
     """Writes the records in each format."""
     paths = {name: folder / f"records.{name}" for name in FORMATS}
     with (
@@ -124,7 +132,7 @@ def write_files(folder: Path, count: int) -> dict[str, Path]:
         paths["csv"].open("w", newline="") as table,
     ):
         writer = csv.writer(table)
-        for number, row in enumerate(rows(count)):
+        for number, row in enumerate(rows(count, scattered)):
             if number == 0:
                 writer.writerow(row)
             text = json.dumps(row)
@@ -132,13 +140,16 @@ def write_files(folder: Path, count: int) -> dict[str, Path]:
             array.write(("[" if number == 0 else ",\n") + text)
             writer.writerow({**row, "paid": json.dumps(row["paid"])}.values())
         array.write("]\n")
+    # Otherwise the first import would share the disk with the writes of these files.
+    os.sync()
     return paths
 
 
-def compare(blockdb: Path, folder: Path, count: int, rounds: int) -> None:
+def compare(blockdb: Path, folder: Path, count: int, rounds: int, scattered: bool) -> None:
     """Imports each file in both programs, and prints medians and ratios."""
-    paths = write_files(folder, count)
-    print(f"{count:,} records, medians of {rounds} rounds")
+    paths = write_files(folder, count, scattered)
+    order = "scattered" if scattered else "ascending"
+    print(f"{count:,} records with {order} keys, medians of {rounds} rounds")
     print(f"{'':8}{'BlockDB s':>12}{'DuckDB s':>12}{'ratio':>8}{'BlockDB MB':>12}{'DuckDB MB':>12}")
     for name in FORMATS:
         show(name, [import_both(blockdb, folder, name, paths[name], count) for _ in range(rounds)])
@@ -254,6 +265,7 @@ def main() -> None:
     parser.add_argument("--blockdb", type=Path, default=ROOT / "target/release/blockdb")
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--scattered", action="store_true", help="use keys in no order")
     parser.add_argument("--folder", type=Path, help="where to create the temporary folder")
     parser.add_argument("--pipe-gigabytes", type=float, help="import an array of this length")
     arguments = parser.parse_args()
@@ -261,7 +273,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=arguments.folder) as name:
         folder = Path(name)
         if arguments.pipe_gigabytes is None:
-            compare(blockdb, folder, arguments.records, arguments.rounds)
+            compare(blockdb, folder, arguments.records, arguments.rounds, arguments.scattered)
         else:
             watch_memory(blockdb, folder, arguments.pipe_gigabytes)
 
