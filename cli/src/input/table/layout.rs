@@ -10,6 +10,8 @@ use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 
 /// The first line that tells Excel the separator begins with this.
 const SEPARATOR_LINE: &[u8] = b"sep=";
+/// Number of bytes in which the line ends are counted.
+const LINE_END_BYTES: usize = 64 << 10;
 
 /// What is known about a table before the types of its columns are determined.
 pub struct Layout {
@@ -31,15 +33,13 @@ pub fn find(
     statement: Option<&Statement>,
     is_certain: bool,
 ) -> Result<Option<Layout>> {
-    let has_newline = memchr(b'\n', sample.text).is_some();
-    let has_return = memchr(b'\r', sample.text).is_some();
-    let line_end = if has_return && !has_newline { b'\r' } else { b'\n' };
     let is_copy = statement.is_some() || options.format == Some(Format::Copy);
     let notation = match options.no_quotes {
         _ if is_copy => Notation::Escaped,
         true => Notation::Plain,
         false => Notation::Quoted,
     };
+    let line_end = line_end(sample.text, notation);
     let line = &sample.text[..memchr(line_end, sample.text).unwrap_or(sample.text.len())];
     let of_excel = separator_line(line).filter(|_| !is_copy);
     let of_format = (is_copy || options.format == Some(Format::Tsv)).then_some(b'\t');
@@ -132,6 +132,29 @@ fn separator_line(line: &[u8]) -> Option<u8> {
         [separator] if name.eq_ignore_ascii_case(SEPARATOR_LINE) => Some(*separator),
         _ => None,
     }
+}
+
+/// The last byte of a row: a carriage return if most rows end with one alone. Excel for old Macs writes such files, with
+/// newlines within quoted fields. An editor can add a newline at the end.
+fn line_end(text: &[u8], notation: Notation) -> u8 {
+    let (mut returns, mut newlines, mut is_quoted) = (0, 0, false);
+    // Carriage returns that a newline can still follow.
+    let mut pending = 0;
+    for (at, byte) in text.iter().enumerate().take(LINE_END_BYTES) {
+        match byte {
+            b'\r' if !is_quoted => pending += 1,
+            b'\n' if !is_quoted => {
+                newlines += usize::from(at + 1 < text.len());
+                pending = 0;
+            }
+            _ => {
+                is_quoted ^= *byte == b'"' && notation == Notation::Quoted;
+                returns += std::mem::take(&mut pending);
+            }
+        }
+    }
+    let has_only_returns = memchr(b'\n', text).is_none() && memchr(b'\r', text).is_some();
+    if has_only_returns || returns > newlines { b'\r' } else { b'\n' }
 }
 
 /// Whether a field is `\N`, so that a backslash begins special characters.

@@ -100,12 +100,13 @@ impl Dialect {
                     Ok(after) => after,
                     Err(extent) => return extent,
                 };
-                let is_end = match &text[at..] {
-                    [] => true,
-                    [next, ..] if [self.separator, self.line_end].contains(next) => true,
-                    [b'\r'] if !has_ended => return Extent::Open,
-                    [b'\r', rest @ ..] => rest.first().is_none_or(|next| *next == self.line_end),
-                    _ => false,
+                let padding = text[at..].iter().take_while(|byte| self.is_padding(**byte)).count();
+                let is_end = match text.get(at + padding) {
+                    None if !has_ended => return Extent::Open,
+                    None => true,
+                    Some(next) => {
+                        *next == self.line_end || (padding == 0 && *next == self.separator)
+                    }
                 };
                 if !is_end {
                     return Extent::Broken(Mistake::TextAfterQuote);
@@ -122,9 +123,17 @@ impl Dialect {
 
     /// The extent of a row whose line end is at `end`.
     fn whole(self, text: &[u8], end: usize) -> Extent {
-        let has_return = self.line_end == b'\n' && text[..end].ends_with(b"\r");
-        let length = end - usize::from(has_return);
+        // MySQL does not escape a carriage return at the end of a value.
+        let padding_max = if self.notation == Notation::Escaped { 1 } else { end };
+        let last = text[..end].iter().rev().take(padding_max);
+        let length = end - last.take_while(|byte| self.is_padding(**byte)).count();
         Extent::Whole { length, next: text.len().min(end + 1) }
+    }
+
+    /// Whether a byte before the line end belongs to it. Python on Windows writes two carriage returns before the newline,
+    /// unless the file is opened with `newline=""`.
+    fn is_padding(self, byte: u8) -> bool {
+        matches!(byte, b'\r' | b'\n') && byte != self.line_end
     }
 
     /// Number of line ends in `text`.

@@ -46,6 +46,23 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
+fn no_part_of_a_line_end_becomes_part_of_a_value() {
+    let expected = [json!({ "a": "x", "b": "1\n2\r3" }), json!({ "a": "y", "b": "z" })];
+    for last in ["z", "\"z\""] {
+        for (between, end) in [("\r", "\r"), ("\r", "\n"), ("\r", ""), ("\r\r\n", "\r\r\n")] {
+            let text = format!("a,b{between}x,\"1\n2\r3\"{between}y,{last}{end}");
+            for piece in [1, 1 << 20] {
+                let rows = read(text.clone(), piece, &TableOptions::default()).unwrap();
+                let found: Vec<Value> = rows.into_iter().map(|(_, row)| row.unwrap()).collect();
+                assert_eq!(found, expected, "{text:?}");
+            }
+        }
+    }
+    // A single carriage return does not end a row if the others end with a newline.
+    assert_eq!(documents("a,b\nx,1\r2\ny,z\n")[0], json!({ "a": "x", "b": "1\r2" }));
+}
+
+#[test]
 fn a_table_gives_the_same_documents_in_every_layout() {
     let header = ["id", "payer", "amount", "zip", "paid", "note"];
     let rows = [
