@@ -26,8 +26,8 @@ pub enum Place {
 struct Format {
     name: &'static str,
     path: &'static [&'static str],
-    /// A text that must be near the beginning. If it is empty, the list must be the first field.
-    sign: &'static str,
+    /// One of these texts must be near the beginning. If there is none, the list must be the first field.
+    signs: &'static [&'static str],
     /// A text that must be near an empty list. `None` if an object with an empty list could be a document.
     empty_sign: Option<&'static str>,
 }
@@ -36,29 +36,34 @@ const FORMATS: [Format; 7] = [
     Format {
         name: "GeoJSON",
         path: &["features"],
-        sign: "\"Feature",
+        signs: &["\"FeatureCollection\"", "\"Feature\""],
         empty_sign: Some("\"FeatureCollection\""),
     },
-    Format { name: "a log of AWS", path: &["Records"], sign: "", empty_sign: None },
+    Format { name: "a log of AWS", path: &["Records"], signs: &[], empty_sign: None },
     Format {
         name: "a view of CouchDB",
         path: &["rows"],
-        sign: "\"total_rows\"",
+        signs: &["\"total_rows\""],
         empty_sign: Some("\"total_rows\""),
     },
-    Format { name: "a list of CouchDB", path: &["docs"], sign: "\"_id\"", empty_sign: None },
+    Format { name: "a list of CouchDB", path: &["docs"], signs: &["\"_id\""], empty_sign: None },
     Format {
         name: "a search result of Elasticsearch",
         path: &["hits", "hits"],
-        sign: "\"_index\"",
+        signs: &["\"_index\""],
         empty_sign: Some("\"timed_out\""),
     },
-    // Without entries, the list is missing.
-    Format { name: "a FHIR bundle", path: &["entry"], sign: "\"resourceType\"", empty_sign: None },
+    // Without entries, the list is missing. Other resources, such as List, have entries without a resource.
+    Format {
+        name: "a FHIR bundle",
+        path: &["entry"],
+        signs: &["\"Bundle\"", "\"resource\""],
+        empty_sign: None,
+    },
     Format {
         name: "a scan of DynamoDB",
         path: &["Items"],
-        sign: "\"S\"",
+        signs: &["\"S\":", "\"S\" :", "\"N\":", "\"N\" :"],
         empty_sign: Some("\"ScannedCount\""),
     },
 ];
@@ -184,13 +189,17 @@ impl Format {
     fn is_at(&self, text: &[u8]) -> bool {
         let path: Vec<String> = self.path.iter().map(|name| (*name).to_owned()).collect();
         let Found::At(offset) = find_list(text, &path) else { return false };
+        // An object with `_id` is a document of MongoDB or CouchDB, also if it has a list with this name.
+        if memchr::memmem::find(&text[..offset], b"\"_id\"").is_some() {
+            return false;
+        }
         let near = &text[..text.len().min(offset + DETECTED_BYTES)];
         let has = |sign: &str| memchr::memmem::find(near, sign.as_bytes()).is_some();
         match text[offset..].trim_ascii_start().first() {
-            Some(b'{') if self.sign.is_empty() => {
+            Some(b'{') if self.signs.is_empty() => {
                 text[1..offset].trim_ascii_start().starts_with(format!("{:?}", path[0]).as_bytes())
             }
-            Some(b'{') => has(self.sign),
+            Some(b'{') => self.signs.iter().copied().any(has),
             Some(b']') => self.empty_sign.is_some_and(has),
             _ => false,
         }
