@@ -3,12 +3,14 @@
 //! remain unchanged.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::document::mistake::explain;
 use blockdb::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::{Error, Result, Timestamp};
+use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::json;
@@ -20,9 +22,12 @@ use crate::input::time;
 const GENERIC: &str = "00";
 const UUID: &str = "04";
 
+/// Finds the beginning of a name such as `$date`. It is prepared once, because every document is searched.
+static TYPED_NAME: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"$"));
+
 /// Converts `text` to BlockDB's JSON. Returns `None` if it contains no Extended JSON value.
 pub fn convert(text: &[u8]) -> Result<Option<String>> {
-    if memchr::memmem::find(text, b"\"$").is_none() {
+    if TYPED_NAME.find(text).is_none() {
         return Ok(None);
     }
     let text = match serde_json::from_slice::<&RawValue>(text) {
