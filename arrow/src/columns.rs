@@ -30,6 +30,8 @@ pub struct Columns {
     fields: Named<Typed>,
     /// Refuse irregular nested values instead of converting them to JSON text.
     is_strict: bool,
+    /// Convert a field with values of different types to JSON text instead of refusing it.
+    is_lenient: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +65,7 @@ impl Columns {
                 }
             }
         }
-        Ok(Columns { fields, is_strict: false })
+        Ok(Columns { fields, ..Columns::default() })
     }
 
     /// Adds the fields that a JSON Schema declares with a type. `selected` are the fields that the documents have, or
@@ -86,8 +88,20 @@ impl Columns {
         Columns { is_strict: true, ..self }
     }
 
+    /// Converts a field with values of different types to JSON text, instead of refusing it.
+    pub fn lenient(self) -> Columns {
+        Columns { is_lenient: true, ..self }
+    }
+
+    /// Adds a column for a field, also if no document has it. The documents determine its type.
+    pub fn add(&mut self, name: &str) {
+        if self.fields.place(name).is_none() && !ATTRIBUTES.contains(&name) {
+            self.fields.add(name, Typed { kind: Kind::Null, is_chosen: false });
+        }
+    }
+
     /// Extends the columns so that the record fits.
-    pub(crate) fn include(&mut self, record: &Record) -> Result<()> {
+    pub fn include(&mut self, record: &Record) -> Result<()> {
         let mut field = "";
         let included = self.include_fields(record.document.as_bytes(), &mut field);
         included.map_err(|misfit| misfit.into_error(&record.key, field))
@@ -119,13 +133,18 @@ impl Columns {
                 continue;
             }
             let start = decoder.position();
-            match column.kind.include(&mut decoder, 1) {
-                Err(Misfit::Irregular) if !self.is_strict => {
-                    column.kind = Kind::Json;
-                    decoder.set_position(start);
-                    decoder.skip()?;
-                }
-                included => included?,
+            let included = column.kind.include(&mut decoder, 1);
+            let becomes_json = match included {
+                Err(Misfit::Irregular) => !self.is_strict,
+                Err(Misfit::Type { .. } | Misfit::Inexact) => self.is_lenient,
+                _ => false,
+            };
+            if becomes_json {
+                column.kind = Kind::Json;
+                decoder.set_position(start);
+                decoder.skip()?;
+            } else {
+                included?;
             }
         }
         Ok(())

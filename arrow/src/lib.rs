@@ -7,7 +7,7 @@
 //! ```
 //!
 //! All batches have the same columns. [`table`] reads all records before it chooses the types. [`stream`] reads only
-//! the first batch, and needs little memory.
+//! the first batch, and needs little memory. A caller that can read the records twice gets both with a [`Converter`].
 //!
 //! ```
 //! use blockdb::{Db, doc};
@@ -25,6 +25,7 @@
 
 mod column;
 mod columns;
+mod converter;
 mod export;
 mod kind;
 mod misfit;
@@ -38,6 +39,7 @@ use arrow_schema::SchemaRef;
 use blockdb::{Record, Records, Result};
 
 pub use columns::Columns;
+pub use converter::Converter;
 pub use export::export;
 use rows::{Rows, schema};
 

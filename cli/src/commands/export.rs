@@ -1,8 +1,11 @@
 //! `export`: writes all records of a collection, including all revisions, in sequence order. The default format has one
-//! JSON object per line, which `import` reads. Other programs can get the documents alone, or a table.
+//! JSON object per line, which `import` reads. Other programs can get the documents alone, or a table in CSV or Parquet.
 
 mod cell;
 mod columns;
+mod format;
+#[cfg(feature = "parquet")]
+mod parquet;
 mod table;
 
 use std::fs::File;
@@ -23,8 +26,11 @@ use crate::files;
 use crate::output::{Output, note};
 use crate::stopwatch::Stopwatch;
 
+#[cfg(feature = "parquet")]
+use self::parquet::Parquet;
 pub use cell::cell as text_of;
 use columns::Columns;
+use format::FileFormat;
 pub use table::unwritten;
 
 const WRITE_BYTES: usize = 256 << 10;
@@ -36,6 +42,7 @@ Example:
   blockdb export events --after 2024-05-01T00:00:00Z | gzip > since-may.jsonl.gz
   blockdb export events --after 17@2024-05-01T09:30:00.000000Z
   blockdb export events events.csv --format csv --fields '$key,user,home.city'
+  blockdb export events events.parquet --format parquet
 
 Records are written in sequence order with all revisions; --output makes no difference. --after is
 exclusive, --until is inclusive. Each takes a sequence number, a time (RFC 3339), or both values of
@@ -50,7 +57,8 @@ writes them in the format of MongoDB, where times have a precision of millisecon
 
 --format csv writes a table for spreadsheets. Without --fields it has a column for each field, and
 all records are read twice. A text such as =1+1 gets an apostrophe, so that it does not become a
-formula. docs/import.md describes the table.")]
+formula. --format parquet writes typed columns for pandas, Polars and DuckDB, and also reads all
+records twice. docs/import.md describes both tables.")]
 pub struct Export {
     /// Name of the collection
     name: String,
@@ -63,15 +71,10 @@ pub struct Export {
     /// Only records up to this sequence number, time or SEQ@TIME
     #[arg(long, value_name = "X", value_parser = parsed(LogBound::parse))]
     until: Option<LogBound>,
-    /// File format. Parquet files need the Python package
-    #[arg(
-        long,
-        value_enum,
-        default_value_t = FileFormat::Jsonl,
-        value_name = "jsonl|csv|parquet"
-    )]
+    /// File format
+    #[arg(long, value_enum, default_value_t = FileFormat::Jsonl, value_name = "jsonl|csv|parquet")]
     format: FileFormat,
-    /// Columns of a CSV file: fields of the documents, $key, $seq, $revision and $time
+    /// Columns of a CSV or Parquet file: fields of the documents, $key, $seq, $revision and $time
     #[arg(long, value_name = "A,B.C", value_delimiter = ',')]
     fields: Vec<String>,
     /// Write only the documents, without key, revision and time
@@ -85,23 +88,15 @@ pub struct Export {
     skip_damaged: bool,
 }
 
-/// File format of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum FileFormat {
-    /// One JSON object per line
-    Jsonl,
-    /// A table for spreadsheets
-    Csv,
-    /// A table for data analysis
-    Parquet,
-}
-
 /// The arrangement of the records in the file.
 enum Layout {
     /// A JSON object per line. The first one also contains the setup of the collection, if it is given.
     Lines(Option<Setup>),
     /// A CSV table.
     Table(Columns),
+    /// A Parquet file.
+    #[cfg(feature = "parquet")]
+    Parquet(Box<Parquet>),
 }
 
 /// The records that were written.
@@ -122,7 +117,7 @@ impl Written {
 impl Export {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let clock = Stopwatch::start();
-        self.check_format(cli)?;
+        self.check_format(output)?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         let after = self.after.unwrap_or_default();
@@ -135,7 +130,12 @@ impl Export {
                 Layout::Table(columns)
             }
             FileFormat::Csv => Layout::Table(Columns::chosen(&self.fields)?),
-            FileFormat::Jsonl | FileFormat::Parquet => Layout::Lines(self.setup(&collection)?),
+            FileFormat::Parquet => {
+                let (layout, last) = self.find_types(&collection, after, until)?;
+                until = last.unwrap_or(until);
+                layout
+            }
+            FileFormat::Jsonl => Layout::Lines(self.setup(&collection)?),
         };
         if self.skip_damaged {
             let mut records = Salvage::new(&collection, after, until, output.format())?;
@@ -145,39 +145,59 @@ impl Export {
         self.write(after, &mut collection.changes(after, until)?, layout, clock, output)
     }
 
-    /// Refuses a format that cannot be written, or not with these options.
-    fn check_format(&self, cli: &Cli) -> Result<()> {
-        let detail = match self.format {
-            FileFormat::Parquet => self.parquet_advice(cli),
-            FileFormat::Jsonl if !self.fields.is_empty() => {
-                "--fields needs --format csv; for JSON, use blockdb find NAME '{}' --fields"
-                    .to_owned()
-            }
-            FileFormat::Csv if self.extended_json => {
-                "--extended-json cannot be combined with --format csv".to_owned()
-            }
-            FileFormat::Csv if self.skip_damaged && self.fields.is_empty() => {
-                "--skip-damaged with --format csv needs --fields".to_owned()
-            }
-            FileFormat::Jsonl | FileFormat::Csv => return Ok(()),
-        };
-        Err(Error::invalid(detail))
+    /// The file to write. `None` for standard output.
+    fn path(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|file| *file != Path::new("-"))
     }
 
-    /// The program that writes the collection as Parquet. The crates for this format have some thirty dependencies,
-    /// which no other part of this command needs.
-    fn parquet_advice(&self, cli: &Cli) -> String {
-        let place = cli.db.to_string_lossy();
-        let open = if place.starts_with("http") { "connect" } else { "open" };
-        let file = match self.file.as_ref().filter(|file| *file != Path::new("-")) {
-            Some(file) => file.to_string_lossy().into_owned(),
-            None => format!("{}.parquet", self.name),
-        };
-        let name = &self.name;
-        format!(
-            "Parquet files are written by the Python package with pyarrow: \
-             blockdb.{open}({place:?}).collection({name:?}).scan().to_parquet({file:?})"
-        )
+    /// Returns `invalid_argument` if the other options do not fit the format.
+    fn check_format(&self, output: &Output) -> Result<()> {
+        Err(Error::invalid(match self.format {
+            FileFormat::Jsonl if !self.fields.is_empty() => {
+                "--fields needs --format csv or parquet; for JSON, use blockdb find NAME '{}' --fields"
+            }
+            FileFormat::Csv | FileFormat::Parquet if self.extended_json => {
+                "--extended-json needs --format jsonl"
+            }
+            FileFormat::Csv if self.skip_damaged && self.fields.is_empty() => {
+                "--skip-damaged with --format csv needs --fields"
+            }
+            FileFormat::Parquet if self.skip_damaged => {
+                "--skip-damaged needs --format jsonl or csv"
+            }
+            FileFormat::Parquet if self.path().is_none() && output.is_terminal() => {
+                "a Parquet file cannot be shown on a terminal; name a file after the collection"
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Reads all records to find the columns of a Parquet file. Also returns the position of the last record.
+    #[cfg(feature = "parquet")]
+    fn find_types(
+        &self,
+        collection: &Collection,
+        after: LogBound,
+        until: LogBound,
+    ) -> Result<(Layout, Option<LogBound>)> {
+        let chosen =
+            (!self.fields.is_empty()).then(|| Columns::chosen(&self.fields)).transpose()?;
+        let mut read = Written::default();
+        let records = collection.changes(after, until)?;
+        let records = records.inspect(|record| record.iter().for_each(|record| read.add(record)));
+        let file = Parquet::of(records, chosen, !self.documents)?;
+        Ok((Layout::Parquet(Box::new(file)), read.last))
+    }
+
+    #[cfg(not(feature = "parquet"))]
+    fn find_types(
+        &self,
+        _: &Collection,
+        _: LogBound,
+        _: LogBound,
+    ) -> Result<(Layout, Option<LogBound>)> {
+        let detail = "cannot write Parquet: this program was built without the feature `parquet`";
+        Err(Error::new(Code::Unsupported, detail))
     }
 
     /// Reads all records to find the fields of their documents. Returns the columns and the position of the last record.
@@ -219,13 +239,16 @@ impl Export {
         clock: Stopwatch,
         output: &mut Output,
     ) -> Outcome {
-        let Some(path) = self.file.as_ref().filter(|file| *file != Path::new("-")) else {
+        let Some(path) = self.path() else {
             let written = self.write_all(records, &mut layout, output.writer())?;
-            note_missing(&layout, &written, output);
+            note_columns(&layout, &written, output);
             return Ok(());
         };
+        if let (Layout::Lines(_), Some(sentence)) = (&layout, format::misleading(path)) {
+            note(output.format(), &sentence);
+        }
         let written = self.write_file(path, records, &mut layout)?;
-        note_missing(&layout, &written, output);
+        note_columns(&layout, &written, output);
         let exported = written.count;
         // If there are no new records, the next export starts at the same position.
         let next = written.last.unwrap_or(after).to_string();
@@ -253,6 +276,8 @@ impl Export {
     ) -> Outcome<Written> {
         let setup = match layout {
             Layout::Table(columns) => return table::write(columns, records, out),
+            #[cfg(feature = "parquet")]
+            Layout::Parquet(file) => return file.write(records, out),
             Layout::Lines(setup) => setup,
         };
         let mut written = Written::default();
@@ -293,13 +318,21 @@ impl Export {
     }
 }
 
-/// Reports chosen columns whose field no document has. Such a name is often mistyped.
-fn note_missing(layout: &Layout, written: &Written, output: &Output) {
-    let Layout::Table(columns) = layout else { return };
-    if written.count > 0 {
-        for name in columns.missing() {
-            note(output.format(), &format!("no document has the field {name:?}"));
+/// Reports columns with JSON text, and chosen columns whose field no document has. Such a name is often mistyped.
+fn note_columns(layout: &Layout, written: &Written, output: &Output) {
+    let columns = match layout {
+        Layout::Lines(_) => None,
+        Layout::Table(columns) => Some(columns),
+        #[cfg(feature = "parquet")]
+        Layout::Parquet(file) => {
+            if let Some(sentence) = file.note() {
+                note(output.format(), &sentence);
+            }
+            file.chosen()
         }
+    };
+    for name in columns.filter(|_| written.count > 0).into_iter().flat_map(Columns::missing) {
+        note(output.format(), &format!("no document has the field {name:?}"));
     }
 }
 
@@ -313,12 +346,11 @@ enum Packed {
 impl Packed {
     fn create(path: &Path, file: File) -> std::io::Result<Packed> {
         let file = BufWriter::with_capacity(WRITE_BYTES, file);
-        let ending = path.extension().and_then(|ending| ending.to_str()).map(str::to_lowercase);
-        Ok(match ending.as_deref() {
-            Some("gz" | "gzip") => {
+        Ok(match &*format::extension(path) {
+            ending if format::GZIP.contains(&ending) => {
                 Packed::Gzip(GzEncoder::new(file, flate2::Compression::default()))
             }
-            Some("zst" | "zstd") => Packed::Zstd(zstd::Encoder::new(file, 0)?),
+            ending if format::ZSTD.contains(&ending) => Packed::Zstd(zstd::Encoder::new(file, 0)?),
             _ => Packed::Plain(file),
         })
     }

@@ -125,6 +125,21 @@ impl Columns {
         })
     }
 
+    /// The chosen fields of a record, as a document whose names are those of the columns.
+    #[cfg(feature = "parquet")]
+    pub fn select(&mut self, record: &Record) -> Result<blockdb::Document> {
+        let mut selected = Object::new();
+        visit(&record.document.try_to_object()?, &mut String::new(), &mut |name, value| {
+            let Some(column) = self.fields.get(name) else { return Ok(()) };
+            self.is_found[*column] = true;
+            match !value.is_null() && selected.insert(name, value.clone()).is_some() {
+                true => Err(ambiguous(&record.key, name)),
+                false => Ok(()),
+            }
+        })?;
+        selected.try_into()
+    }
+
     fn push_attribute(&mut self, attribute: Attribute) {
         self.attributes.push((self.headings.len(), attribute));
         self.headings.push(attribute.name().to_owned());

@@ -1,0 +1,62 @@
+//! Converts records whose columns are known, one batch at a time.
+
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
+use blockdb::{Record, Result};
+
+use crate::columns::Columns;
+use crate::kind::Kind;
+use crate::rows::{Rows, schema};
+
+/// Builds batches with fixed columns. Memory is limited by one batch.
+///
+/// ```
+/// use blockdb::{Db, doc};
+/// use blockdb_arrow::{Columns, Converter};
+///
+/// let db = Db::open(":memory:")?;
+/// let events = db.create_collection("events", Default::default())?;
+/// events.insert(doc! { "id": 1 })?;
+/// events.insert(doc! { "id": "two" })?;
+///
+/// let mut columns = Columns::default().lenient();
+/// for record in events.scan(..).iter()? {
+///     columns.include(&record?)?;
+/// }
+/// let converter = Converter::new(columns);
+/// assert_eq!(converter.json_fields().collect::<Vec<_>>(), ["id"]);
+/// let batch = converter.batch(&mut events.scan(..).iter()?)?;
+/// assert_eq!(batch.map(|batch| batch.num_rows()), Some(2));
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+pub struct Converter {
+    columns: Columns,
+    schema: SchemaRef,
+}
+
+impl Converter {
+    /// Ends the inference of the columns.
+    pub fn new(mut columns: Columns) -> Converter {
+        columns.settle();
+        Converter { schema: schema(&columns), columns }
+    }
+
+    /// The columns of all batches.
+    pub fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    /// The fields whose column has JSON text.
+    pub fn json_fields(&self) -> impl Iterator<Item = &str> {
+        self.columns.kinds().filter(|(_, kind)| matches!(kind, Kind::Json)).map(|(name, _)| name)
+    }
+
+    /// Converts the next records. Returns `None` after the last one, and `invalid_argument` if a value does not fit.
+    pub fn batch(
+        &self,
+        records: &mut impl Iterator<Item = Result<Record>>,
+    ) -> Result<Option<RecordBatch>> {
+        let rows = Rows::read(records, |_| Ok(()))?;
+        rows.map(|rows| rows.build(&self.columns, &self.schema)).transpose()
+    }
+}
