@@ -103,6 +103,30 @@ fn a_collection_comes_back_from_its_export_with_settings_schema_and_indexes() {
 }
 
 #[test]
+fn revisions_of_one_key_are_committed_together_and_a_gap_only_loses_the_later_ones() {
+    let shell = Shell::new();
+    let line = |(key, revision): (&str, u64)| {
+        format!("{}\n", json!({ "key": key, "revision": revision, "document": { "n": revision } }))
+    };
+    let whole = [("a", 1), ("a", 2), ("b", 1), ("a", 3), ("b", 2)].map(line).concat();
+    shell.write("whole", &whole);
+    shell.ok("blockdb import whole whole --records");
+    let exported = shell.ok("blockdb export whole");
+    assert_eq!(records(&exported), records(&whole));
+    let stored = objects(&exported);
+    assert!(
+        stored.iter().all(|record| record["timestamp"] == stored[0]["timestamp"]),
+        "{exported}"
+    );
+
+    shell.write("gap", whole.replace(&line(("a", 2)), ""));
+    let ran = shell.run("blockdb import gap gap --records");
+    assert!(ran.status == 1 && ran.stderr.contains("lacks earlier revisions"), "{ran:?}");
+    let kept = [("a", 1), ("b", 1), ("b", 2)].map(line).concat();
+    assert_eq!(records(&shell.ok("blockdb export gap")), records(&kept));
+}
+
+#[test]
 fn an_export_does_not_change_the_settings_of_an_existing_collection() {
     let shell = Shell::new();
     shell.ok("blockdb create a --key-field id > /dev/null && blockdb create b > /dev/null");
@@ -186,14 +210,21 @@ fn a_table_with_keys_can_be_changed_and_imported_again() {
 }
 
 #[test]
+fn json_lines_in_a_file_that_is_named_like_a_table_are_noted() {
+    let shell = Shell::new();
+    shell.ok("blockdb create a > /dev/null");
+    let ran = shell.run("blockdb export a a.csv");
+    assert!(ran.status == 0 && ran.stderr.contains("add --format csv"), "{ran:?}");
+    assert_eq!(shell.run("blockdb export a a.csv --format csv").stderr, "");
+}
+
+#[test]
 fn options_that_do_not_fit_the_format_are_refused() {
     let shell = Shell::new();
     shell.ok("blockdb create a > /dev/null");
     for (options, words) in [
-        (
-            "--format parquet",
-            "blockdb.open(\"data\").collection(\"a\").scan().to_parquet(\"a.parquet\")",
-        ),
+        ("--format parquet --skip-damaged", "--skip-damaged needs"),
+        ("--format parquet --extended-json", "--extended-json"),
         ("--fields id", "--format csv"),
         ("--format csv --fields id,id", "\"id\" twice"),
         ("--format csv --extended-json", "--extended-json"),

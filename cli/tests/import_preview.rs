@@ -67,14 +67,16 @@ fn an_input_without_documents_is_noted() {
 }
 
 #[test]
-fn a_script_creates_a_collection_with_a_similar_name_with_a_note() {
+fn a_script_creates_a_further_collection_with_a_note() {
     let shell = Shell::new();
     shell.write("lines", "{\"n\":1}\n");
-    shell.ok("blockdb import events lines");
+    assert_eq!(shell.run("blockdb import events lines").stderr, "");
+    assert_eq!(shell.run("blockdb import events lines").stderr, "");
+    let ran = shell.run("blockdb import audit lines");
+    assert!(ran.status == 0 && ran.stderr.contains("there is also \"events\""), "{ran:?}");
+    // A similar name is shown alone.
     let ran = shell.run("blockdb import evnets lines");
     assert!(ran.status == 0 && ran.stderr.contains("there is also \"events\""), "{ran:?}");
-    let ran = shell.run("blockdb import events2 lines");
-    assert!(ran.status == 0 && ran.stderr.is_empty(), "{ran:?}");
 }
 
 /// Runs a command on a terminal, where the user enters `answer`. Returns the status and what the terminal shows.
@@ -102,6 +104,8 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let names = || -> Vec<Value> {
         shell.json("collections", 0).iter().map(|each| each["name"].clone()).collect()
     };
+    let (status, shown) = on_terminal(&shell, "blockdb import log lines", "");
+    assert!(status == 4 && shown.contains("no collection \"log\", but \"events\""), "{shown}");
     assert_eq!(names(), ["events"]);
     let (status, shown) = on_terminal(&shell, "blockdb import events lines", "");
     assert!(status == 0 && !shown.contains("[y/N]"), "{shown}");
@@ -117,6 +121,9 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     assert!(shown.contains("no record has a field \"usr\""), "{shown}");
     let (_, shown) = on_terminal(&shell, "blockdb count events '{\"user\":7}'", "");
     assert!(!shown.contains("no record has"), "{shown}");
+    let (status, shown) = on_terminal(&shell, "blockdb index create events by_user user,-usr", "");
+    assert!(status == 0 && shown.contains("no record has a field \"usr\""), "{shown}");
+    assert_eq!(shown.matches("no record has").count(), 1, "{shown}");
     let ran = shell.run("blockdb count events '{\"usr\":1}'");
     assert!(ran.status == 0 && ran.stderr.is_empty(), "{ran:?}");
 }

@@ -99,8 +99,8 @@ Several files are read in the order of the arguments. A folder stands for all fi
 for hidden ones. With --state, a repeated import skips the files that are stored already, and
 continues within a file after an interruption. Nothing is stored twice.
 
---dry-run shows what would be stored. If the collection does not exist, but one with a similar name,
-import asks on a terminal before it creates the collection.
+--dry-run shows what would be stored. If the collection does not exist, but others do, import asks on
+a terminal before it creates the collection.
 
 Ctrl-C ends the import after the current batch and reports how many records were stored.
 
@@ -357,10 +357,10 @@ impl Import {
                 options = options.key_field(field);
             }
             if !question::can_ask()
-                && let Some(other) = similar::collection(db, &self.name)?
+                && let Some(other) = similar::other_collections(db, &self.name)?
             {
                 let name = &self.name;
-                rejected.note(&format!("the collection {name:?} is new; there is also {other:?}"));
+                rejected.note(&format!("the collection {name:?} is new; there is also {other}"));
             }
             db.create_collection(&self.name, options)?;
         }
@@ -368,10 +368,10 @@ impl Import {
             Refused::Skip => OnError::Skip,
             Refused::Stop => OnError::Stop,
         };
-        let existing = (self.on_existing != OnExisting::Reject)
-            .then(|| Existing::new(db, self.on_existing, info));
+        let existing =
+            (self.on_existing != OnExisting::Reject).then(|| Existing::new(self.on_existing, info));
         let existing = existing.transpose()?;
-        let mut store = Store::new(db.collection(&self.name), on_error, existing, rejected);
+        let mut store = Store::new(db, &self.name, on_error, existing, rejected);
         store.turns_on_revisions = info.is_none() && self.on_existing != OnExisting::Revise;
         let mut missing = match self.mark_missing {
             true => Some(Missing::new(&store.collection)?),

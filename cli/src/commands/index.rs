@@ -1,12 +1,13 @@
 //! `index`: creates, drops and lists secondary indexes. The collection remains usable meanwhile.
 
-use blockdb::{Error, IndexInfo, IndexOptions};
+use blockdb::{Code, Collection, Error, IndexInfo, IndexOptions, Object, Result, Value};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::similar;
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 const HEADINGS: [&str; 7] = ["name", "fields", "unique", "sparse", "state", "entries", "bytes"];
 
@@ -74,8 +75,16 @@ impl Index {
                     return Err(Error::invalid(detail).into());
                 }
                 let fields: Vec<&str> = fields.split(',').collect();
-                let info = cli
-                    .write(|db| Ok(db.collection(name).create_index(index, &fields, options)?))?;
+                let (info, unknown) = cli.write(|db| {
+                    let collection = db.collection(name);
+                    let info = collection.create_index(index, &fields, options)?;
+                    let unknown = match output.is_terminal() {
+                        true => unknown_fields(&collection, &fields)?,
+                        false => Vec::new(),
+                    };
+                    Ok((info, unknown))
+                })?;
+                unknown.iter().for_each(|sentence| note(output.format(), sentence));
                 Ok(output.object(&info)?)
             }
             Act::Drop { name, index } => {
@@ -87,6 +96,16 @@ impl Index {
                 Ok(output.list(&indexes, &HEADINGS, row)?)
             }
         }
+    }
+}
+
+/// Returns a sentence for each field of an index that no record has. Such a name is often mistyped.
+fn unknown_fields(collection: &Collection, fields: &[&str]) -> Result<Vec<String>> {
+    let names = fields.iter().map(|field| (field.trim().trim_start_matches('-'), Value::Null));
+    match similar::unknown_fields(collection, &names.collect::<Object>()) {
+        // The user can manage indexes without the right to read records.
+        Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),
+        sentences => sentences,
     }
 }
 

@@ -61,10 +61,19 @@ fn collect(
     }
 }
 
-/// Returns a collection whose name differs from `name` by a typing error or its notation.
-pub fn collection(db: &Db, name: &str) -> Result<Option<String>> {
-    let names = db.collections("")?.into_iter().map(|info| info.name);
-    Ok(names.into_iter().find(|other| is_misspelt(name, other)))
+/// Names the other collections for a message about the new collection `name`: the one whose name differs by a typing error
+/// or its notation, or else the first ones. Returns `None` if there are none.
+pub fn other_collections(db: &Db, name: &str) -> Result<Option<String>> {
+    let names: Vec<String> = db.collections("")?.into_iter().map(|info| info.name).collect();
+    if let Some(other) = names.iter().find(|other| is_misspelt(name, other)) {
+        return Ok(Some(format!("{other:?}")));
+    }
+    let shown = listed(names.iter().map(String::as_str));
+    Ok(match names.len() {
+        0 => None,
+        1..=NAMES_SHOWN => Some(shown),
+        count => Some(format!("{shown} and {} more", count - NAMES_SHOWN)),
+    })
 }
 
 fn is_misspelt(name: &str, other: &str) -> bool {

@@ -4,13 +4,11 @@
 use std::collections::HashSet;
 
 use blockdb::document::validate_key;
-use blockdb::{
-    Code, CollectionInfo, Db, Error, OnError, OperationList, Record, Result, TransactionOptions,
-};
+use blockdb::{Code, CollectionInfo, Error, OnError, Record, Result};
 
 use super::equality::Equality;
 use super::parse::Item;
-use super::store::{LeftOut, Store, of_lines, stopped};
+use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped};
 use crate::commands::rejected::{Rejection, is_about_item};
 
 /// Number of keys that are looked up together.
@@ -29,7 +27,6 @@ pub enum OnExisting {
 
 /// The treatment of existing keys in an import.
 pub struct Existing {
-    db: Db,
     on_existing: OnExisting,
     equality: Equality,
     /// Number of documents that became a later revision.
@@ -38,14 +35,11 @@ pub struct Existing {
     pub unchanged: u64,
 }
 
-/// A document to write, and the revision after which it is appended. `None` for a first revision.
-type Write = (Item, Option<u64>);
-
 impl Existing {
     /// `info` describes the collection, unless it was just created.
-    pub fn new(db: &Db, on_existing: OnExisting, info: Option<&CollectionInfo>) -> Result<Self> {
+    pub fn new(on_existing: OnExisting, info: Option<&CollectionInfo>) -> Result<Self> {
         let equality = Equality::new(info)?;
-        Ok(Existing { db: db.clone(), on_existing, equality, revised: 0, unchanged: 0 })
+        Ok(Existing { on_existing, equality, revised: 0, unchanged: 0 })
     }
 
     /// Writes items whose keys may exist.
@@ -170,28 +164,10 @@ impl Existing {
         if writes.is_empty() {
             return Ok(());
         }
-        if writes.iter().any(|(_, before)| before.is_some()) {
-            store.allow_revisions()?;
-        }
-        let name = store.collection.name();
-        let mut list = OperationList::default();
-        for (item, before) in writes {
-            let document = item.document.clone();
-            match (&item.key, before) {
-                (Some(key), Some(before)) => list.put(name, key, document, Some(*before)),
-                (Some(key), None) => list.insert(name, (key.as_str(), document)),
-                (None, _) => list.insert(name, document),
-            }
-        }
-        self.db.run(&list, TransactionOptions::default())?;
+        store.commit(writes)?;
         let revised = writes.iter().filter(|(_, before)| before.is_some()).count() as u64;
         self.revised += revised;
         store.inserted += writes.len() as u64 - revised;
         Ok(())
     }
-}
-
-/// Whether an error is caused by other clients.
-fn is_about_others(code: Code) -> bool {
-    matches!(code, Code::Conflict | Code::Deadlock | Code::LockTimeout)
 }

@@ -12,7 +12,7 @@ pub fn can_ask() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Asks whether to create the collection `name`, if it does not exist, but one with a similar name. Returns
+/// Asks whether to create the collection `name`, if it does not exist, but others do. Returns
 /// `collection_not_found` if the answer is not yes.
 pub fn confirm_collection(db: &Db, name: &str) -> Outcome {
     match db.collection(name).describe() {
@@ -20,9 +20,9 @@ pub fn confirm_collection(db: &Db, name: &str) -> Outcome {
         Err(error) => return Err(error.into()),
         Ok(_) => return Ok(()),
     }
-    let Some(other) = similar::collection(db, name)? else { return Ok(()) };
+    let Some(other) = similar::other_collections(db, name)? else { return Ok(()) };
     let mut stderr = std::io::stderr();
-    write!(stderr, "There is no collection {name:?}, but {other:?}. Create {name:?}? [y/N] ")?;
+    write!(stderr, "There is no collection {name:?}, but {other}. Create {name:?}? [y/N] ")?;
     stderr.flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;

@@ -1,7 +1,10 @@
 //! The writing thread of an import: commits batches to the collection in order. Rejected documents are reported with
 //! their line number; any other error ends the import.
 
-use blockdb::{Code, Collection, Error, InsertMany, Keyed, OnError, Result, Value};
+use blockdb::{
+    Code, Collection, Db, Error, InsertMany, Keyed, OnError, OperationList, Result,
+    TransactionOptions, Value,
+};
 
 use super::existing::Existing;
 use super::parse::{Batch, Item};
@@ -22,8 +25,12 @@ impl LeftOut {
     }
 }
 
+/// A document to write, and the revision after which it is appended. `None` for a first revision.
+pub(super) type Write = (Item, Option<u64>);
+
 /// Writes batches and counts the results.
 pub struct Store {
+    db: Db,
     pub(super) collection: Collection,
     pub(super) on_error: OnError,
     /// The treatment of existing keys. `None` if their documents are rejected.
@@ -42,13 +49,15 @@ pub struct Store {
 
 impl Store {
     pub fn new(
-        collection: Collection,
+        db: &Db,
+        name: &str,
         on_error: OnError,
         existing: Option<Existing>,
         rejected: Rejected,
     ) -> Self {
         Store {
-            collection,
+            db: db.clone(),
+            collection: db.collection(name),
             on_error,
             existing,
             inserted: 0,
@@ -78,17 +87,61 @@ impl Store {
             self.existing = Some(existing);
             return merged;
         }
-        let mut run = Vec::with_capacity(items.len());
-        for item in items {
-            if item.revision <= 1 {
+        if items.iter().all(|item| item.revision <= 1) {
+            return self.insert(items, left_out);
+        }
+        // Later revisions of an export share one transaction, because each single write needs a sync.
+        let before = |item: &Item| item.revision.checked_sub(1).filter(|before| *before > 0);
+        let writes: Vec<Write> = items
+            .into_iter()
+            .map(|item| {
+                let before = before(&item);
+                (item, before)
+            })
+            .collect();
+        match self.commit(&writes) {
+            Ok(()) => {
+                self.inserted += writes.len() as u64;
+                Ok(())
+            }
+            Err(error) if is_about_item(error.code()) || is_about_others(error.code()) => {
+                self.write_singly(writes, left_out)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes each later revision alone, so that a rejected one does not affect the others.
+    fn write_singly(&mut self, writes: Vec<Write>, left_out: &mut LeftOut) -> Result<()> {
+        let mut run = Vec::with_capacity(writes.len());
+        for (item, before) in writes {
+            let Some(before) = before else {
                 run.push(item);
                 continue;
-            }
+            };
             self.insert(std::mem::take(&mut run), left_out)?;
-            let before = item.revision - 1;
             self.inserted += u64::from(self.put(item, before, left_out)?);
         }
         self.insert(run, left_out)
+    }
+
+    /// Writes all documents in one transaction. The caller counts them.
+    pub(super) fn commit(&mut self, writes: &[Write]) -> Result<()> {
+        if writes.iter().any(|(_, before)| before.is_some()) {
+            self.allow_revisions()?;
+        }
+        let name = self.collection.name();
+        let mut list = OperationList::default();
+        for (item, before) in writes {
+            let document = item.document.clone();
+            match (&item.key, before) {
+                (Some(key), Some(before)) => list.put(name, key, document, Some(*before)),
+                (Some(key), None) => list.insert(name, (key.as_str(), document)),
+                (None, _) => list.insert(name, document),
+            }
+        }
+        self.db.run(&list, TransactionOptions::default())?;
+        Ok(())
     }
 
     /// Inserts first revisions as one batch.
@@ -119,7 +172,7 @@ impl Store {
     }
 
     /// Turns revisions on before the first later revision is written, if this import may do so.
-    pub(super) fn allow_revisions(&mut self) -> Result<()> {
+    fn allow_revisions(&mut self) -> Result<()> {
         if std::mem::take(&mut self.turns_on_revisions) {
             self.collection.configure(&[("revisions".to_owned(), Value::Bool(true))])?;
         }
@@ -153,6 +206,11 @@ impl Store {
             rejected => format!("{stored}, {rejected} lines were rejected"),
         })
     }
+}
+
+/// Whether an error is caused by other clients.
+pub(super) fn is_about_others(code: Code) -> bool {
+    matches!(code, Code::Conflict | Code::Deadlock | Code::LockTimeout)
 }
 
 pub(super) fn stopped(line: &InputLine, code: Code, detail: &str) -> Error {
