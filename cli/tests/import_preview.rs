@@ -67,16 +67,14 @@ fn an_input_without_documents_is_noted() {
 }
 
 #[test]
-fn a_script_creates_a_further_collection_with_a_note() {
+fn a_script_creates_a_collection_with_a_similar_name_with_a_note() {
     let shell = Shell::new();
     shell.write("lines", "{\"n\":1}\n");
-    assert_eq!(shell.run("blockdb import events lines").stderr, "");
-    assert_eq!(shell.run("blockdb import events lines").stderr, "");
-    let ran = shell.run("blockdb import audit lines");
-    assert!(ran.status == 0 && ran.stderr.contains("there is also \"events\""), "{ran:?}");
-    // A similar name is shown alone.
+    shell.ok("blockdb import events lines");
     let ran = shell.run("blockdb import evnets lines");
     assert!(ran.status == 0 && ran.stderr.contains("there is also \"events\""), "{ran:?}");
+    let ran = shell.run("blockdb import events2 lines");
+    assert!(ran.status == 0 && ran.stderr.is_empty(), "{ran:?}");
 }
 
 /// Runs a command on a terminal, where the user enters `answer`. Returns the status and what the terminal shows.

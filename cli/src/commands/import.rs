@@ -357,10 +357,10 @@ impl Import {
                 options = options.key_field(field);
             }
             if !question::can_ask()
-                && let Some(other) = similar::other_collections(db, &self.name)?
+                && let Some(other) = similar::collection(db, &self.name)?
             {
                 let name = &self.name;
-                rejected.note(&format!("the collection {name:?} is new; there is also {other}"));
+                rejected.note(&format!("the collection {name:?} is new; there is also {other:?}"));
             }
             db.create_collection(&self.name, options)?;
         }

@@ -61,6 +61,12 @@ fn collect(
     }
 }
 
+/// Returns a collection whose name differs from `name` by a typing error or its notation.
+pub fn collection(db: &Db, name: &str) -> Result<Option<String>> {
+    let names = db.collections("")?.into_iter().map(|info| info.name);
+    Ok(names.into_iter().find(|other| is_misspelt(name, other)))
+}
+
 /// Names the other collections for a message about the new collection `name`: the one whose name differs by a typing error
 /// or its notation, or else the first ones. Returns `None` if there are none.
 pub fn other_collections(db: &Db, name: &str) -> Result<Option<String>> {
