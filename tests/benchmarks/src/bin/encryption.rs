@@ -3,8 +3,10 @@
 //!
 //! ```console
 //! $ cargo run --release --manifest-path tests/benchmarks/Cargo.toml --no-default-features --features blockdb \
-//!     --bin encryption [RECORDS] [SECONDS]
+//!     --bin encryption [RECORDS] [SECONDS] [NAME]
 //! ```
+//!
+//! With NAME, only the workloads whose names end with it run. Each run opens the database again.
 
 #[path = "../data.rs"]
 #[allow(dead_code, reason = "it is shared with the comparison of engines")]
@@ -15,8 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
-use blockdb::{Db, Document, MasterKey, Options, Value, doc};
-use data::Order;
+use blockdb::{Db, Document, MasterKey, Options, Scan, Value, doc};
+use data::{Numbers, Order};
 
 /// The allocator of the command.
 #[global_allocator]
@@ -24,8 +26,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const ROUNDS: u64 = 5;
 const FIELD: &str = "v";
-const SCANNED: &str = "scanned";
+/// The collections that are scanned. Their keys were inserted in ascending and in random order.
+const GROWING: &str = "growing";
+const RANDOM: &str = "random";
 const WRITTEN: &str = "written";
+const RANGE_RECORDS: u64 = 100;
 
 /// Returns the records per second. The numbers of the records begin with `first`.
 type Run = fn(&Db, first: u64, Duration) -> Result<f64>;
@@ -34,26 +39,25 @@ struct Workload {
     name: &'static str,
     memory_mb: u64,
     run: Run,
-    /// The lowest ratio of the encrypted to the plain database.
-    aim: f64,
 }
 
-const WORKLOADS: [Workload; 4] = [
-    Workload { name: "durable inserts, 1 thread", memory_mb: 256, run: insert::<1>, aim: 0.9 },
-    Workload { name: "durable inserts, 8 threads", memory_mb: 256, run: insert::<8>, aim: 0.9 },
-    Workload {
-        name: "scan of all records, 256 MiB of memory",
-        memory_mb: 256,
-        run: scan,
-        aim: 0.85,
-    },
-    Workload { name: "scan of all records, 16 MiB of memory", memory_mb: 16, run: scan, aim: 0.85 },
+/// The first four are the workloads `write-1`, `write-8`, `scan-all` and `scan-100` of the comparison of engines. In the
+/// others, more records come from the files than from the cache.
+const WORKLOADS: [Workload; 7] = [
+    Workload { name: "durable inserts, 1 thread", memory_mb: 256, run: insert::<1> },
+    Workload { name: "durable inserts, 8 threads", memory_mb: 256, run: insert::<8> },
+    Workload { name: "scan of all records", memory_mb: 256, run: scan_growing },
+    Workload { name: "scans of 100 records", memory_mb: 256, run: scan_ranges },
+    Workload { name: "scan of all records, 16 MiB of memory", memory_mb: 16, run: scan_growing },
+    Workload { name: "scan of random keys", memory_mb: 256, run: scan_random },
+    Workload { name: "scan of random keys, 16 MiB of memory", memory_mb: 16, run: scan_random },
 ];
 
 fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let records: u64 = arguments.next().map_or(Ok(1_000_000), |word| word.parse())?;
     let seconds: u64 = arguments.next().map_or(Ok(3), |word| word.parse())?;
+    let ending = arguments.next().unwrap_or_default();
     let folder = tempfile::tempdir_in(".")?;
     let encrypted = Options::new().master_key(MasterKey::new(&MasterKey::generate()));
     let databases = [
@@ -66,12 +70,11 @@ fn main() -> Result<()> {
         ensure!(is_encrypted == (number == 1), "unset BLOCKDB_MASTER_KEY");
         db.close()?;
     }
-    println!(
-        "| records per second, medians | plain | encrypted | ratio, in brackets the lowest and the highest | aim |"
-    );
-    println!("|---|---:|---:|---:|---:|");
+    println!("| records per second, medians | plain | encrypted | ratio, lowest to highest |");
+    println!("|---|---:|---:|---:|");
     let mut runs = 0;
-    for Workload { name, memory_mb, run, aim } in &WORKLOADS {
+    let chosen = WORKLOADS.iter().filter(|workload| workload.name.ends_with(&ending));
+    for Workload { name, memory_mb, run } in chosen {
         let (mut rates, mut ratios) = ([Vec::new(), Vec::new()], Vec::new());
         for round in 0..ROUNDS {
             let mut pair = [0.0; 2];
@@ -92,7 +95,7 @@ fn main() -> Result<()> {
         let ratio = median(&mut ratios);
         let (lowest, highest) = (ratios[0], ratios[ratios.len() - 1]);
         println!(
-            "| {name} | {plain:.0} | {encrypted:.0} | {ratio:.2} ({lowest:.2} to {highest:.2}) | {aim:.2} |"
+            "| {name} | {plain:.0} | {encrypted:.0} | {ratio:.2} ({lowest:.2} to {highest:.2}) |"
         );
     }
     Ok(())
@@ -104,16 +107,21 @@ fn median(values: &mut [f64]) -> f64 {
     values[values.len() / 2]
 }
 
-fn record(number: u64) -> (String, Document) {
-    let key = data::key(Order::Random, number);
-    let document = doc! { FIELD: Value::Binary(data::value(number).to_vec()) };
-    (String::from_utf8_lossy(&key).into_owned(), document)
+fn key(order: Order, number: u64) -> String {
+    String::from_utf8_lossy(&data::key(order, number)).into_owned()
+}
+
+fn record(order: Order, number: u64) -> (String, Document) {
+    (key(order, number), doc! { FIELD: Value::Binary(data::value(number).to_vec()) })
 }
 
 fn load(options: &Options, path: &Path, records: u64) -> Result<Db> {
     let db = options.open(path)?;
     db.create_collection(WRITTEN, Default::default())?;
-    db.create_collection(SCANNED, Default::default())?.insert_many((0..records).map(record))?;
+    for (name, order) in [(GROWING, Order::Time), (RANDOM, Order::Random)] {
+        let all = (0..records).map(|number| record(order, number));
+        db.create_collection(name, Default::default())?.insert_many(all)?;
+    }
     db.settle()?;
     Ok(db)
 }
@@ -132,7 +140,7 @@ fn insert<const THREADS: u64>(db: &Db, first: u64, time: Duration) -> Result<f64
                         if Instant::now() >= until {
                             break;
                         }
-                        collection.insert(record(number))?;
+                        collection.insert(record(Order::Random, number))?;
                         written.fetch_add(1, Ordering::Relaxed);
                     }
                     Ok::<(), blockdb::Error>(())
@@ -147,13 +155,34 @@ fn insert<const THREADS: u64>(db: &Db, first: u64, time: Duration) -> Result<f64
     Ok(written.load(Ordering::Relaxed) as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// Scans the collection again and again until the time is over, and reads every value.
-fn scan(db: &Db, _first: u64, time: Duration) -> Result<f64> {
-    let collection = db.collection(SCANNED);
+fn scan_growing(db: &Db, _first: u64, time: Duration) -> Result<f64> {
+    let collection = db.collection(GROWING);
+    repeat(time, || collection.scan(..))
+}
+
+fn scan_random(db: &Db, _first: u64, time: Duration) -> Result<f64> {
+    let collection = db.collection(RANDOM);
+    repeat(time, || collection.scan(..))
+}
+
+/// Scans short ranges that begin at random keys.
+fn scan_ranges(db: &Db, first: u64, time: Duration) -> Result<f64> {
+    let collection = db.collection(GROWING);
+    let mut starts = Numbers::new(first, collection.count()?);
+    // As in the comparison of engines, one scan of all records fills the cache.
+    repeat(Duration::ZERO, || collection.scan(..))?;
+    repeat(time, || {
+        let start = key(Order::Time, starts.next().unwrap_or_default());
+        collection.scan(start.as_str()..).limit(RANGE_RECORDS)
+    })
+}
+
+/// Runs scans until the time is over, at least one, and reads every value.
+fn repeat(time: Duration, mut scan: impl FnMut() -> Scan) -> Result<f64> {
     let (begun, mut scanned) = (Instant::now(), 0u64);
-    while begun.elapsed() < time {
+    while scanned == 0 || begun.elapsed() < time {
         let (before, mut sum) = (scanned, 0u64);
-        collection.scan(..).for_each(|record| {
+        scan().for_each(|record| {
             let value = record.document.binary(FIELD)?.unwrap_or_default();
             sum = sum.wrapping_add(data::checksum(value));
             scanned += 1;
