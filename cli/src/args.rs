@@ -12,7 +12,8 @@ use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::commands::{
     access, aggregate, backup, bench, check, checkpoint, collections, configure, create, describe,
     drop, encrypt, erase, export, export_tlog, find, hold, import, index, key, manual, prove, read,
-    receipt, repair, restore, schema, seal, stats, top, txn, verifier_key, verify, watch, write,
+    receipt, repair, restore, schema, seal, sql, stats, top, txn, verifier_key, verify, watch,
+    write,
 };
 use crate::output::Format;
 
@@ -273,6 +274,8 @@ It needs no database and removes its temporary files.")]
     Count(find::Count),
     /// Group records, and show counts, sums and other values of each group
     Aggregate(aggregate::Aggregate),
+    /// Run a query in SQL, or serve the PostgreSQL protocol
+    Sql(sql::Sql),
     /// Print records as they are committed, until interrupted
     Watch(watch::Watch),
     /// Set or show the JSON Schema that documents must match

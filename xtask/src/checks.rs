@@ -223,7 +223,10 @@ fn table(spent: &[Spent], elapsed: Duration) {
 fn run_part(part: Part) -> anyhow::Result<()> {
     match part {
         Part::Lint => run(&LINT),
-        Part::Fmt => Step::cargo("fmt", ["fmt", "--all", "--check"]).run(),
+        Part::Fmt => {
+            Step::cargo("fmt", ["fmt", "--all", "--check"]).run()?;
+            crate::sql::format().run()
+        }
         Part::Deny => Step::cargo("deny", ["--locked", "check", "bans", "licenses", "sources"])
             .program(tools::tool("cargo-deny")?)
             .run(),

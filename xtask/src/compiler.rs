@@ -17,7 +17,7 @@ use crate::{embedded, workspace};
 /// Set when cargo runs this program as the compiler. The value is the output folder for the documentation.
 const VARIABLE: &str = "BLOCKDB_XTASK_DOC";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
-const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
+pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// The environment variables that make cargo compile through this program.
 pub fn environment() -> anyhow::Result<[(&'static str, PathBuf); 3]> {

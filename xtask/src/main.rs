@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|soak|golden|foreign|package|release|platforms|vectors`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
@@ -29,6 +29,7 @@ mod release;
 mod schema;
 mod server;
 mod soak;
+mod sql;
 mod step;
 mod storage;
 mod swift;
@@ -89,6 +90,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Build and test `blockdb-sql`, also with psql, JDBC, pandas and the driver of Grafana (the first build takes long)
+    Sql,
     /// Run one suite with large counts, or `bugs`, which checks that every seeded defect is detected
     Soak(soak::Arguments),
     /// Open the golden folders of every released format, or write one for the current format
@@ -175,6 +178,7 @@ fn run(task: Task) -> anyhow::Result<()> {
                 .args(args)
                 .quietly()
         }
+        Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
         Task::Foreign => checks::run(&[Part::Foreign]),

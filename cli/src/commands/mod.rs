@@ -48,6 +48,7 @@ pub mod seal;
 pub mod serve;
 mod setup;
 mod similar;
+pub mod sql;
 pub mod stats;
 pub mod top;
 pub mod txn;
@@ -83,6 +84,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Find(args) => args.run(cli, output),
         Command::Count(args) => args.run(cli, output),
         Command::Aggregate(args) => args.run(cli, output),
+        Command::Sql(args) => args.run(cli),
         Command::Watch(args) => args.run(cli, output),
         Command::Schema(args) => args.run(cli, output),
         Command::Index(args) => args.run(cli, output),

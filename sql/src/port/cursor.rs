@@ -1,0 +1,152 @@
+//! Sends the rows of a query, all at once or in parts. Only one batch is in memory.
+
+use std::sync::Arc;
+
+use arrow_pg::datatypes::field_into_pg_type;
+use arrow_pg::encoder::{Encoder, encode_value};
+use datafusion::arrow::array::{Array, AsArray, RecordBatch};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field, Schema};
+use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
+use futures::SinkExt;
+use pgwire::api::Type;
+use pgwire::api::results::{DataRowEncoder, FieldFormat, FieldInfo};
+use pgwire::messages::PgWireBackendMessage as Backend;
+use pgwire::messages::data::{DataRow, RowDescription};
+
+use crate::failure::{Failure, Outcome, state};
+use crate::port::wire::Socket;
+use crate::query::{Rows, Watch};
+
+/// pgwire leaves the minutes of the offset out, which shifts times in zones such as Asia/Kolkata.
+const TIME_WITH_ZONE: FormatOptions =
+    FormatOptions::new().with_timestamp_tz_format(Some("%Y-%m-%d %H:%M:%S%.f%::z"));
+
+/// For each of `count` values, whether it has the binary format. One code applies to all.
+pub fn is_binary(codes: &[i16], count: usize) -> Outcome<Vec<bool>> {
+    match codes {
+        _ if codes.iter().any(|code| !matches!(code, 0 | 1)) => {
+            Err(Failure::new(state::PROTOCOL_VIOLATION, "invalid format code; use 0 or 1"))
+        }
+        [] => Ok(vec![false; count]),
+        [code] => Ok(vec![*code == 1; count]),
+        _ if codes.len() == count => Ok(codes.iter().map(|code| *code == 1).collect()),
+        _ => {
+            let message = format!("there are {} format codes for {count} values", codes.len());
+            Err(Failure::new(state::PROTOCOL_VIOLATION, message))
+        }
+    }
+}
+
+/// The columns of a result for the client.
+pub fn columns(schema: &Schema, codes: &[i16]) -> Outcome<Vec<FieldInfo>> {
+    if i16::try_from(schema.fields().len()).is_err() {
+        let message = format!("a result is limited to {} columns", i16::MAX);
+        return Err(Failure::new(state::LIMIT_EXCEEDED, message));
+    }
+    let column = |(field, is_binary): (&Arc<Field>, bool)| {
+        let of = match field.data_type() {
+            DataType::Null => Type::TEXT,
+            _ => field_into_pg_type(field)?,
+        };
+        let format = if is_binary { FieldFormat::Binary } else { FieldFormat::Text };
+        Ok(FieldInfo::new(field.name().replace('\0', ""), None, None, of, format))
+    };
+    schema.fields().iter().zip(is_binary(codes, schema.fields().len())?).map(column).collect()
+}
+
+pub fn description(columns: &[FieldInfo]) -> Backend {
+    Backend::RowDescription(RowDescription::new(columns.iter().map(Into::into).collect()))
+}
+
+/// A result, and the position of the client in it.
+pub struct Cursor {
+    rows: Rows,
+    pub columns: Arc<Vec<FieldInfo>>,
+    /// The rows of the current batch that were not sent yet.
+    pending: std::vec::IntoIter<DataRow>,
+}
+
+impl Cursor {
+    pub fn new(rows: Rows, codes: &[i16]) -> Outcome<Cursor> {
+        let columns = Arc::new(columns(&rows.schema(), codes)?);
+        Ok(Cursor { rows, columns, pending: Vec::new().into_iter() })
+    }
+
+    /// Sends up to `rows_max` rows, and returns their number.
+    pub async fn send(
+        &mut self,
+        socket: &mut Socket,
+        rows_max: usize,
+        watch: &Watch,
+    ) -> Outcome<usize> {
+        let mut sent = 0;
+        while sent < rows_max {
+            if self.pending.len() == 0 {
+                let Some(batch) = self.rows.next(watch).await? else { break };
+                let columns = self.columns.clone();
+                self.pending = watch.run(async move { encode(&batch, columns) }).await?.into_iter();
+            }
+            // A client that does not read must not keep the query beyond its time.
+            let feed = async {
+                for row in self.pending.by_ref().take(rows_max - sent) {
+                    socket.feed(Backend::DataRow(row)).await?;
+                    sent += 1;
+                }
+                Ok(())
+            };
+            watch.wait(feed).await?;
+        }
+        Ok(sent)
+    }
+}
+
+fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<DataRow>> {
+    let mut times = Vec::new();
+    for (array, column) in batch.columns().iter().zip(columns.iter()) {
+        check_text(array, column)?;
+        let is_own =
+            *column.datatype() == Type::TIMESTAMPTZ && column.format() == FieldFormat::Text;
+        times.push(is_own.then(|| ArrayFormatter::try_new(array, &TIME_WITH_ZONE)).transpose()?);
+    }
+    let mut encoder = DataRowEncoder::new(columns.clone());
+    let mut rows = Vec::with_capacity(batch.num_rows());
+    for row in 0..batch.num_rows() {
+        for (place, (array, column)) in batch.columns().iter().zip(columns.iter()).enumerate() {
+            match &times[place] {
+                // arrow-pg reads the value of a null interval.
+                _ if array.is_null(row) => {
+                    Encoder::encode_field(&mut encoder, &None::<&str>, column)?
+                }
+                Some(time) => {
+                    // As in PostgreSQL, the offset has minutes and seconds only if they are not zero.
+                    let time = time.value(row).try_to_string()?;
+                    let time = time.trim_end_matches(":00");
+                    Encoder::encode_field(&mut encoder, &time, column)?;
+                }
+                None => {
+                    encode_value(&mut encoder, array, row, batch.schema_ref().field(place), column)?
+                }
+            }
+        }
+        rows.push(encoder.take_row());
+    }
+    Ok(rows)
+}
+
+/// Texts of PostgreSQL cannot contain the character 0. Clients in C would drop the rest of the text.
+fn check_text(array: &dyn Array, column: &FieldInfo) -> Outcome<()> {
+    if !array.data_type().is_string() {
+        return Ok(());
+    }
+    let texts = cast(array, &DataType::Utf8)?;
+    if texts.as_string::<i32>().iter().flatten().any(|text| text.contains('\0')) {
+        let message = format!(
+            "the column {:?} has a text with the character 0, which the protocol does not allow; \
+             read it from _document, or cast it to bytea",
+            column.name()
+        );
+        return Err(Failure::new(state::INVALID_CHARACTER, message));
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! The port with the PostgreSQL protocol, version 3.0.
+//!
+//! ```text
+//!   listener ──▶ login: TLS, token ──▶ connection: simple and extended queries ──▶ query::Session
+//!                                         ├─ parameters: values of the client
+//!                                         └─ cursor: rows for the client
+//! ```
+//!
+//! pgwire encodes the messages and negotiates TLS. Its handlers are not used: they collect all rows of a portal in memory,
+//! cannot cancel a query that sends rows, and accept messages of a gigabyte before the login.
+
+mod connection;
+mod cursor;
+mod login;
+mod parameters;
+mod wire;
+
+use std::collections::HashMap;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::{Code, Error};
+use parking_lot::Mutex;
+use pgwire::tokio::TlsAcceptor;
+use pgwire::tokio::tokio_rustls::rustls::pki_types::pem::PemObject;
+use pgwire::tokio::tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use pgwire::tokio::tokio_rustls::rustls::{self, ServerConfig};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::{Args, Format};
+use crate::failure::{Failure, Outcome};
+use crate::limits::LOGINS_MAX;
+use crate::query::Engine;
+use crate::source::{Source, read};
+
+/// Pause after a failed `accept`, for example without free file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The number of a connection and its secret, which a cancel request must name.
+type Key = (i32, i32);
+
+/// What all connections share.
+pub struct Port {
+    address: SocketAddr,
+    format: Format,
+    engine: Arc<Engine>,
+    source: Source,
+    /// Whether the server requires tokens.
+    needs_token: bool,
+    tls: Option<Certificate>,
+    connections_max: u16,
+    connections: Arc<Semaphore>,
+    /// For each connection, the signal that cancels its current request.
+    requests: Mutex<HashMap<Key, CancellationToken>>,
+}
+
+impl Port {
+    /// Checks the settings and the database. Blocks.
+    pub fn new(args: &Args, address: SocketAddr, engine: Arc<Engine>) -> Outcome<Arc<Port>> {
+        // The client of BlockDB would use this token for connections without their own.
+        if std::env::var_os("BLOCKDB_TOKEN").is_some_and(|token| !token.is_empty()) {
+            let detail = "BLOCKDB_TOKEN is set, but the port only uses the tokens of its clients; \
+                          remove the variable";
+            return Err(Error::invalid(detail).into());
+        }
+        let tls = args.certs.as_deref().map(Certificate::new).transpose()?;
+        let source = Source::new(args)?;
+        let needs_token = needs_token(&source)?;
+        check_address(address, needs_token, tls.is_some())?;
+        Ok(Arc::new(Port {
+            address,
+            format: args.output,
+            engine,
+            source,
+            needs_token,
+            tls,
+            connections_max: args.connections,
+            connections: Arc::new(Semaphore::new(args.connections.into())),
+            requests: Mutex::default(),
+        }))
+    }
+
+    /// Accepts connections until the process is asked to end.
+    pub async fn serve(self: Arc<Self>) -> Outcome<()> {
+        let listener = TcpListener::bind(self.address).await.map_err(|error| {
+            Error::new(Code::Unavailable, format!("cannot listen at {}: {error}", self.address))
+        })?;
+        let address = listener.local_addr()?;
+        let line = match self.format {
+            Format::Json => serde_json::json!({ "listen": address.to_string() }).to_string(),
+            Format::Table => format!("listening for PostgreSQL clients at {address}"),
+        };
+        writeln!(std::io::stdout(), "{line}")?;
+        tokio::select! {
+            ended = asked_to_end() => Ok(ended?),
+            () = self.accept(listener) => Ok(()),
+        }
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let logins = Arc::new(Semaphore::new(LOGINS_MAX));
+        while let Ok(login) = logins.clone().acquire_owned().await {
+            match listener.accept().await {
+                Ok((socket, _)) => drop(tokio::spawn(login::serve(self.clone(), socket, login))),
+                Err(error) => {
+                    warn(&format!("a connection cannot be accepted: {error}"));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+async fn asked_to_end() -> std::io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            interrupted = tokio::signal::ctrl_c() => interrupted,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
+
+fn warn(message: &str) {
+    // The port must continue if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "warning: {}", crate::output::printable(message));
+}
+
+/// Whether the database refuses a client without a token. Blocks.
+fn needs_token(source: &Source) -> Outcome<bool> {
+    match source.open(None) {
+        Ok(_) => Ok(false),
+        Err(failure) if failure.code == Code::Unauthenticated => Ok(true),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Other machines may only connect with TLS and a token.
+fn check_address(address: SocketAddr, needs_token: bool, has_tls: bool) -> Outcome<()> {
+    let remedy = match (needs_token, has_tls) {
+        _ if address.ip().is_loopback() => return Ok(()),
+        (true, true) => return Ok(()),
+        (true, false) => "their tokens would not be encrypted; add --certs FOLDER",
+        (false, _) => "the database requires no token; use a server with --auth",
+    };
+    let detail =
+        format!("other machines can reach {address}, but {remedy}, or listen at 127.0.0.1");
+    Err(Error::invalid(detail).into())
+}
+
+/// The certificate of the port. Its files are read for each connection, so that a renewed one is used at once.
+struct Certificate {
+    folder: std::path::PathBuf,
+    last: Mutex<TlsAcceptor>,
+}
+
+impl Certificate {
+    fn new(folder: &Path) -> Outcome<Certificate> {
+        Ok(Certificate { folder: folder.to_owned(), last: Mutex::new(acceptor(folder)?) })
+    }
+
+    /// While the files are being replaced or are invalid, the last certificate stays in use.
+    fn current(&self) -> TlsAcceptor {
+        match acceptor(&self.folder) {
+            Ok(renewed) => *self.last.lock() = renewed,
+            Err(failure) => warn(&format!("{failure}; the earlier certificate stays in use")),
+        }
+        self.last.lock().clone()
+    }
+}
+
+/// TLS 1.3 is the only version, as for the server of BlockDB.
+fn acceptor(folder: &Path) -> Outcome<TlsAcceptor> {
+    let invalid = |error: &dyn std::fmt::Display| -> Failure {
+        Error::invalid(format!("the certificate in {} is invalid: {error}", folder.display()))
+            .into()
+    };
+    let (chain, key) = (read(&folder.join("server.crt"))?, read(&folder.join("server.key"))?);
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let chain = chain.map_err(|error| invalid(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| invalid(&error))?;
+    #[allow(deprecated, reason = "as the server; the alternative, aws-lc-rs, needs CMake")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+        .map_err(|error| invalid(&error))?;
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_address;
+
+    #[test]
+    fn other_machines_need_tls_and_tokens() {
+        for (needs_token, has_tls) in [(false, false), (false, true), (true, false), (true, true)] {
+            let check =
+                |address: &str| check_address(address.parse().unwrap(), needs_token, has_tls);
+            assert!(check("127.0.0.1:5432").is_ok() && check("[::1]:5432").is_ok());
+            assert_eq!(check("0.0.0.0:5432").is_ok(), needs_token && has_tls);
+            assert_eq!(check("[::]:5432").is_ok(), needs_token && has_tls);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! DataFusion with the functions and options that all connections share, and the planning of one query.
+
+use std::sync::Arc;
+
+use datafusion::catalog::CatalogProviderList;
+use datafusion::execution::context::SQLOptions;
+use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
+use datafusion::execution::memory_pool::GreedyMemoryPool;
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::prelude::{SessionConfig, SessionContext};
+use datafusion::sql::parser::Statement as FusionStatement;
+use datafusion::sql::sqlparser::ast::Statement;
+use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
+use datafusion_pg_catalog::setup_pg_catalog;
+use tokio::runtime::Handle;
+
+use crate::failure::{Failure, Outcome, state};
+use crate::limits::{BATCH_RECORDS_MAX, Limits};
+use crate::query::settings::Settings;
+use crate::query::{arithmetic, functions, json, times};
+use crate::tables::DATABASE;
+
+/// What all connections share. It has no data.
+pub struct Engine {
+    base: SessionState,
+    pub(super) limits: Limits,
+    /// The threads for queries.
+    pub(super) queries: Handle,
+}
+
+impl Engine {
+    pub fn new(limits: Limits, queries: Handle) -> Outcome<Arc<Engine>> {
+        // With one partition, a statement uses one thread, and only while a batch is requested.
+        let config = SessionConfig::new()
+            .with_default_catalog_and_schema(DATABASE, "public")
+            .with_target_partitions(1)
+            .with_batch_size(BATCH_RECORDS_MAX)
+            .with_sort_spill_reservation_bytes(0)
+            .set_bool("datafusion.sql_parser.map_string_types_to_utf8view", false)
+            .set_bool("datafusion.explain.physical_plan_only", true);
+        let mut builder = SessionStateBuilder::new().with_config(config).with_default_features();
+        *builder.file_formats() = None;
+        *builder.table_factories() = None;
+        let context = SessionContext::new_with_state(builder.build());
+        // Only its functions and types are used. Each statement gets another catalogue.
+        setup_pg_catalog(&context, DATABASE, EmptyContextProvider).map_err(|error| *error)?;
+        let mut base = context.state();
+        arithmetic::register(&mut base)?;
+        functions::register(&mut base)?;
+        times::register(&mut base)?;
+        base.register_expr_planner(Arc::new(json::Operators))?;
+        Ok(Arc::new(Engine { base, limits, queries }))
+    }
+
+    /// The state for one statement, with its own memory.
+    pub(super) fn state(
+        &self,
+        catalog: Arc<dyn CatalogProviderList>,
+        settings: &Settings,
+    ) -> Outcome<SessionState> {
+        let runtime = RuntimeEnvBuilder::new()
+            .with_memory_pool(Arc::new(GreedyMemoryPool::new(self.limits.memory_bytes)))
+            .with_disk_manager_builder(
+                DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled),
+            );
+        let mut config = self.base.config().clone().with_create_default_catalog_and_schema(false);
+        config.options_mut().execution.time_zone = Some(settings.time_zone().to_string());
+        let mut state = SessionStateBuilder::new_from_existing(self.base.clone())
+            .with_config(config)
+            .with_catalog_list(catalog)
+            .with_runtime_env(runtime.build_arc()?)
+            .build();
+        functions::register_settings(&mut state, settings)?;
+        times::register_zone(&mut state, settings.time_zone())?;
+        state.mark_start_execution();
+        Ok(state)
+    }
+}
+
+/// Plans a query, and refuses it if it would change something, as `SELECT … INTO` does.
+pub async fn plan(state: &SessionState, statement: Statement) -> Outcome<LogicalPlan> {
+    let plan = state.statement_to_plan(FusionStatement::Statement(Box::new(statement))).await?;
+    let reads = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false);
+    reads.with_allow_statements(false).verify_plan(&plan).map_err(|_| read_only())?;
+    Ok(plan)
+}
+
+pub fn read_only() -> Failure {
+    let message = "SQL can only read BlockDB; use SELECT, or write with another interface";
+    Failure::new(state::READ_ONLY, message)
+}

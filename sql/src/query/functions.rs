@@ -1,0 +1,133 @@
+//! Functions that clients of PostgreSQL expect, and limits for those that create large values.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{AsArray, BooleanArray, StringArray};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Int64Type};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::logical_expr::{
+    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, create_udf,
+};
+
+use crate::failure::{Failure, Outcome, state};
+use crate::limits::CREATED_BYTES_MAX;
+use crate::query::settings::{SERVER_VERSION, Settings};
+
+/// Functions that create an array of any size from a number. `generate_series` and `range` remain as tables.
+const REMOVED: [&str; 4] = ["array_repeat", "array_resize", "generate_series", "range"];
+/// `datafusion-pg-catalog` grants every privilege, so tools would offer to write.
+const PRIVILEGES: [&str; 4] = [
+    "has_any_column_privilege",
+    "has_database_privilege",
+    "has_schema_privilege",
+    "has_table_privilege",
+];
+
+/// Registers the functions that are the same for all statements.
+pub fn register(state: &mut SessionState) -> Result<()> {
+    for name in REMOVED {
+        state.deregister_udf(name)?;
+    }
+    for name in ["lpad", "repeat", "rpad"] {
+        let inner = state.udf(name)?;
+        state.register_udf(Arc::new(Bounded(inner).into()))?;
+    }
+    for name in PRIVILEGES {
+        let signature = Signature::variadic_any(Volatility::Stable);
+        state.register_udf(Arc::new(Privilege { name, signature }.into()))?;
+    }
+    state.register_udf(constant("version", format!("PostgreSQL {SERVER_VERSION}")))?;
+    Ok(())
+}
+
+/// Registers the functions that return settings of the connection.
+pub fn register_settings(state: &mut SessionState, settings: &Settings) -> Result<()> {
+    for name in ["current_user", "session_user"] {
+        state.register_udf(constant(name, settings.user.clone()))?;
+    }
+    let settings = settings.clone();
+    let read = move |args: &[ColumnarValue]| {
+        let names = ColumnarValue::values_to_arrays(args)?;
+        let value = |name| Ok(settings.get(name)?.1);
+        let values = names[0].as_string::<i32>().iter().map(|name| name.map(value).transpose());
+        Ok(ColumnarValue::Array(Arc::new(values.collect::<Outcome<StringArray>>()?)))
+    };
+    let (text, stable) = (DataType::Utf8, Volatility::Stable);
+    let function = create_udf("current_setting", vec![text.clone()], text, stable, Arc::new(read));
+    state.register_udf(Arc::new(function))?;
+    Ok(())
+}
+
+fn constant(name: &str, text: String) -> Arc<ScalarUDF> {
+    let value = move |_: &[ColumnarValue]| Ok(ColumnarValue::Scalar(ScalarValue::from(&*text)));
+    Arc::new(create_udf(name, Vec::new(), DataType::Utf8, Volatility::Stable, Arc::new(value)))
+}
+
+/// A function whose second argument is a length or a number of copies.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Bounded(Arc<ScalarUDF>);
+
+impl ScalarUDFImpl for Bounded {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.signature()
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        self.0.return_type(types)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let arrays = ColumnarValue::values_to_arrays(&args.args)?;
+        let (texts, counts) =
+            (cast(&arrays[0], &DataType::Utf8)?, cast(&arrays[1], &DataType::Int64)?);
+        let rows = texts.as_string::<i32>().iter().zip(counts.as_primitive::<Int64Type>());
+        let bytes = rows.map(|(text, count)| {
+            let each = if self.name() == "repeat" { text.map_or(0, str::len) } else { 1 };
+            each.saturating_mul(count.and_then(|it| usize::try_from(it).ok()).unwrap_or(0))
+        });
+        if bytes.fold(0, usize::saturating_add) > CREATED_BYTES_MAX {
+            let message =
+                format!("{} would create more than {CREATED_BYTES_MAX} bytes at once", self.name());
+            return Err(Failure::new(state::OUT_OF_MEMORY, message).into());
+        }
+        self.0.invoke_with_args(args)
+    }
+}
+
+/// A function whose last argument is a list of privileges. It returns whether one of them only reads.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Privilege {
+    name: &'static str,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Privilege {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Boolean)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let last = args.args.last().expect("the signature requires an argument");
+        let lists = cast(&last.to_array(args.number_rows)?, &DataType::Utf8)?;
+        let reads = |list: &str| {
+            let list = list.to_lowercase();
+            list.split(',').any(|word| matches!(word.trim(), "select" | "usage" | "connect"))
+        };
+        let answers = lists.as_string::<i32>().iter().map(|list| list.map(reads));
+        Ok(ColumnarValue::Array(Arc::new(answers.collect::<BooleanArray>())))
+    }
+}

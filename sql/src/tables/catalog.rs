@@ -1,0 +1,181 @@
+//! The schemas that statements can name: `public` with the collections, `pg_catalog` and `information_schema`. All of
+//! them ask the database with the caller's token, so they show only what the caller may know.
+
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{
+    CatalogProvider, CatalogProviderList, MemTable, MemoryCatalogProviderList, SchemaProvider,
+    TableProvider,
+};
+use datafusion::common::Result;
+use datafusion::logical_expr::TableType;
+use datafusion_pg_catalog::pg_catalog::catalog_info::CatalogInfo;
+use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
+use datafusion_pg_catalog::pg_catalog::{
+    PG_CATALOG_TABLES, PgCatalogSchemaProvider, PgCatalogStaticTables, PgCatalogTable,
+};
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+
+use crate::failure::{Failure, Outcome, state};
+use crate::tables::columns::{Sample, schema_of};
+use crate::tables::information;
+use crate::tables::snapshot::Snapshot;
+
+/// The name of the database in SQL. A client can connect with any name.
+pub const DATABASE: &str = "blockdb";
+pub(super) const PUBLIC: &str = "public";
+const PG_CATALOG: &str = "pg_catalog";
+pub(super) const INFORMATION: &str = "information_schema";
+pub(super) const SCHEMAS: [&str; 3] = [INFORMATION, PG_CATALOG, PUBLIC];
+
+/// Whether the name is that of a table in `pg_catalog` or `information_schema`.
+pub fn is_system_table(schema: Option<&str>, table: &str) -> bool {
+    match schema {
+        Some(schema) => schema == PG_CATALOG || schema == INFORMATION,
+        None => PG_CATALOG_TABLES.contains(&table),
+    }
+}
+
+type PgCatalog = PgCatalogSchemaProvider<Listing, EmptyContextProvider>;
+
+/// The catalogue of a connection. It keeps the numbers (OIDs) of tables, which clients use in their next statement.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    listing: Listing,
+    pg_catalog: OnceLock<Arc<PgCatalog>>,
+}
+
+impl Catalog {
+    /// The schemas for one statement. `needs_columns` is false if it does not ask `pg_catalog` for columns. Then listing
+    /// the tables reads no records.
+    pub fn for_statement(
+        self: &Arc<Self>,
+        snapshot: Arc<Snapshot>,
+        needs_columns: bool,
+    ) -> Arc<dyn CatalogProviderList> {
+        let list = MemoryCatalogProviderList::new();
+        let schemas = Schemas { catalog: self.clone(), snapshot, needs_columns };
+        list.register_catalog(DATABASE.to_owned(), Arc::new(schemas));
+        Arc::new(list)
+    }
+
+    fn pg_catalog(&self) -> Result<Arc<PgCatalog>> {
+        static TABLES: OnceLock<Arc<PgCatalogStaticTables>> = OnceLock::new();
+        if let Some(known) = self.pg_catalog.get() {
+            return Ok(known.clone());
+        }
+        let tables = match TABLES.get() {
+            Some(tables) => tables.clone(),
+            None => Arc::new(PgCatalogStaticTables::try_new()?),
+        };
+        let tables = TABLES.get_or_init(|| tables).clone();
+        let made = PgCatalog::try_new(self.listing.clone(), tables, EmptyContextProvider)?;
+        Ok(self.pg_catalog.get_or_init(|| Arc::new(made)).clone())
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Schemas {
+    catalog: Arc<Catalog>,
+    snapshot: Arc<Snapshot>,
+    needs_columns: bool,
+}
+
+impl CatalogProvider for Schemas {
+    fn schema_names(&self) -> Vec<String> {
+        SCHEMAS.map(str::to_owned).to_vec()
+    }
+
+    fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
+        Some(Arc::new(Schema { name: name.to_owned(), of: self.clone() }))
+    }
+}
+
+#[derive(Debug)]
+struct Schema {
+    name: String,
+    of: Schemas,
+}
+
+#[async_trait]
+impl SchemaProvider for Schema {
+    /// DataFusion only uses this list for its own `information_schema`, which is switched off.
+    fn table_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// DataFusion only asks this before it creates a table.
+    fn table_exist(&self, _: &str) -> bool {
+        false
+    }
+
+    async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+        let Schemas { catalog, snapshot, needs_columns } = &self.of;
+        let collection = match self.name.as_str() {
+            INFORMATION => return information::table(name, snapshot).await,
+            // As in PostgreSQL, `pg_catalog` comes first in the search path.
+            schema if schema == PG_CATALOG || (schema == PUBLIC && is_system_table(None, name)) => {
+                *catalog.listing.0.lock() = Some((snapshot.clone(), *needs_columns));
+                return read_now(&*catalog.pg_catalog()?, name).await;
+            }
+            PUBLIC => name.to_owned(),
+            // `acme.orders` needs no quotes.
+            prefix => format!("{prefix}.{name}"),
+        };
+        Ok(snapshot.table(&collection).await?.map(|table| Arc::new(table) as _))
+    }
+}
+
+/// Returns a table of `pg_catalog` with its rows. Later, the [`Listing`] can belong to another statement.
+async fn read_now(pg_catalog: &PgCatalog, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+    let Some(PgCatalogTable::Dynamic(table)) = pg_catalog.build_table_by_name(name)? else {
+        return pg_catalog.table(name).await;
+    };
+    let batches = table.execute(Arc::default()).try_collect().await?;
+    Ok(Some(Arc::new(MemTable::try_new(table.schema().clone(), vec![batches])?)))
+}
+
+/// The source of `pg_class` and similar tables: the snapshot of the statement that is being planned, and whether it needs
+/// columns.
+#[derive(Clone, Debug, Default)]
+struct Listing(Arc<Mutex<Option<Listed>>>);
+
+type Listed = (Arc<Snapshot>, bool);
+
+impl Listing {
+    fn current(&self) -> Outcome<Listed> {
+        let current = self.0.lock().clone();
+        current.ok_or_else(|| Failure::new(state::INTERNAL, "the catalogue has no statement"))
+    }
+}
+
+#[async_trait]
+impl CatalogInfo for Listing {
+    async fn catalog_names(&self) -> Result<Vec<String>> {
+        Ok(vec![DATABASE.to_owned()])
+    }
+
+    async fn schema_names(&self, _: &str) -> Result<Option<Vec<String>>> {
+        Ok(Some(SCHEMAS.map(str::to_owned).to_vec()))
+    }
+
+    async fn table_names(&self, _: &str, schema: &str) -> Result<Option<Vec<String>>> {
+        Ok(Some(if schema == PUBLIC { self.current()?.0.names().await? } else { Vec::new() }))
+    }
+
+    async fn table_schema(&self, _: &str, _: &str, table: &str) -> Result<Option<SchemaRef>> {
+        let (snapshot, needs_columns) = self.current()?;
+        let columns = match needs_columns {
+            true => snapshot.listed_columns(table).await?,
+            false => Sample::default().columns().into(),
+        };
+        Ok(Some(schema_of(&columns, &snapshot.time_zone)))
+    }
+
+    async fn table_type(&self, _: &str, _: &str, _: &str) -> Result<Option<TableType>> {
+        Ok(Some(TableType::Base))
+    }
+}

@@ -1,0 +1,257 @@
+//! The columns of a collection. Their types come from the schema, and are widened until all sampled values fit.
+//!
+//! The sample is the oldest and the newest records. If it is the whole collection, all values fit. Otherwise a value
+//! that does not fit is an error when it is read (`batch.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use blockdb::{Collection, CollectionInfo, Value, doc};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use tokio_util::sync::CancellationToken;
+
+use crate::failure::{Failure, Outcome, state};
+use crate::limits::COLUMNS_MAX;
+
+/// The type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// All values so far are null. The column is text.
+    Null,
+    Boolean,
+    /// `fits_float` is false if no float represents one of the values.
+    Integer {
+        fits_float: bool,
+    },
+    Float,
+    Text,
+    Binary,
+    Timestamp,
+    /// Arrays, objects, or values of several types, as JSON text.
+    Json,
+}
+
+/// Where the values of a column come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Key,
+    Seq,
+    Time,
+    Revision,
+    Actor,
+    Field,
+    Document,
+}
+
+#[derive(Clone, Debug)]
+pub struct Column {
+    pub name: String,
+    pub origin: Origin,
+    pub kind: Kind,
+}
+
+const WHOLE: Kind = Kind::Integer { fits_float: true };
+/// The columns before those of the fields.
+const ATTRIBUTES: [(&str, Origin, Kind); 5] = [
+    ("_key", Origin::Key, Kind::Text),
+    ("_seq", Origin::Seq, WHOLE),
+    ("_time", Origin::Time, Kind::Timestamp),
+    ("_revision", Origin::Revision, WHOLE),
+    ("_actor", Origin::Actor, Kind::Text),
+];
+/// The last column.
+const DOCUMENT: &str = "_document";
+
+impl Kind {
+    fn of(value: &Value) -> Kind {
+        match value {
+            Value::Null => Kind::Null,
+            Value::Bool(_) => Kind::Boolean,
+            Value::Int(number) => Kind::Integer { fits_float: exact_float(*number).is_some() },
+            Value::Float(_) => Kind::Float,
+            Value::String(_) => Kind::Text,
+            Value::Binary(_) => Kind::Binary,
+            Value::Timestamp(_) => Kind::Timestamp,
+            Value::Array(_) | Value::Object(_) => Kind::Json,
+        }
+    }
+
+    /// The type that a JSON Schema declares for a field (docs/schema.md), or `Null` if the values must show it.
+    fn declared(schema: &serde_json::Value) -> Kind {
+        match schema["format"].as_str() {
+            Some("binary") => return Kind::Binary,
+            Some("timestamp") => return Kind::Timestamp,
+            _ => {}
+        }
+        let types = match &schema["type"] {
+            serde_json::Value::Array(types) => types.as_slice(),
+            one => std::slice::from_ref(one),
+        };
+        let kinds = types.iter().map(|word| match word.as_str() {
+            Some("boolean") => Kind::Boolean,
+            Some("integer") => WHOLE,
+            Some("number") => Kind::Float,
+            Some("string") => Kind::Text,
+            Some("array" | "object") => Kind::Json,
+            _ => Kind::Null,
+        });
+        // pydantic and zod write an optional field as `anyOf`.
+        let choices = ["anyOf", "oneOf"].into_iter().filter_map(|word| schema[word].as_array());
+        kinds.chain(choices.flatten().map(Kind::declared)).fold(Kind::Null, Kind::with)
+    }
+
+    /// The narrowest type for the values of both types.
+    fn with(self, other: Kind) -> Kind {
+        match (self, other) {
+            (Kind::Null, kind) | (kind, Kind::Null) => kind,
+            (Kind::Integer { fits_float: a }, Kind::Integer { fits_float: b }) => {
+                Kind::Integer { fits_float: a && b }
+            }
+            (WHOLE, Kind::Float) | (Kind::Float, WHOLE) => Kind::Float,
+            _ if self == other => self,
+            _ => Kind::Json,
+        }
+    }
+
+    pub fn data_type(self, time_zone: &Arc<str>) -> DataType {
+        match self {
+            Kind::Boolean => DataType::Boolean,
+            Kind::Integer { .. } => DataType::Int64,
+            Kind::Float => DataType::Float64,
+            Kind::Null | Kind::Text | Kind::Json => DataType::Utf8,
+            Kind::Binary => DataType::Binary,
+            Kind::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, Some(time_zone.clone())),
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            Kind::Boolean => "boolean",
+            Kind::Integer { .. } => "bigint",
+            Kind::Float => "double precision",
+            Kind::Null | Kind::Text | Kind::Json => "text",
+            Kind::Binary => "bytea",
+            Kind::Timestamp => "timestamp with time zone",
+        }
+    }
+}
+
+/// The float with the same value, if there is one.
+pub fn exact_float(integer: i64) -> Option<f64> {
+    let float = integer as f64;
+    (float as i128 == i128::from(integer)).then_some(float)
+}
+
+impl Column {
+    pub fn is_nullable(&self) -> bool {
+        matches!(self.origin, Origin::Field | Origin::Actor)
+    }
+
+    /// The name of the value in a query of BlockDB, if it has one.
+    pub fn path(&self) -> Option<&str> {
+        match self.origin {
+            Origin::Key => Some("$key"),
+            Origin::Seq => Some("$seq"),
+            Origin::Time => Some("$time"),
+            Origin::Field => {
+                let is_path = !self.name.contains('.')
+                    && blockdb::collection::query::FieldPath::parse(&self.name).is_ok();
+                is_path.then_some(&self.name)
+            }
+            Origin::Revision | Origin::Actor | Origin::Document => None,
+        }
+    }
+
+    /// [`Column::path`] if BlockDB compares the values as SQL does. It does not compare JSON text.
+    pub fn compared_path(&self) -> Option<&str> {
+        self.path().filter(|_| self.kind != Kind::Json)
+    }
+}
+
+/// The Arrow schema of these columns.
+pub fn schema_of(columns: &[Column], time_zone: &Arc<str>) -> SchemaRef {
+    let field = |column: &Column| {
+        Field::new(&column.name, column.kind.data_type(time_zone), column.is_nullable())
+    };
+    Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
+}
+
+/// The fields that were found in a collection so far.
+#[derive(Clone, Debug, Default)]
+pub struct Sample {
+    fields: BTreeMap<String, Kind>,
+    /// The size of the log at the last update.
+    end_seq: u64,
+    /// Whether records were left out.
+    pub has_gaps: bool,
+}
+
+impl Sample {
+    /// Adds the schema, and up to `records_max` of the records that were written since the last update. Blocks.
+    pub fn update(
+        &mut self,
+        collection: &Collection,
+        info: &CollectionInfo,
+        records_max: u64,
+        stop: &CancellationToken,
+    ) -> Outcome<()> {
+        let schema = info.schema.as_ref().and_then(|it| it.source["properties"].as_object());
+        for (name, schema) in schema.into_iter().flatten() {
+            self.add(name, Kind::declared(schema));
+        }
+        if info.size <= self.end_seq {
+            return Ok(());
+        }
+        // Read the oldest half, then the newest half of the records that remain.
+        let mut first_seq = self.end_seq;
+        let mut has_more = true;
+        for (order, limit) in [("$seq", records_max / 2), ("-$seq", records_max.div_ceil(2))] {
+            if !has_more {
+                break;
+            }
+            let first = i64::try_from(first_seq).unwrap_or(i64::MAX);
+            let find = collection.find(doc! { "$seq": { "$gte": first } })?;
+            let records = find.sort(order)?.limit(limit + 1).as_of(info.size - 1).iter()?;
+            has_more = false;
+            for (number, record) in (0..).zip(records) {
+                if stop.is_cancelled() {
+                    return Err(Failure::new(state::CANCELED, "the statement has ended"));
+                }
+                let record = record?;
+                if number == limit {
+                    has_more = true;
+                    break;
+                }
+                first_seq = record.seq + 1;
+                for (name, value) in record.document.try_to_object()?.iter() {
+                    self.add(name, Kind::of(value));
+                }
+            }
+        }
+        self.has_gaps |= has_more;
+        self.end_seq = info.size;
+        Ok(())
+    }
+
+    fn add(&mut self, name: &str, kind: Kind) {
+        if let Some(known) = self.fields.get_mut(name) {
+            *known = known.with(kind);
+            return;
+        }
+        // Other fields are only in the column with the document.
+        let is_taken = name == DOCUMENT || ATTRIBUTES.iter().any(|(taken, ..)| *taken == name);
+        let is_name = !name.is_empty() && !name.contains(char::is_control);
+        if is_name && !is_taken && self.fields.len() < COLUMNS_MAX {
+            self.fields.insert(name.to_owned(), kind);
+        }
+    }
+
+    /// All columns of the table. The fields are ordered by name.
+    pub fn columns(&self) -> Vec<Column> {
+        let fields = self.fields.iter().map(|(name, kind)| (name.as_str(), Origin::Field, *kind));
+        let all = ATTRIBUTES.into_iter().chain(fields);
+        all.chain([(DOCUMENT, Origin::Document, Kind::Json)])
+            .map(|(name, origin, kind)| Column { name: name.to_owned(), origin, kind })
+            .collect()
+    }
+}

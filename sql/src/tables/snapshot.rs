@@ -1,0 +1,139 @@
+//! The collections as one statement sees them. Its first use of a collection fixes the state and the columns.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use blockdb::collection::name::{is_reserved, validate_name};
+use blockdb::{Code, Db};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::failure::Outcome;
+use crate::source::Database;
+use crate::tables::columns::{Column, Sample};
+use crate::tables::scan::Table;
+
+/// The database of a connection, and the samples of its collections. Connections share nothing, because the names of
+/// fields are only for those who may read them.
+#[derive(Debug)]
+pub struct Collections {
+    database: Database,
+    sample_records: u64,
+    /// By the name of the collection, with its id.
+    samples: Mutex<HashMap<String, (String, Sample)>>,
+    /// The handle for the first statement, which need not open a folder again.
+    fresh: Mutex<Option<Db>>,
+}
+
+impl Collections {
+    /// `is_fresh` means that the first statement follows at once.
+    pub fn new(database: Database, sample_records: u64, is_fresh: bool) -> Collections {
+        let fresh = Mutex::new(is_fresh.then(|| database.db.clone()));
+        Collections { database, sample_records, samples: Mutex::default(), fresh }
+    }
+}
+
+/// What one statement has seen of the database.
+#[derive(Debug)]
+pub struct Snapshot {
+    collections: Arc<Collections>,
+    pub time_zone: Arc<str>,
+    /// Is cancelled when the statement has ended.
+    stop: CancellationToken,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    db: Option<Db>,
+    names: Option<Vec<String>>,
+    tables: HashMap<String, Table>,
+}
+
+impl Snapshot {
+    pub fn new(
+        collections: Arc<Collections>,
+        time_zone: Arc<str>,
+        stop: CancellationToken,
+    ) -> Arc<Snapshot> {
+        Arc::new(Snapshot { collections, time_zone, stop, seen: Mutex::default() })
+    }
+
+    /// The names of the collections that the caller may know.
+    pub(super) async fn names(self: &Arc<Self>) -> Outcome<Vec<String>> {
+        self.blocking(|snapshot, seen| {
+            if seen.names.is_none() {
+                let db = snapshot.db(seen)?;
+                // Of the reserved collections, only the audit log is of interest for reports.
+                let mut all = db.collections(blockdb::access::AUDIT_NAME)?;
+                all.extend(db.collections("")?);
+                seen.names = Some(all.into_iter().map(|info| info.name).collect());
+            }
+            Ok(seen.names.clone().unwrap_or_default())
+        })
+        .await
+    }
+
+    /// The collection `name`, if it exists.
+    pub(super) async fn table(self: &Arc<Self>, name: &str) -> Outcome<Option<Table>> {
+        if validate_name(name).is_err() && !is_reserved(name) {
+            return Ok(None);
+        }
+        let name = name.to_owned();
+        match self.blocking(move |snapshot, seen| snapshot.read_table(seen, &name)).await {
+            Err(failure) if failure.code == Code::CollectionNotFound => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// The columns that a catalogue lists. As in PostgreSQL's `information_schema`, there are none without the right to
+    /// read them.
+    pub(super) async fn listed_columns(self: &Arc<Self>, name: &str) -> Outcome<Arc<[Column]>> {
+        match self.table(name).await {
+            Ok(table) => Ok(table.map(|table| table.columns).unwrap_or_default()),
+            Err(failure) if failure.code == Code::PermissionDenied => Ok(Arc::default()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Snapshot, &mut Seen) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
+        let snapshot = self.clone();
+        tokio::task::spawn_blocking(move || work(&snapshot, &mut snapshot.seen.lock())).await?
+    }
+
+    /// A folder that is open for reading shows the state of its opening, so each statement opens it again.
+    fn db(&self, seen: &mut Seen) -> Outcome<Db> {
+        let db = match seen.db.take().or_else(|| self.collections.fresh.lock().take()) {
+            Some(db) => db,
+            None => self.collections.database.db.refreshed()?,
+        };
+        Ok(seen.db.insert(db).clone())
+    }
+
+    fn read_table(&self, seen: &mut Seen, name: &str) -> Outcome<Table> {
+        if let Some(table) = seen.tables.get(name) {
+            return Ok(table.clone());
+        }
+        let Collections { database, sample_records, samples, .. } = &*self.collections;
+        let collection = self.db(seen)?.collection(name);
+        let info = collection.describe()?;
+        // A name can be used again after a drop.
+        let known = samples.lock().get(name).filter(|(id, _)| *id == info.id).cloned();
+        let mut sample = known.map(|(_, sample)| sample).unwrap_or_default();
+        sample.update(&collection, &info, *sample_records, &self.stop)?;
+        let table = Table {
+            collection,
+            last_seq: info.size.saturating_sub(1),
+            columns: sample.columns().into(),
+            has_gaps: sample.has_gaps,
+            is_remote: database.is_remote,
+            time_zone: self.time_zone.clone(),
+        };
+        samples.lock().insert(name.to_owned(), (info.id, sample));
+        seen.tables.insert(name.to_owned(), table.clone());
+        Ok(table)
+    }
+}

@@ -1,0 +1,104 @@
+//! Clients that others made, with TLS and a token. They need the programs that `cargo xtask sql` installs. The sources are in
+//! `tests/clients`.
+
+use std::process::Command;
+
+use crate::site::{Site, given, printed};
+
+/// Runs a client, and returns its output. `arguments` gets the number of the port.
+fn run(
+    program: impl Into<std::path::PathBuf>,
+    arguments: impl FnOnce(&mut Command, u16),
+) -> String {
+    let site = Site::new();
+    let port = site.port(&["--certs", "certs"]);
+    let mut command = site.command(program);
+    arguments(command.env("PGPASSWORD", &site.reader), port.number);
+    printed(&mut command)
+}
+
+fn connection(port: u16) -> String {
+    format!(
+        "host=127.0.0.1 port={port} user=ada dbname=blockdb sslmode=verify-full sslrootcert=certs/ca.crt"
+    )
+}
+
+fn source(name: &str) -> String {
+    format!("{}/tests/clients/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+#[test]
+#[ignore = "needs psql"]
+fn psql_lists_describes_and_queries() {
+    let output = run("psql", |command, port| {
+        command.args([&connection(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"]).env("LC_ALL", "C");
+        for line in
+            [r"\dt", r"\d events", "select state, sum(cents) from events group by 1 order by 1"]
+        {
+            command.args(["-c", line]);
+        }
+    });
+    let expected = "\
+public|events|table|postgres
+_key|text||not null|
+_seq|bigint||not null|
+_time|timestamp with time zone||not null|
+_revision|bigint||not null|
+_actor|text|||
+at|timestamp with time zone|||
+cents|bigint|||
+rate|double precision|||
+rush|boolean|||
+ship|text|||
+state|text|||
+tags|text|||
+user|text|||
+_document|text||not null|
+open|350
+paid|2000
+";
+    assert_eq!(output, expected);
+}
+
+#[test]
+#[ignore = "needs Java and the driver"]
+fn jdbc_reads_metadata_and_prepared_statements() {
+    let output = run("java", |command, port| {
+        command.args(["-Duser.timezone=Asia/Kolkata", "-cp"]).arg(given("BLOCKDB_TEST_JDBC"));
+        let options = "sslmode=verify-full&sslrootcert=certs/ca.crt";
+        command.args([
+            source("Jdbc.java"),
+            format!("jdbc:postgresql://127.0.0.1:{port}/blockdb?{options}"),
+        ]);
+    });
+    assert_eq!(output, "done\n");
+}
+
+#[test]
+#[ignore = "needs pandas"]
+fn pandas_reads_frames() {
+    let output = run(given("BLOCKDB_TEST_PYTHON"), |command, port| {
+        command.args([source("frames.py"), connection(port)]);
+    });
+    assert_eq!(output, "done\n");
+}
+
+#[test]
+#[ignore = "needs the program in Go"]
+fn the_statements_of_grafana_are_answered() {
+    let output = run(given("BLOCKDB_TEST_GRAFANA"), |command, port| {
+        command.arg(connection(port));
+    });
+    let of_driver = "\
+version:INT8 | 1600
+extversion:TEXT
+table:TEXT | events
+column:TEXT type:TEXT | _key text | _seq bigint | _time timestamp with time zone | _revision bigint \
+| _actor text | at timestamp with time zone | cents bigint | rate double precision | rush boolean \
+| ship text | state text | tags text | \"user\" text | _document text
+time:FLOAT8 metric:TEXT sum:NUMERIC | 1772323200 paid 2000 | 1772409600 open 300
+time:TIMESTAMPTZ cents:INT8 | 2026-03-02T08:00:00.25Z 300
+";
+    let panel = "SELECT 2 [[1772323200.0 paid 2000] [1772409600.0 open 300]]\n";
+    assert_eq!(output, format!("{of_driver}{of_driver}{panel}"));
+}

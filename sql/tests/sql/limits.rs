@@ -1,0 +1,103 @@
+//! Limits end a statement with a clear error, and the connection remains usable.
+
+use std::time::{Duration, Instant};
+
+use postgres::NoTls;
+
+use crate::site::{Site, reason, refusal, rows};
+
+const ENDLESS: [&str; 3] = [
+    "select max(value % 7) from generate_series(1, 9000000000000000000)",
+    "select * from generate_series(1, 9000000000000000000)",
+    "select count(*) from generate_series(1, 50000) a, generate_series(1, 9000000) b \
+     where a.value % 5 > b.value % 3 + 9",
+];
+
+#[test]
+fn a_statement_ends_after_its_time() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&["--timeout", "2"]);
+    rows(&mut client, "set statement_timeout = '1h'");
+    assert!(refusal(&mut client, ENDLESS[0], "57014").contains("time limit of 2000 ms"));
+    rows(&mut client, "set statement_timeout = 500");
+    for statement in ENDLESS {
+        let start = Instant::now();
+        assert!(refusal(&mut client, statement, "57014").contains("time limit of 500 ms"));
+        assert!(start.elapsed() < Duration::from_secs(15), "{statement}");
+    }
+    assert_eq!(rows(&mut client, "reset statement_timeout; select 1"), ["1"]);
+}
+
+#[test]
+fn a_client_cancels_its_statement() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    for statement in ENDLESS {
+        let token = client.cancel_token();
+        std::thread::scope(|scope| {
+            let query = scope.spawn(|| reason(client.query(statement, &[])));
+            while !query.is_finished() {
+                std::thread::sleep(Duration::from_millis(500));
+                token.cancel_query(NoTls).unwrap();
+            }
+            let (state, message) = query.join().unwrap();
+            assert!(state == "57014" && message.contains("by the client"), "{message}");
+        });
+        // The last request to cancel may still be on its way.
+        std::thread::sleep(Duration::from_millis(300));
+    }
+    assert_eq!(rows(&mut client, "select 1"), ["1"]);
+}
+
+#[test]
+fn memory_is_limited_but_a_scan_needs_little() {
+    let site = Site::new();
+    site.fill("wide", &vec![format!(r#"{{"text": "{}"}}"#, "x".repeat(20_000)); 500]);
+    let (_port, mut client) = site.client(&["--memory-mb", "1"]);
+    for statement in [
+        "select * from generate_series(1, 3000000) order by value % 7",
+        "select count(distinct value) from generate_series(1, 3000000)",
+        "select array_agg(value) from generate_series(1, 3000000)",
+        "select count(*) from wide a join wide b on a.text = b.text",
+    ] {
+        assert!(refusal(&mut client, statement, "53200").contains("--memory-mb"));
+    }
+    refusal(&mut client, "select repeat('ab', 1000000000)", "53200");
+    refusal(&mut client, "select lpad(_key, 1000000000) from events", "53200");
+    refusal(&mut client, "select array_repeat(1, 1000000000)", "42883");
+    assert_eq!(rows(&mut client, "select lpad('7', 3, '0'), repeat('ab', 2)"), ["007|abab"]);
+    assert_eq!(rows(&mut client, "select text from wide").len(), 500);
+}
+
+#[test]
+fn connections_are_limited() {
+    let site = Site::new();
+    let (port, first) = site.client(&["--connections", "2"]);
+    let _second = port.connect(&site.reader).unwrap();
+    assert_eq!(reason(port.connect(&site.reader)).0, "53300");
+    first.close().unwrap();
+    let is_free = |_| {
+        std::thread::sleep(Duration::from_millis(100));
+        port.connect(&site.reader).is_ok()
+    };
+    assert!((0..100).any(is_free));
+}
+
+#[test]
+fn a_large_statement_does_not_end_the_port() {
+    let site = Site::new();
+    let (port, mut client) = site.client(&[]);
+    refusal(&mut client, &format!("select 1{}", "+1".repeat(100_000)), "54001");
+    refusal(&mut client, &format!("select {}1{}", "(".repeat(500), ")".repeat(500)), "54001");
+    let list: Vec<_> = (0..12_000).map(|number| number.to_string()).collect();
+    let query = format!("select count(*) from events where cents in ({})", list.join(","));
+    assert_eq!(rows(&mut client, &query), ["4"]);
+    assert!(client.simple_query(&format!("select '{}'", "x".repeat(2 << 20))).is_err());
+
+    // The deepest tree that is accepted gives its result, or exceeds the time.
+    let mut client = port.connect(&site.reader).unwrap();
+    rows(&mut client, "set statement_timeout = '5s'");
+    let deepest = client.simple_query(&format!("select 1{}", "+1".repeat(3990)));
+    assert!(deepest.is_ok() || reason(deepest).0 == "57014");
+    assert_eq!(rows(&mut client, "reset all; select 1"), ["1"]);
+}

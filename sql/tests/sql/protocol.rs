@@ -1,0 +1,139 @@
+//! Simple and extended queries, settings, transactions and error codes, as drivers use them.
+
+use std::time::{Duration, SystemTime};
+
+use postgres::types::Type;
+
+use crate::site::{Site, reason, refusal, rows};
+
+/// 2026-03-01T23:30:00Z, the time of the record `k1`.
+fn time() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(1_772_407_800)
+}
+
+#[test]
+fn parameters_and_results_have_their_types() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    rows(&mut client, "set time zone 'America/New_York'");
+    let query = "select _key, cents, rate, rush, at, tags from events \
+                 where cents > $1 and rate < $2 and rush = $3 and at = $4 and state = $5 limit $6";
+    let row = client.query_one(query, &[&5_i64, &2.5, &false, &time(), &"paid", &1_i64]).unwrap();
+    let values = (row.get(0), row.get(1), row.get(2), row.get(3), row.get(4), row.get(5));
+    assert_eq!(values, ("k1", 800_i64, 1.5, false, time(), None::<&str>));
+
+    let mut count = |query: &str, value: &(dyn postgres::types::ToSql + Sync), of: Type| {
+        let query = format!("select count(*) from events where {query}");
+        client.query_typed(&query, &[(value, of)]).unwrap()[0].get::<_, i64>(0)
+    };
+    assert_eq!(count("cents < $1", &300.5, Type::FLOAT8), 2, "the value is not rounded");
+    assert_eq!(count("cents < $1", &301_i16, Type::INT2), 2);
+    assert_eq!(count("cents = $1", &None::<i64>, Type::INT8), 0);
+    assert_eq!(count("cents = any($1)", &vec![50_i32, 800], Type::INT4_ARRAY), 2);
+    assert_eq!(count("user = $1", &"o'neil", Type::VARCHAR), 1);
+    assert_eq!(count("user = $1", &"x' or '1' = '1", Type::TEXT), 0);
+    assert_eq!(count("at < $1", &"2026-03-02T00:00:00Z", Type::TEXT), 2);
+
+    let row =
+        client.query_one("select $1, $2::int + 1, upper($3), null", &[&"a", &1, &"b"]).unwrap();
+    let values = (row.get(0), row.get(1), row.get(2), row.get(3));
+    assert_eq!(values, ("a", 2_i64, "B", None::<&str>));
+}
+
+#[test]
+fn columns_have_the_names_of_postgresql() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let query = "select state, state, count(*), sum(cents), sum(cents), 1, max(cents)::text, 2 as Two \
+                 from events group by state order by count(*), two";
+    let statement = client.prepare(query).unwrap();
+    let names: Vec<_> = statement.columns().iter().map(|column| column.name()).collect();
+    assert_eq!(names, ["state", "state", "count", "sum", "sum", "?column?", "max", "two"]);
+    assert_eq!(rows(&mut client, query)[0], "open|open|2|350|350|1|300|2");
+    let by_name = "select state, count(*) from events group by 1 order by count desc";
+    assert_eq!(rows(&mut client, by_name), ["paid|3", "open|2"]);
+    let distinct = "select distinct upper(state) from events order by upper(state)";
+    assert_eq!(rows(&mut client, distinct), ["OPEN", "PAID"]);
+    let with_all = "select state, * from events order by state, _seq limit 1";
+    assert!(rows(&mut client, with_all)[0].starts_with("open|k2|"));
+}
+
+#[test]
+fn portals_return_their_rows_in_parts() {
+    let site = Site::new();
+    site.fill("numbers", &vec![r#"{"n": 1}"#; 5000]);
+    let (_port, mut client) = site.client(&[]);
+    let mut transaction = client.transaction().unwrap();
+    let numbers = transaction.bind("select n from numbers", &[]).unwrap();
+    let endless = transaction.bind("select * from generate_series(1, 9000000000000)", &[]).unwrap();
+    site.db.collection("numbers").insert(blockdb::doc! { "n": 1 }).unwrap();
+    for (round, expected) in (0..).zip([2000, 2000, 1000, 0]) {
+        assert_eq!(transaction.query_portal(&numbers, 2000).unwrap().len(), expected);
+        assert_eq!(
+            transaction.query_portal(&endless, 3).unwrap()[0].get::<_, i64>(0),
+            1 + 3 * round
+        );
+    }
+    let more: Result<Vec<_>, _> = (0..7).map(|_| transaction.bind("select 1", &[])).collect();
+    assert_eq!(reason(more).0, "54000");
+}
+
+#[test]
+fn a_prepared_statement_refuses_changed_columns() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let statement = client.prepare("select cents from events").unwrap();
+    site.db.collection("events").insert(blockdb::doc! { "cents": 0.5 }).unwrap();
+    assert_eq!(reason(client.query(&statement, &[])).0, "0A000");
+    assert_eq!(client.query("select cents from events", &[]).unwrap().len(), 6);
+}
+
+#[test]
+fn transactions_group_settings_and_errors() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let zone = |client: &mut postgres::Client, before: &str| {
+        rows(client, &format!("{before}; show time zone")).concat()
+    };
+    assert_eq!(
+        zone(&mut client, "begin read only; set local timezone = 'Asia/Tokyo'"),
+        "Asia/Tokyo"
+    );
+    assert_eq!(zone(&mut client, "commit"), "UTC");
+    assert_eq!(zone(&mut client, "begin; set timezone to 'Asia/Tokyo'; rollback"), "UTC");
+    assert_eq!(zone(&mut client, "begin; set timezone to 'Asia/Tokyo'; savepoint a"), "Asia/Tokyo");
+    refusal(&mut client, "select nothing", "42703");
+    refusal(&mut client, "select 1", "25P02");
+    assert_eq!(zone(&mut client, "rollback to savepoint a; release a; commit"), "Asia/Tokyo");
+    assert_eq!(zone(&mut client, "discard all"), "UTC");
+    refusal(&mut client, "begin isolation level serializable", "0A000");
+    assert_eq!(rows(&mut client, "show transaction isolation level"), ["read committed"]);
+    assert_eq!(rows(&mut client, "select current_user, current_database()"), ["ada|blockdb"]);
+    assert_eq!(rows(&mut client, "-- nothing"), [""; 0]);
+    assert_eq!(client.execute("", &[]).unwrap(), 0);
+}
+
+#[test]
+fn errors_have_the_codes_of_postgresql() {
+    let site = Site::new();
+    site.fill("zero", &[r#"{"text": "a\u0000b"}"#]);
+    let (_port, mut client) = site.client(&[]);
+    for (statement, state) in [
+        ("selec 1", "42601"),
+        ("select 1 end; select 2", "42601"),
+        ("select * from nothing", "42P01"),
+        ("select nothing from events", "42703"),
+        ("select cents from events a, events b", "42702"),
+        ("select nothing(1)", "42883"),
+        ("select 'x'::int", "22P02"),
+        ("select $1", "42P02"),
+        ("select text from zero", "22021"),
+        ("listen news", "0A000"),
+        ("show nothing", "42704"),
+        ("set client_encoding = 'LATIN1'", "22023"),
+    ] {
+        refusal(&mut client, statement, state);
+        assert!(client.query_typed(statement, &[]).is_err(), "{statement}");
+    }
+    assert_eq!(rows(&mut client, "select _document from zero"), [r#"{"text":"a\u0000b"}"#]);
+}

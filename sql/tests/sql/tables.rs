@@ -1,0 +1,165 @@
+//! Columns, their values, and the state that a statement sees.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use blockdb::{CollectionOptions, Document, doc};
+
+use crate::site::{Site, refusal, rows};
+
+fn columns(client: &mut postgres::Client, table: &str) -> String {
+    let query = format!(
+        "select column_name || ' ' || udt_name from information_schema.columns \
+         where table_name = '{table}' and ordinal_position > 5 order by ordinal_position"
+    );
+    rows(client, &query).join(", ")
+}
+
+#[test]
+fn columns_come_from_the_schema_and_the_data() {
+    let site = Site::new();
+    let schema = r#"{"properties": {"id": {"type": "integer"}, "at": {"format": "timestamp"},
+        "price": {"anyOf": [{"type": "number"}, {"type": "null"}]}}}"#;
+    let options = CollectionOptions::new().schema(Document::from_json(schema).unwrap().to_object());
+    site.db.create_collection("empty", options).unwrap();
+    site.fill(
+        "odd",
+        &[
+            r#"{"zip": 3000, "big": 9007199254740993, "a.b": 1, "_key": "own", "Up": true, "-n": 2}"#,
+            r#"{"zip": "SW1", "big": 0.5, "a.b": 2, "raw": {"$binary": "AAE="}, "none": null, "-n": 1}"#,
+        ],
+    );
+    let (_port, mut client) = site.client(&[]);
+    assert_eq!(
+        columns(&mut client, "empty"),
+        "at timestamptz, id int8, price float8, _document text"
+    );
+    assert_eq!(rows(&mut client, "select count(*), max(id) from empty"), ["0|NULL"]);
+    assert_eq!(
+        columns(&mut client, "odd"),
+        "-n int8, Up bool, a.b int8, big text, none text, raw bytea, zip text, _document text"
+    );
+    assert_eq!(
+        rows(
+            &mut client,
+            r#"select _key, _document->>'_key', zip, big, "Up", raw from odd order by 1"#
+        ),
+        ["k0|own|3000|9007199254740993|t|NULL", r#"k1|NULL|"SW1"|0.5|NULL|\x0001"#]
+    );
+    assert_eq!(rows(&mut client, r#"select "a.b" from odd where "a.b" > 1"#), ["2"]);
+    assert_eq!(rows(&mut client, r#"select "-n" from odd order by 1"#), ["1", "2"]);
+    let nested = "select tags->>0, tags->-1, ship::jsonb->>'city', _actor, _revision from events \
+                  where tags is not null or ship is not null order by _seq";
+    assert_eq!(rows(&mut client, nested), [r#"a|"b"|NULL|writer|1"#, "NULL|NULL|Bern|writer|1"]);
+    assert_eq!(rows(&mut client, "select user from events where _key = 'k3'"), ["zoë"]);
+}
+
+#[test]
+fn a_value_outside_the_sample_is_never_changed() {
+    let site = Site::new();
+    let middle = r#"{"n": [5], "x": 9007199254740993, "i": 1.5, "rare": 7}"#;
+    let usual = r#"{"n": 5, "x": 0.5, "i": 1}"#;
+    site.fill("mixed", &[usual, middle, usual]);
+    let (_port, mut client) = site.client(&["--sample-records", "2"]);
+    for (field, query) in [
+        ("n", "select sum(n) from mixed"),
+        ("n", "select count(*) from mixed where n = 5"),
+        ("x", "select x from mixed"),
+        ("i", "select i from mixed order by i desc limit 1"),
+    ] {
+        let message = refusal(&mut client, query, "42804");
+        for part in [&format!("{field:?} of key \"k1\""), "--sample-records", "_document->>"] {
+            assert!(message.contains(part), "{message}");
+        }
+    }
+    refusal(&mut client, "select rare from mixed", "42703");
+    let query = "select sum((_document->>'rare')::bigint), max(_document->>'x') from mixed";
+    assert_eq!(rows(&mut client, query), ["7|9007199254740993"]);
+
+    let (_port, mut client) = site.client(&["--sample-records", "3"]);
+    assert_eq!(rows(&mut client, "select n, i, rare from mixed where _key = 'k1'"), ["[5]|1.5|7"]);
+}
+
+#[test]
+fn a_connection_notices_new_fields_revisions_and_collections() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    refusal(&mut client, "select * from people", "42P01");
+    let people =
+        site.db.create_collection("people", CollectionOptions::new().revisions(true)).unwrap();
+    people.put("ada", doc! { "age": 36 }, None).unwrap();
+    assert_eq!(rows(&mut client, "select age, _revision from people"), ["36|1"]);
+    people.put("ada", doc! { "age": 36.5, "city": "London" }, None).unwrap();
+    assert_eq!(rows(&mut client, "select age, city, _revision from people"), ["36.5|London|2"]);
+    site.db.drop_collection("people", false).unwrap();
+    site.fill("people", &[r#"{"age": "old"}"#]);
+    assert_eq!(columns(&mut client, "people"), "age text, _document text");
+}
+
+#[test]
+fn a_statement_sees_one_state_of_a_collection() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let (numbers, stop) = (site.fill("numbers", &[r#"{"n":1}"#]), AtomicBool::new(false));
+    let query = "select count(*) from numbers union all select count(n) from numbers where n > 0 \
+                 union all select count(*) from (select n from numbers order by n limit 100000)";
+    let mut answers = Vec::new();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in (0..20_000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                numbers.insert(doc! { "n": 1 }).unwrap();
+            }
+        });
+        answers.extend((0..15).map(|_| rows(&mut client, query)));
+        stop.store(true, Ordering::Relaxed);
+    });
+    assert!(answers.iter().all(|counts| counts.iter().all(|it| *it == counts[0])), "{answers:?}");
+    assert_ne!(answers[0], answers[14], "records were written meanwhile");
+}
+
+#[test]
+fn integers_are_exact_or_refused() {
+    let site = Site::new();
+    site.fill("large", &[r#"{"n": 9223372036854775807}"#; 2]);
+    let (_port, mut client) = site.client(&[]);
+    assert_eq!(rows(&mut client, "select sum(n) from large"), ["18446744073709551614"]);
+    let running = "select sum(n) over (order by _seq) from large order by _seq";
+    assert_eq!(rows(&mut client, running), ["9223372036854775807", "18446744073709551614"]);
+    for value in ["n + 1", "n * 2", "-n - 2", "-(-n - 1)", "9223372036854775807 + 1"] {
+        refusal(&mut client, &format!("select {value} from large"), "22003");
+    }
+    refusal(&mut client, "select n / 0 from large", "22012");
+    let shares = "select sum(cents) * 0.5, sum(distinct cents), 1 + 1 from events";
+    assert_eq!(rows(&mut client, shares), ["1175.0|2350|2"]);
+}
+
+#[test]
+fn days_begin_in_the_time_zone_of_the_connection() {
+    let site = Site::new();
+    site.fill("far", &[r#"{"at": {"$timestamp": "9999-12-31T00:00:00Z"}}"#]);
+    let (_port, mut client) = site.client(&[]);
+    assert_eq!(
+        rows(&mut client, "select at from far where at > now()"),
+        ["9999-12-31 00:00:00+00"]
+    );
+    assert_eq!(rows(&mut client, "select count(*) from far where at = '9999-12-31'"), ["1"]);
+    let days = "select date_trunc('day', at), count(*) from events group by 1 order by 1 limit 2";
+    assert_eq!(rows(&mut client, days), ["2026-03-01 00:00:00+00|2", "2026-03-02 00:00:00+00|1"]);
+    rows(&mut client, "set time zone 'Asia/Kolkata'");
+    assert_eq!(
+        rows(&mut client, days),
+        ["2026-03-01 00:00:00+05:30|1", "2026-03-02 00:00:00+05:30|2"]
+    );
+    for day in
+        ["'2026-03-02'", "date '2026-03-02'", "timestamp '2026-03-02'", "timestamptz '2026-03-02'"]
+    {
+        let query = format!("select count(*) from events where at < {day}");
+        assert_eq!(rows(&mut client, &query), ["1"], "{day}");
+    }
+    let local = "select at::date, at::timestamp, extract(hour from at), at at time zone 'Europe/Zurich' \
+                 from events where _key = 'k1'";
+    assert_eq!(
+        rows(&mut client, local),
+        ["2026-03-02|2026-03-02 05:00:00.000000|5|2026-03-02 00:30:00.000000"]
+    );
+    refusal(&mut client, "set time zone 'Mars/Olympus'", "22023");
+}
