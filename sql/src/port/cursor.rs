@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use arrow_pg::datatypes::field_into_pg_type;
 use arrow_pg::encoder::{Encoder, encode_value};
-use datafusion::arrow::array::{Array, AsArray, RecordBatch};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Field, Schema};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
+use datafusion::arrow::compute::{cast, cast_with_options};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use futures::SinkExt;
 use pgwire::api::Type;
 use pgwire::api::results::{DataRowEncoder, FieldFormat, FieldInfo};
@@ -102,17 +103,22 @@ impl Cursor {
 }
 
 fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<DataRow>> {
+    let arrays = batch.columns().iter().map(for_client).collect::<Outcome<Vec<_>>>()?;
     let mut times = Vec::new();
-    for (array, column) in batch.columns().iter().zip(columns.iter()) {
+    for (array, column) in arrays.iter().zip(columns.iter()) {
         check_text(array, column)?;
         let is_own =
             *column.datatype() == Type::TIMESTAMPTZ && column.format() == FieldFormat::Text;
         times.push(is_own.then(|| ArrayFormatter::try_new(array, &TIME_WITH_ZONE)).transpose()?);
     }
+    let fields = batch.schema_ref().fields().iter().zip(&arrays);
+    let fields =
+        fields.map(|(field, array)| Field::clone(field).with_data_type(array.data_type().clone()));
+    let fields: Vec<Field> = fields.collect();
     let mut encoder = DataRowEncoder::new(columns.clone());
     let mut rows = Vec::with_capacity(batch.num_rows());
     for row in 0..batch.num_rows() {
-        for (place, (array, column)) in batch.columns().iter().zip(columns.iter()).enumerate() {
+        for (place, (array, column)) in arrays.iter().zip(columns.iter()).enumerate() {
             match &times[place] {
                 // arrow-pg reads the value of a null interval.
                 _ if array.is_null(row) => {
@@ -124,14 +130,25 @@ fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<Data
                     let time = time.trim_end_matches(":00");
                     Encoder::encode_field(&mut encoder, &time, column)?;
                 }
-                None => {
-                    encode_value(&mut encoder, array, row, batch.schema_ref().field(place), column)?
-                }
+                None => encode_value(&mut encoder, array, row, &fields[place], column)?,
             }
         }
         rows.push(encoder.take_row());
     }
     Ok(rows)
+}
+
+/// Times of PostgreSQL have microseconds. Those in arrays are sent in UTC, because pgwire writes them.
+fn for_client(array: &ArrayRef) -> Outcome<ArrayRef> {
+    let time = |zone| DataType::Timestamp(TimeUnit::Microsecond, zone);
+    let wanted = match array.data_type() {
+        DataType::Timestamp(_, zone) => time(zone.clone()),
+        DataType::List(item) if matches!(item.data_type(), DataType::Timestamp(_, Some(_))) => {
+            DataType::new_list(time(Some("UTC".into())), true)
+        }
+        _ => return Ok(array.clone()),
+    };
+    Ok(cast_with_options(array, &wanted, &DEFAULT_CAST_OPTIONS)?)
 }
 
 /// Texts of PostgreSQL cannot contain the character 0. Clients in C would drop the rest of the text.

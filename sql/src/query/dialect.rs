@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 use datafusion::sql::sqlparser::ast::{
-    self, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
-    ObjectName, OrderByKind, SelectItem, SetExpr, Statement, TableFactor, Value, Visit, Visitor,
-    visit_expressions, visit_expressions_mut,
+    self, BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, ObjectName, OrderByKind, SelectItem, SetExpr, Statement, TableFactor,
+    Value, Visit, Visitor, visit_expressions, visit_expressions_mut,
 };
 use datafusion_pg_catalog::sql::PostgresCompatibilityParser;
 use datafusion_pg_catalog::sql::rules::{
@@ -20,10 +20,17 @@ use datafusion_pg_catalog::sql::rules::{
 
 use crate::failure::{Failure, Outcome, state};
 use crate::query::times::TIMEZONE;
+use crate::query::tools;
 use crate::tables::is_system_table;
 
 /// Separates the name of a result column from a number that makes it unique. DataFusion refuses equal names.
 const NAME_END: char = '\u{1}';
+
+/// Operators that drivers write with their schema, in addition to those of [`RewritePgCatalogOperator`].
+const OPERATORS: [BinaryOperator; 9] = {
+    use BinaryOperator::*;
+    [Eq, NotEq, Lt, LtEq, Gt, GtEq, StringConcat, PGLikeMatch, PGNotLikeMatch]
+};
 
 static CATALOG_RULES: LazyLock<PostgresCompatibilityParser> = LazyLock::new(Default::default);
 
@@ -45,7 +52,7 @@ pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
     let has_collections = tables.others.iter().any(|name| !tables.defined.contains(name));
     if tables.has_system && !has_collections {
         // Some rules compare the words of the text.
-        let is_changed = replace_search_path(&mut statement);
+        let is_changed = tools::adapt(&mut statement)?;
         let parsed = text.filter(|_| !is_changed).map(|text| CATALOG_RULES.parse(text));
         statement = match parsed.transpose()?.and_then(|mut all| all.pop()) {
             Some(statement) => statement,
@@ -179,22 +186,6 @@ fn count_parameters(statement: &Statement) -> Outcome<usize> {
     }
 }
 
-/// Grafana splits the setting `search_path` with a subquery that DataFusion cannot plan. Its result is always `public`.
-fn replace_search_path(statement: &mut Statement) -> bool {
-    let mut is_changed = false;
-    let _ = visit_expressions_mut(statement, |expr| {
-        if let Expr::InSubquery { expr: left, subquery, negated } = expr
-            && subquery.to_string().contains("string_to_array(current_setting('search_path')")
-        {
-            let list = vec![Expr::value(Value::SingleQuotedString("public".to_owned()))];
-            *expr = Expr::InList { expr: left.clone(), list, negated: *negated };
-            is_changed = true;
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    is_changed
-}
-
 fn adapt_expression(expr: &mut Expr, has_collections: bool) {
     match expr {
         // PostgreSQL reads `user` as the name of the user. But it is a common field, and every row would be wrong.
@@ -222,17 +213,19 @@ fn adapt_expression(expr: &mut Expr, has_collections: bool) {
                 within_group: Vec::new(),
             });
         }
-        Expr::Cast { data_type, .. } => adapt_type(data_type),
-        Expr::TypedString(typed) => adapt_type(&mut typed.data_type),
-        _ => {}
-    }
-}
-
-fn adapt_type(data_type: &mut DataType) {
-    match data_type {
-        DataType::JSON | DataType::JSONB => *data_type = DataType::Text,
-        // DataFusion's default is nanoseconds, which end in the year 2262.
-        DataType::Timestamp(precision @ None, _) => *precision = Some(6),
+        // JDBC writes `OPERATOR(pg_catalog.=)`.
+        Expr::BinaryOp { op, .. } => {
+            if let BinaryOperator::PGCustomBinaryOperator(name) = op
+                && let [schema, symbol] = &name[..]
+                && schema == "pg_catalog"
+                && let Some(plain) = OPERATORS.iter().find(|plain| plain.to_string() == *symbol)
+            {
+                *op = plain.clone();
+            }
+        }
+        Expr::Cast { data_type: json @ (DataType::JSON | DataType::JSONB), .. } => {
+            *json = DataType::Text;
+        }
         _ => {}
     }
 }
@@ -270,7 +263,7 @@ fn name_columns(body: &mut SetExpr) {
     }
 }
 
-/// Lets `ORDER BY count` find the column that [`name_columns`] has numbered.
+/// Lets `ORDER BY count` and `ORDER BY count(*)` find the column that [`name_columns`] has numbered.
 fn order_by_names(query: &mut ast::Query) {
     let SetExpr::Select(select) = &*query.body else { return };
     let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|it| &mut it.kind)
@@ -278,7 +271,17 @@ fn order_by_names(query: &mut ast::Query) {
         return;
     };
     for key in keys {
-        let Expr::Identifier(name) = &mut key.expr else { continue };
+        let Expr::Identifier(name) = &mut key.expr else {
+            let same = select.projection.iter().find_map(|item| match item {
+                SelectItem::ExprWithAlias { expr, alias } if *expr == key.expr => Some(alias),
+                _ => None,
+            });
+            // A number is the position of a column.
+            if let Some(alias) = same.filter(|_| !matches!(key.expr, Expr::Value(_))) {
+                key.expr = Expr::Identifier(alias.clone());
+            }
+            continue;
+        };
         let mut named = select.projection.iter().filter_map(|item| match item {
             SelectItem::ExprWithAlias { alias, .. } => Some(alias),
             SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(column),

@@ -17,6 +17,7 @@ mod rows;
 mod session;
 mod settings;
 mod times;
+mod tools;
 mod watch;
 
 pub use engine::Engine;

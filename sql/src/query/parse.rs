@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    self, ContextModifier, DiscardObject, Expr, Reset, Set, SetExpr, Statement,
-    TransactionIsolationLevel, TransactionMode, Visit, Visitor,
+    self, ContextModifier, DiscardObject, Expr, Reset, Set, Statement, TransactionIsolationLevel,
+    TransactionMode, Visit, Visitor,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -139,11 +139,11 @@ impl Visitor for OnlyReads {
     }
 
     fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-        let creates = matches!(&*query.body, SetExpr::Select(select) if select.into.is_some());
-        match creates || !query.locks.is_empty() {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
+        if query.locks.is_empty() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
+        if select.into.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }
 

@@ -256,7 +256,8 @@ impl Session {
     fn state(&self, query: &Query) -> Outcome<(SessionState, DropGuard)> {
         let (settings, stop) = (&self.values.current, CancellationToken::new());
         let snapshot = Snapshot::new(self.collections.clone(), settings.time_zone(), stop.clone());
-        let catalog = self.catalog.for_statement(snapshot, query.needs_columns);
+        let values = settings.all().map(|(name, value)| (name, value.to_owned())).collect();
+        let catalog = self.catalog.for_statement(snapshot, values, query.needs_columns);
         Ok((self.engine.state(catalog, settings)?, stop.drop_guard()))
     }
 
@@ -318,9 +319,12 @@ fn inferred(plan: &LogicalPlan) -> Outcome<HashMap<String, DataType>> {
                     other => (other, None),
                 };
                 if let Expr::Placeholder(parameter) = inner
-                    && let Some(field) = cast.or(parameter.field.as_ref())
+                    && let Some(found) = cast
+                        .or(parameter.field.as_ref())
+                        .map(|field| field.data_type().clone())
+                        .or(matches!(node, LogicalPlan::Limit(_)).then_some(DataType::Int64))
                 {
-                    types.entry(parameter.id.clone()).or_insert_with(|| field.data_type().clone());
+                    types.entry(parameter.id.clone()).or_insert(found);
                 }
                 Ok(TreeNodeRecursion::Continue)
             })

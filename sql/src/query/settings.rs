@@ -27,7 +27,7 @@ enum Rule {
 }
 
 /// Name, default, rule, and whether the client gets a message with each new value.
-const SETTINGS: [(&str, &str, Rule, bool); 24] = [
+const SETTINGS: [(&str, &str, Rule, bool); 25] = [
     ("application_name", "", Rule::Any, true),
     ("bytea_output", "hex", Rule::Fixed(&[]), false),
     ("client_encoding", "UTF8", Rule::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"]), true),
@@ -43,6 +43,7 @@ const SETTINGS: [(&str, &str, Rule, bool); 24] = [
     ("jit", "off", Rule::Any, false),
     ("lock_timeout", "0", Rule::Any, false),
     ("max_identifier_length", "1024", Rule::Fixed(&[]), false),
+    ("max_index_keys", "16", Rule::Fixed(&[]), false),
     ("search_path", "public", Rule::Contains("public"), false),
     ("server_encoding", "UTF8", Rule::Fixed(&[]), true),
     ("server_version", SERVER_VERSION, Rule::Fixed(&[]), true),
@@ -109,6 +110,11 @@ impl Settings {
         let (name, value) = other.get(name)?;
         self.changed.insert(name, value.to_owned());
         Ok(())
+    }
+
+    /// All settings with their values.
+    pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        SETTINGS.into_iter().filter_map(|(name, ..)| self.get(name).ok())
     }
 
     /// The settings that the client must know, with their values.

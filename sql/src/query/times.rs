@@ -1,5 +1,6 @@
 //! Conversions between times with and without a zone, as in PostgreSQL. In DataFusion, a cast to `timestamp` returns UTC
-//! instead of the local time, and `AT TIME ZONE` keeps the zone.
+//! instead of the local time, `AT TIME ZONE` keeps the zone, a date in a comparison begins in UTC, and `to_timestamp` counts
+//! seconds from 1970 in the local zone.
 
 use std::sync::Arc;
 
@@ -9,10 +10,11 @@ use datafusion::common::{DFSchema, Result, exec_err, plan_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::functions::datetime::to_local_time;
+use datafusion::functions::math::expr_fn::round;
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
-    cast,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDFImpl,
+    Signature, Volatility, cast, lit,
 };
 
 use crate::query::settings::time_zone;
@@ -38,7 +40,56 @@ fn local(time: Expr) -> Expr {
     to_local_time().call(vec![time])
 }
 
-/// Replaces casts that drop a zone, and calls of [`TIMEZONE`].
+/// The functions that convert a number to a time, with the nanoseconds of their unit.
+const SINCE_1970: [(&str, f64); 6] = [
+    ("from_unixtime", 1e9),
+    ("to_timestamp", 1e9),
+    ("to_timestamp_seconds", 1e9),
+    ("to_timestamp_millis", 1e6),
+    ("to_timestamp_micros", 1e3),
+    ("to_timestamp_nanos", 1.0),
+];
+
+/// The moment for a call of one of [`SINCE_1970`] with a number.
+fn since_1970(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let Expr::ScalarFunction(call) = expr else { return None };
+    let (_, unit_ns) = SINCE_1970.iter().find(|(name, _)| *name == call.name())?;
+    let [number] = &call.args[..] else { return None };
+    let result @ DataType::Timestamp(_, Some(_)) = expr.get_type(schema).ok()? else { return None };
+    number.get_type(schema).ok().filter(DataType::is_numeric)?;
+    let micros = round(vec![cast(number.clone(), DataType::Float64) * lit(unit_ns / 1e3)]);
+    Some(cast(cast(cast(micros, DataType::Int64), timestamp(Some("UTC".into()))), result))
+}
+
+/// If one of the operands of a comparison has a zone, casts dates, texts and local times to this zone.
+fn in_one_zone(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
+    let operands: Vec<&mut Expr> = match &mut expr {
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom,
+            right,
+        }) => vec![left, right],
+        Expr::Between(between) => vec![&mut between.expr, &mut between.low, &mut between.high],
+        Expr::InList(list) => [&mut *list.expr].into_iter().chain(&mut list.list).collect(),
+        _ => Vec::new(),
+    };
+    let zone = operands.iter().find_map(|operand| match operand.get_type(schema) {
+        Ok(DataType::Timestamp(_, zone)) => zone,
+        _ => None,
+    });
+    let Some(zone) = zone else { return Transformed::no(expr) };
+    for operand in operands {
+        if let Ok(DataType::Date32 | DataType::Utf8 | DataType::Timestamp(_, None)) =
+            operand.get_type(schema)
+        {
+            *operand = cast(std::mem::take(operand), timestamp(Some(zone.clone())));
+        }
+    }
+    Transformed::yes(expr)
+}
+
+/// Replaces the expressions in which DataFusion uses another zone than PostgreSQL.
 #[derive(Debug)]
 struct LocalTimes;
 
@@ -76,7 +127,10 @@ impl FunctionRewrite for LocalTimes {
                 let converted = if has_zone(time) { local(in_zone) } else { in_zone };
                 cast(converted, expr.get_type(schema)?)
             }
-            _ => return Ok(Transformed::no(expr)),
+            _ => match since_1970(&expr, schema) {
+                Some(moment) => moment,
+                None => return Ok(in_one_zone(expr, schema)),
+            },
         }))
     }
 }

@@ -54,10 +54,11 @@ impl Catalog {
     pub fn for_statement(
         self: &Arc<Self>,
         snapshot: Arc<Snapshot>,
+        settings: Arc<[(&'static str, String)]>,
         needs_columns: bool,
     ) -> Arc<dyn CatalogProviderList> {
         let list = MemoryCatalogProviderList::new();
-        let schemas = Schemas { catalog: self.clone(), snapshot, needs_columns };
+        let schemas = Schemas { catalog: self.clone(), snapshot, settings, needs_columns };
         list.register_catalog(DATABASE.to_owned(), Arc::new(schemas));
         Arc::new(list)
     }
@@ -81,6 +82,7 @@ impl Catalog {
 struct Schemas {
     catalog: Arc<Catalog>,
     snapshot: Arc<Snapshot>,
+    settings: Arc<[(&'static str, String)]>,
     needs_columns: bool,
 }
 
@@ -113,9 +115,10 @@ impl SchemaProvider for Schema {
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let Schemas { catalog, snapshot, needs_columns } = &self.of;
+        let Schemas { catalog, snapshot, settings, needs_columns } = &self.of;
         let collection = match self.name.as_str() {
             INFORMATION => return information::table(name, snapshot).await,
+            PG_CATALOG | PUBLIC if name == "pg_settings" => return information::settings(settings),
             // As in PostgreSQL, `pg_catalog` comes first in the search path.
             schema if schema == PG_CATALOG || (schema == PUBLIC && is_system_table(None, name)) => {
                 *catalog.listing.0.lock() = Some((snapshot.clone(), *needs_columns));

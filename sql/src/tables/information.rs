@@ -61,6 +61,16 @@ pub async fn table(name: &str, snapshot: &Arc<Snapshot>) -> Result<Option<Arc<dy
             None => return Ok(None),
         },
     };
+    of_columns(columns)
+}
+
+/// `pg_catalog.pg_settings`, with the values of the connection.
+pub fn settings(all: &[(&'static str, String)]) -> Result<Option<Arc<dyn TableProvider>>> {
+    let (names, values) = (all.iter().map(|(name, _)| name), all.iter().map(|(_, value)| value));
+    of_columns(vec![("name", texts(names)), ("setting", texts(values))])
+}
+
+fn of_columns(columns: Vec<(&str, ArrayRef)>) -> Result<Option<Arc<dyn TableProvider>>> {
     let batch = RecordBatch::try_from_iter(columns)?;
     Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }

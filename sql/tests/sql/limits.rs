@@ -56,7 +56,7 @@ fn memory_is_limited_but_a_scan_needs_little() {
     let (_port, mut client) = site.client(&["--memory-mb", "1"]);
     for statement in [
         "select * from generate_series(1, 3000000) order by value % 7",
-        "select count(distinct value) from generate_series(1, 3000000)",
+        "select count(distinct value * 7 % 1000003) from generate_series(1, 3000000)",
         "select array_agg(value) from generate_series(1, 3000000)",
         "select count(*) from wide a join wide b on a.text = b.text",
     ] {

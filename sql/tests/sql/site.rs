@@ -63,7 +63,7 @@ pub fn command(program: impl Into<PathBuf>, folder: &std::path::Path) -> Command
 pub fn printed(command: &mut Command) -> String {
     let Output { status, stdout, stderr } = command.output().unwrap();
     let stdout = String::from_utf8(stdout).unwrap();
-    assert!(status.success(), "{command:?}\n{stdout}\n{}", String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{stdout}\n{}", String::from_utf8_lossy(&stderr));
     stdout
 }
 

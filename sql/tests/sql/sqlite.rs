@@ -12,6 +12,9 @@ use crate::site::{Site, rows};
 const RECORDS: usize = 300;
 const QUERIES: usize = 300;
 const TEXTS: [&str; 9] = ["", "a", "ab", "abc", "B", "a%", "o'b", "é", "zz"];
+/// `{…}` is only for SQLite, in which null is the lowest value by default.
+const DIRECTIONS: [&str; 4] =
+    ["{NULLS LAST}", "DESC {NULLS FIRST}", "NULLS FIRST", "DESC NULLS LAST"];
 /// The 1st of March 2026.
 const START_US: i64 = 1_772_323_200_000_000;
 const HOUR_US: i64 = 3_600_000_000;
@@ -97,15 +100,13 @@ impl Generator {
         }
     }
 
-    /// An order and a limit. `{…}` is only for SQLite, in which null is the lowest value by default.
+    /// An order and a limit.
     fn order(&mut self) -> String {
         let mut keys = Vec::new();
         let mut columns = vec!["n", "m", "x", "s", "b", "at"];
         for _ in 0..self.0.random_range(0..3) {
             let column = columns.remove(self.0.random_range(0..columns.len()));
-            let directions =
-                ["{NULLS LAST}", "DESC {NULLS FIRST}", "NULLS FIRST", "DESC NULLS LAST"];
-            keys.push(format!("{column} {}", self.pick(&directions)));
+            keys.push(format!("{column} {}", self.pick(&DIRECTIONS)));
         }
         keys.push(self.pick(&["_key", "_key DESC"]).to_owned());
         let limit = self.pick(&["", "LIMIT 1", "LIMIT 7", "LIMIT 70", "LIMIT 9 OFFSET 30"]);
@@ -117,7 +118,17 @@ impl Generator {
         let filter = self.condition(2);
         let values =
             "count(*), count(n), count(DISTINCT s), sum(n), sum(x), min(s), max(x), avg(m)";
-        let text = match self.0.random_range(0..10) {
+        let text = match self.0.random_range(0..12) {
+            10 => {
+                let (column, order) = (self.pick(&["n", "s"]), self.pick(&DIRECTIONS));
+                format!("SELECT DISTINCT {column} FROM t WHERE {filter} ORDER BY 1 {order} LIMIT 3")
+            }
+            11 => {
+                let (value, order) = (self.pick(&["max(x)", "min(m)"]), self.pick(&DIRECTIONS));
+                format!(
+                    "SELECT {value} FROM t WHERE {filter} GROUP BY n, s ORDER BY 1 {order} LIMIT 3"
+                )
+            }
             0..4 => format!("SELECT _key, n, x, s FROM t WHERE {filter} {}", self.order()),
             4 => format!("SELECT _key, n - m FROM t {}", self.order()),
             5 => format!("SELECT count(*) FROM t WHERE {filter}"),

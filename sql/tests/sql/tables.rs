@@ -47,7 +47,7 @@ fn columns_come_from_the_schema_and_the_data() {
     );
     assert_eq!(rows(&mut client, r#"select "a.b" from odd where "a.b" > 1"#), ["2"]);
     assert_eq!(rows(&mut client, r#"select "-n" from odd order by 1"#), ["1", "2"]);
-    let nested = "select tags->>0, tags->-1, ship::jsonb->>'city', _actor, _revision from events \
+    let nested = "select tags->>0, tags -> -1, ship::jsonb->>'city', _actor, _revision from events \
                   where tags is not null or ship is not null order by _seq";
     assert_eq!(rows(&mut client, nested), [r#"a|"b"|NULL|writer|1"#, "NULL|NULL|Bern|writer|1"]);
     assert_eq!(rows(&mut client, "select user from events where _key = 'k3'"), ["zoë"]);
@@ -160,6 +160,11 @@ fn days_begin_in_the_time_zone_of_the_connection() {
     assert_eq!(
         rows(&mut client, local),
         ["2026-03-02|2026-03-02 05:00:00.000000|5|2026-03-02 00:30:00.000000"]
+    );
+    let moments = "select to_timestamp(1.5), timestamp '2026-01-01' at time zone 'UTC', array[to_timestamp(0)]";
+    assert_eq!(
+        rows(&mut client, moments),
+        ["1970-01-01 05:30:01.500+05:30|2026-01-01 05:30:00+05:30|{1970-01-01 00:00:00.000000+00}"]
     );
     refusal(&mut client, "set time zone 'Mars/Olympus'", "22023");
 }
