@@ -25,6 +25,7 @@ impl Ended {
     }
 
     /// Whether a record with this document is ended.
+    #[inline]
     pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {
         let Some(field) = &self.0 else { return Ok(false) };
         Ok(!Reached::in_document(document, field)?.is_missing())
@@ -41,6 +42,11 @@ impl Ended {
         records: impl Iterator<Item = Result<Record>> + Send + 'static,
         limit: Option<u64>,
     ) -> Records {
+        let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+        if self.0.is_none() {
+            // Each adapter moves every record once more, which costs a tenth of a scan.
+            return Box::new(records.take(limit));
+        }
         let marked = move |record: Result<Record>| -> Result<(bool, Record)> {
             let record = record?;
             Ok((self.marks(record.document.borrowed())?, record))
@@ -50,7 +56,7 @@ impl Ended {
             Ok((false, record)) => Some(Ok(record)),
             Err(error) => Some(Err(error)),
         });
-        Box::new(left.take(limit.map_or(usize::MAX, |limit| limit as usize)))
+        Box::new(left.take(limit))
     }
 
     /// Returns the query without ended records. A filter that names the field finds them, too.
