@@ -16,6 +16,10 @@ use anyhow::{Context, Result, bail, ensure};
 use blockdb::{Aggregate, Collection, Db, Document, Period, Timestamp, Value, doc};
 use rusqlite::{Connection, params};
 
+/// The allocator of the command.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USERS: u64 = 10_000;
 /// The times of the records are in the year after this second, which is the start of 2025.
 const START_S: i64 = 1_735_689_600;
