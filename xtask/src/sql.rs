@@ -19,8 +19,8 @@ pub fn format() -> Step {
 /// Checks formatting, licences and lints, and runs all tests.
 pub fn run() -> anyhow::Result<()> {
     format().run()?;
-    Step::cargo("deny sql", ["--locked", "--manifest-path", MANIFEST, "check"])
-        .args(["--config", "deny.toml", "licenses", "sources"].map(str::to_owned))
+    Step::cargo("deny sql", ["--locked", "--manifest-path", MANIFEST, "--config", "deny.toml"])
+        .args(["check", "licenses", "sources"].map(str::to_owned))
         .program(tools::tool("cargo-deny")?)
         .run()?;
     products::build()?;

@@ -92,7 +92,7 @@ impl Sql {
     fn arguments(&self, cli: &Cli) -> Vec<OsString> {
         let path = |path: &Option<PathBuf>| path.clone().map(OsString::from);
         let text = |text: &Option<String>| text.clone().map(OsString::from);
-        let options = [
+        let options: [(&str, Option<OsString>); 12] = [
             ("--db=", Some(cli.db.clone().into())),
             ("--output=", (cli.output == Format::Json).then(|| "json".into())),
             ("--token-file=", path(&cli.token_file)),
@@ -106,14 +106,14 @@ impl Sql {
             ("--memory-mb=", text(&self.memory_mb)),
             ("--sample-records=", text(&self.sample_records)),
         ];
-        let given = options.into_iter().filter_map(|(name, value): (&str, Option<OsString>)| {
+        let given = options.into_iter().filter_map(|(name, value)| {
             let mut word = OsString::from(name);
             word.push(value?);
             Some(word)
         });
         // A statement can begin with a comment, which looks like an option.
-        let statement = self.statement.iter().flat_map(|text| ["--".into(), text.into()]);
-        given.chain(statement).collect()
+        let statement = self.statement.iter().flat_map(|text| ["--", text.as_str()]);
+        given.chain(statement.map(OsString::from)).collect()
     }
 }
 
@@ -125,10 +125,14 @@ fn program() -> PathBuf {
 }
 
 /// Runs `command` instead of this process, so that it gets signals and sets the exit status. Only returns an error.
+#[cfg(unix)]
 fn replace_process(mut command: Command) -> std::io::Error {
-    #[cfg(unix)]
-    return std::os::unix::process::CommandExt::exec(&mut command);
-    #[cfg(not(unix))]
+    std::os::unix::process::CommandExt::exec(&mut command)
+}
+
+/// Runs `command`, and ends this process with its exit status. Only returns an error.
+#[cfg(not(unix))]
+fn replace_process(mut command: Command) -> std::io::Error {
     match command.status() {
         Ok(status) => std::process::exit(status.code().unwrap_or(1)),
         Err(error) => error,

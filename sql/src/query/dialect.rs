@@ -47,7 +47,9 @@ pub struct Query {
 /// Adapts a query. `text` is its text, if it is known.
 pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
     let mut tables = Tables::default();
-    let _ = statement.visit(&mut tables);
+    if statement.visit(&mut tables).is_break() {
+        return Err(Failure::new(state::NOT_SUPPORTED, "TABLESAMPLE is not supported; use LIMIT"));
+    }
     let parameters = count_parameters(&statement)?;
     let has_collections = tables.others.iter().any(|name| !tables.defined.contains(name));
     if tables.has_system && !has_collections {
@@ -143,6 +145,10 @@ impl Visitor for Tables {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        // DataFusion would ignore the clause.
+        if matches!(factor, TableFactor::Table { sample: Some(_), .. }) {
+            return ControlFlow::Break(());
+        }
         // With arguments, it is a function.
         if let TableFactor::Table { name, args: None, .. } = factor {
             let parts = parts(name);

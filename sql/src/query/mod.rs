@@ -11,6 +11,7 @@ mod arithmetic;
 mod dialect;
 mod engine;
 mod functions;
+mod interrupt;
 mod json;
 mod parse;
 mod rows;

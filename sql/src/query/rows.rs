@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
+use tokio_util::sync::DropGuard;
 
 use crate::failure::Outcome;
 use crate::query::dialect::shown_name;
@@ -16,6 +17,8 @@ use crate::query::watch::Watch;
 pub struct Rows {
     schema: SchemaRef,
     stream: Option<SendableRecordBatchStream>,
+    /// Interrupts the plan when it is dropped.
+    stop: Option<DropGuard>,
 }
 
 /// The schema with the names that the client sees.
@@ -26,16 +29,14 @@ pub fn shown(schema: &Schema) -> SchemaRef {
 }
 
 impl Rows {
-    pub(super) fn new(stream: SendableRecordBatchStream) -> Rows {
-        Rows { schema: shown(&stream.schema()), stream: Some(stream) }
+    pub(super) fn new(stream: SendableRecordBatchStream, stop: Option<DropGuard>) -> Rows {
+        Rows { schema: shown(&stream.schema()), stream: Some(stream), stop }
     }
 
     pub(super) fn of_batch(batch: RecordBatch) -> Rows {
         let schema = batch.schema();
-        Rows::new(Box::pin(RecordBatchStreamAdapter::new(
-            schema,
-            futures::stream::iter([Ok(batch)]),
-        )))
+        let stream = RecordBatchStreamAdapter::new(schema, futures::stream::iter([Ok(batch)]));
+        Rows::new(Box::pin(stream), None)
     }
 
     pub fn schema(&self) -> SchemaRef {
@@ -44,9 +45,10 @@ impl Rows {
 
     pub async fn next(&mut self, watch: &Watch) -> Outcome<Option<RecordBatch>> {
         let Some(mut stream) = self.stream.take() else { return Ok(None) };
+        let stop = self.stop.take();
         let next = async move { Ok(stream.next().await.transpose()?.map(|batch| (batch, stream))) };
         let Some((batch, stream)) = watch.run(next).await? else { return Ok(None) };
-        self.stream = Some(stream);
+        (self.stream, self.stop) = (Some(stream), stop);
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let options = options.with_match_field_names(false);
         let columns = batch.columns().to_vec();

@@ -19,6 +19,7 @@ use crate::failure::{Failure, Outcome, state};
 use crate::limits::{SAVEPOINTS_MAX, SETTING_BYTES_MAX};
 use crate::query::dialect::Query;
 use crate::query::engine::{Engine, plan};
+use crate::query::interrupt::interruptible;
 use crate::query::parse::{Command, parse};
 use crate::query::rows::{Rows, shown};
 use crate::query::settings::Settings;
@@ -123,7 +124,9 @@ impl Session {
     }
 
     pub async fn parse(&self, text: String) -> Outcome<Vec<Command>> {
-        self.watch().run(async move { parse(&text) }).await
+        // The client's own limit does not apply, so that it can always be reset.
+        let watch = Watch::new(self.engine.limits.time, self.engine.queries.clone());
+        watch.run(async move { parse(&text) }).await
     }
 
     /// Refuses a statement in a failed transaction, unless it ends the failure.
@@ -238,7 +241,8 @@ impl Session {
             let message = format!("the parameter ${} has no value", query.parameters);
             return Err(Failure::new(state::UNKNOWN_PARAMETER, message));
         }
-        let (state, _stop) = self.state(&query)?;
+        let (state, guard) = self.state(&query)?;
+        let stop = guard.token().clone();
         let (types, values): (Vec<_>, Vec<_>) =
             parameters.into_iter().map(|it| (Some(it.sql_type), it.value)).unzip();
         let planned = async move {
@@ -246,13 +250,13 @@ impl Session {
             if !values.is_empty() {
                 plan = plan.with_param_values(values)?;
             }
-            let plan = state.create_physical_plan(&plan).await?;
-            Ok(Rows::new(execute_stream(plan, state.task_ctx())?))
+            let plan = interruptible(state.create_physical_plan(&plan).await?, &stop)?;
+            Ok(execute_stream(plan, state.task_ctx())?)
         };
-        watch.run(planned).await
+        Ok(Rows::new(watch.run(planned).await?, Some(guard)))
     }
 
-    /// The state for planning a query. Sampling ends when the guard is dropped.
+    /// The state for planning a query. Its work ends when the guard is dropped.
     fn state(&self, query: &Query) -> Outcome<(SessionState, DropGuard)> {
         let (settings, stop) = (&self.values.current, CancellationToken::new());
         let snapshot = Snapshot::new(self.collections.clone(), settings.time_zone(), stop.clone());

@@ -12,10 +12,12 @@ use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::functions::datetime::to_local_time;
 use datafusion::functions::math::expr_fn::round;
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDFImpl,
     Signature, Volatility, cast, lit,
 };
+use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use crate::query::settings::time_zone;
 
@@ -23,6 +25,7 @@ use crate::query::settings::time_zone;
 pub const TIMEZONE: &str = "timezone";
 
 pub fn register(state: &mut SessionState) -> Result<()> {
+    state.register_expr_planner(Arc::new(LocalTimes))?;
     state.register_function_rewrite(Arc::new(LocalTimes))
 }
 
@@ -92,6 +95,30 @@ fn in_one_zone(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
 /// Replaces the expressions in which DataFusion uses another zone than PostgreSQL.
 #[derive(Debug)]
 struct LocalTimes;
+
+impl ExprPlanner for LocalTimes {
+    /// In a sum or a difference with an interval or a time, a date is its midnight. DataFusion would drop the hours.
+    fn plan_binary_op(
+        &self,
+        mut expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        if matches!(expr.op, BinaryOperator::Plus | BinaryOperator::Minus) {
+            let types = [&expr.right, &expr.left].map(|operand| operand.get_type(schema).ok());
+            for (operand, other) in [&mut expr.left, &mut expr.right].into_iter().zip(types) {
+                let zone = match other {
+                    Some(DataType::Interval(_)) => None,
+                    Some(DataType::Timestamp(_, zone)) => zone,
+                    _ => continue,
+                };
+                if matches!(operand.get_type(schema), Ok(DataType::Date32)) {
+                    *operand = cast(std::mem::take(operand), timestamp(zone));
+                }
+            }
+        }
+        Ok(PlannerResult::Original(expr))
+    }
+}
 
 impl FunctionRewrite for LocalTimes {
     fn name(&self) -> &str {

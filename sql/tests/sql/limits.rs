@@ -4,28 +4,34 @@ use std::time::{Duration, Instant};
 
 use postgres::NoTls;
 
-use crate::site::{Site, reason, refusal, rows};
+use crate::site::{Port, Site, reason, refusal, rows};
 
-const ENDLESS: [&str; 3] = [
+const ENDLESS: [&str; 6] = [
     "select max(value % 7) from generate_series(1, 9000000000000000000)",
     "select * from generate_series(1, 9000000000000000000)",
     "select count(*) from generate_series(1, 50000) a, generate_series(1, 9000000) b \
      where a.value % 5 > b.value % 3 + 9",
+    "select count(*) from generate_series(1, 900000) a join generate_series(1, 9000000) b \
+     on a.value % 2 = b.value % 2 and a.value % 5 > b.value % 3 + 9",
+    "select max(a.value + b.value) from generate_series(1, 900000) a, generate_series(1, 9000000) b",
+    "with recursive r(n) as (select 1 union all select n from r) select count(*) from r",
 ];
 
 #[test]
 fn a_statement_ends_after_its_time() {
     let site = Site::new();
-    let (_port, mut client) = site.client(&["--timeout", "2"]);
+    // With one thread for queries, a statement only runs if the one before has stopped.
+    let port = Port::start(site.sql().args(["--timeout", "5"]).env("TOKIO_WORKER_THREADS", "1"));
+    let mut client = port.connect(&site.reader).unwrap();
     rows(&mut client, "set statement_timeout = '1h'");
-    assert!(refusal(&mut client, ENDLESS[0], "57014").contains("time limit of 2000 ms"));
-    rows(&mut client, "set statement_timeout = 500");
+    assert!(refusal(&mut client, ENDLESS[0], "57014").contains("time limit of 5000 ms"));
     for statement in ENDLESS {
+        rows(&mut client, "set statement_timeout = 1500");
         let start = Instant::now();
-        assert!(refusal(&mut client, statement, "57014").contains("time limit of 500 ms"));
+        assert!(refusal(&mut client, statement, "57014").contains("time limit of 1500 ms"));
         assert!(start.elapsed() < Duration::from_secs(15), "{statement}");
+        assert_eq!(rows(&mut client, "reset statement_timeout; select 1"), ["1"], "{statement}");
     }
-    assert_eq!(rows(&mut client, "reset statement_timeout; select 1"), ["1"]);
 }
 
 #[test]

@@ -128,6 +128,7 @@ fn errors_have_the_codes_of_postgresql() {
         ("select 'x'::int", "22P02"),
         ("select $1", "42P02"),
         ("select text from zero", "22021"),
+        ("select * from events tablesample system (1)", "0A000"),
         ("listen news", "0A000"),
         ("show nothing", "42704"),
         ("set client_encoding = 'LATIN1'", "22023"),

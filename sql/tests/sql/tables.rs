@@ -117,6 +117,17 @@ fn a_statement_sees_one_state_of_a_collection() {
 }
 
 #[test]
+fn the_rules_for_catalogues_do_not_change_queries_on_collections() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let query = "with events as (select * from events) \
+                 select (select max(o.cents) from events o where o.state = e.state), \
+                 (select count(*) from pg_class) from events e where _key = 'k4'";
+    assert_eq!(rows(&mut client, query), ["300|1"]);
+    assert!(client.simple_query("select (select cents from events) from pg_class").is_err());
+}
+
+#[test]
 fn integers_are_exact_or_refused() {
     let site = Site::new();
     site.fill("large", &[r#"{"n": 9223372036854775807}"#; 2]);
@@ -166,5 +177,7 @@ fn days_begin_in_the_time_zone_of_the_connection() {
         rows(&mut client, moments),
         ["1970-01-01 05:30:01.500+05:30|2026-01-01 05:30:00+05:30|{1970-01-01 00:00:00.000000+00}"]
     );
+    let sums = "select date '2026-03-02' + interval '1 hour', at - date '2026-03-01' from events where _key = 'k0'";
+    assert_eq!(rows(&mut client, sums), ["2026-03-02 01:00:00.000000|15:30:00"]);
     refusal(&mut client, "set time zone 'Mars/Olympus'", "22023");
 }
