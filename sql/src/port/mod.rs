@@ -28,7 +28,7 @@ use pgwire::tokio::TlsAcceptor;
 use pgwire::tokio::tokio_rustls::rustls::pki_types::pem::PemObject;
 use pgwire::tokio::tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use pgwire::tokio::tokio_rustls::rustls::{self, ServerConfig};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +40,9 @@ use crate::source::{Source, read};
 
 /// Pause after a failed `accept`, for example without free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Connections that the system keeps until they are accepted.
+const BACKLOG: u32 = 1024;
 
 /// The number of a connection and its secret, which a cancel request must name.
 type Key = (i32, i32);
@@ -87,7 +90,7 @@ impl Port {
 
     /// Accepts connections until the process is asked to end.
     pub async fn serve(self: Arc<Self>) -> Outcome<()> {
-        let listener = TcpListener::bind(self.address).await.map_err(|error| {
+        let listener = listen(self.address).map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot listen at {}: {error}", self.address))
         })?;
         let address = listener.local_addr()?;
@@ -114,6 +117,16 @@ impl Port {
             }
         }
     }
+}
+
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // On Windows, this option would let other processes take the address.
+    socket.set_reuseaddr(cfg!(unix))?;
+    // Connections inherit it. Otherwise a client whose machine has vanished would keep its place for ever.
+    socket.set_keepalive(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 async fn asked_to_end() -> std::io::Result<()> {

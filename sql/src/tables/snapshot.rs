@@ -14,7 +14,7 @@ use crate::tables::columns::{Column, Sample};
 use crate::tables::scan::Table;
 
 /// The database of a connection, and the samples of its collections. Connections share nothing, because the names of
-/// fields are only for those who may read them.
+/// fields are only for clients that may read them.
 #[derive(Debug)]
 pub struct Collections {
     database: Database,

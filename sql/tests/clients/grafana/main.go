@@ -1,5 +1,5 @@
 // Sends the statements of Grafana's PostgreSQL data source, with both drivers that its releases use: pgx and lib/pq.
-// The arguments are a connection string. The password is in PGPASSWORD.
+// The argument is a connection string. The password is in PGPASSWORD.
 package main
 
 import (
