@@ -20,7 +20,15 @@ const WHOLE: Kind = {
 const OPTIONS = new Map<string, Kind>()
 for (const name of ['prefix', 'start', 'end', 'key', 'since', 'against', 'cursor', 'collection'])
   OPTIONS.set(name, TEXT)
-for (const name of ['origin', 'durability', 'verifierKey', 'state', 'policy'])
+for (const name of [
+  'origin',
+  'durability',
+  'verifierKey',
+  'state',
+  'policy',
+  'endpoint',
+  'evidence',
+])
   OPTIONS.set(name, TEXT)
 for (const name of ['asOfSeq', 'revision', 'batch', 'fromBlock', 'witnesses', 'memoryMb'])
   OPTIONS.set(name, WHOLE)

@@ -8,6 +8,7 @@ import {
   type CollectionInfo,
   type Dropped,
   type EncryptionStatus,
+  type PublishedReport,
   readInfo,
   type Recovery,
   type Settings,
@@ -27,7 +28,12 @@ import {
 } from './line.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
-import { settingsOf, verifyArguments, type VerifyOptions } from './options.js'
+import {
+  type PublishedOptions,
+  settingsOf,
+  verifyArguments,
+  type VerifyOptions,
+} from './options.js'
 import type { Reader } from './reader.js'
 import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'
@@ -205,6 +211,22 @@ export class Database<M extends Mode = 'async'> {
   verify(options: VerifyOptions & { collection?: string } & Waiting = {}): Answer<M, VerifyReport> {
     const args = () => verifyArguments(options.collection, options)
     return this.#ask('verify', readInfo<VerifyReport>, args, options)
+  }
+
+  /**
+   * Checks that the logs contain the checkpoints in a folder, a bucket or a web server. Fails with `not_found` if there
+   * is no checkpoint of this database, and with `integrity_violation` if one contradicts a log.
+   */
+  verifyPublished(
+    address: string,
+    options: PublishedOptions & Waiting = {},
+  ): Answer<M, PublishedReport> {
+    const args = () => {
+      checkOptions(options, 'collection', 'verifierKey', 'endpoint', 'evidence')
+      const { collection, verifierKey, endpoint, evidence } = options
+      return [textOf('address', address), collection, verifierKey, endpoint, evidence]
+    }
+    return this.#ask('verify_published', readInfo<PublishedReport>, args, options)
   }
 
   /** Returns the statistics of the database. */

@@ -169,6 +169,16 @@ export interface AgainstReport {
   logSize: number
 }
 
+/** The logs contain all published checkpoints that were compared. */
+export interface PublishedReport {
+  /** Number of published checkpoints that the logs contain. */
+  checkpoints: number
+  /** Number of logs with published checkpoints. */
+  logs: number
+  /** Sentences that describe what was not compared. */
+  notChecked: string[]
+}
+
 /** The result of an erasure. */
 export interface EraseResult {
   /** Number of records that the call has erased. Those that were erased before are not counted. */

@@ -52,6 +52,18 @@ export interface VerifyOptions {
   fromBlock?: number
 }
 
+/** Options of a comparison with published checkpoints. */
+export interface PublishedOptions {
+  /** The collection to compare; all by default. */
+  collection?: string
+  /** Trusted keys: one key, or a file with one key per line. By default those stored in the database. */
+  verifierKey?: string
+  /** The URL of an S3-compatible service. */
+  endpoint?: string
+  /** The beginning of the paths of files with evidence; by default `published`, in the current folder. */
+  evidence?: string
+}
+
 /** @internal */
 export function settingsOf(settings: Settings): Encoded {
   return new Encoded(

@@ -17,6 +17,7 @@
 //! ```
 
 mod address;
+mod audit;
 mod folder;
 mod options;
 mod published;
@@ -35,6 +36,7 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
 use address::{Address, check_name};
+pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
 pub use options::PlaceOptions;
 pub use published::{Published, PublishedReport, name_of, publish};

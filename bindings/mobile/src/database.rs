@@ -70,6 +70,34 @@ fn shared(_: Options) -> blockdb::Result<Options> {
     Err(Error::new(blockdb::Code::Unsupported, detail))
 }
 
+#[cfg(feature = "published")]
+fn published(
+    db: &Db,
+    address: &str,
+    collection: Option<String>,
+    verifier_key: Option<String>,
+    endpoint: Option<String>,
+    evidence: Option<String>,
+) -> Result<String> {
+    let evidence = evidence.map(Into::into);
+    let options =
+        blockdb_storage::PublishedOptions { collection, verifier_key, endpoint, evidence };
+    json(&blockdb_storage::verify_published(db, address, &options)?)
+}
+
+#[cfg(not(feature = "published"))]
+fn published(
+    _: &Db,
+    _: &str,
+    _: Option<String>,
+    _: Option<String>,
+    _: Option<String>,
+    _: Option<String>,
+) -> Result<String> {
+    let detail = "this library was built without the feature `published`, as for phones; read a checkpoint and use `verifyAgainst`";
+    Err(Error::new(blockdb::Code::Unsupported, detail).into())
+}
+
 /// Stops a long call from another thread.
 #[derive(Debug, Default, uniffi::Object)]
 pub struct StopSign(Arc<AtomicBool>);
@@ -241,6 +269,18 @@ impl NativeDatabase {
             stop: Some(stop.0.clone()),
         };
         json(&self.0.verify(&options, &|_, _| {})?)
+    }
+
+    /// Checks that the logs contain the checkpoints in a folder, a bucket or a web server.
+    pub fn verify_published(
+        &self,
+        address: &str,
+        collection: Option<String>,
+        verifier_key: Option<String>,
+        endpoint: Option<String>,
+        evidence: Option<String>,
+    ) -> Result<String> {
+        published(&self.0, address, collection, verifier_key, endpoint, evidence)
     }
 
     /// Returns the statistics of the database.

@@ -9,6 +9,7 @@ use blockdb::{
     CollectionOptions, ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult,
     Options, TransactionOptions, VerifyOptions,
 };
+use blockdb_storage::PublishedOptions;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -354,6 +355,26 @@ impl Database {
             let stop = Some(stop_flag());
             told(&db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
         })
+    }
+
+    fn verify_published(
+        &self,
+        py: Python<'_>,
+        address: Arg<PathBuf>,
+        collection: Arg<Option<String>>,
+        verifier_key: Arg<Option<String>>,
+        endpoint: Arg<Option<String>>,
+        evidence: Arg<Option<PathBuf>>,
+    ) -> Given {
+        let not_unicode = |address| blockdb::Error::invalid(format!("{address:?} is not Unicode"));
+        let address = address.0.into_os_string().into_string().map_err(not_unicode).or_raise(py)?;
+        let options = PublishedOptions {
+            collection: collection.0,
+            verifier_key: verifier_key.0,
+            endpoint: endpoint.0,
+            evidence: evidence.0,
+        };
+        self.call(py, move |db| told(&blockdb_storage::verify_published(db, &address, &options)?))
     }
 
     fn stats(&self, py: Python<'_>) -> Given {

@@ -249,6 +249,25 @@ class Database:
         told = self._native.verify(collection, verifier_key, against, expect, from_block)
         return results.read(results.VerifyReport, told)
 
+    def verify_published(
+        self,
+        address: str | os.PathLike[str],
+        *,
+        collection: str | None = None,
+        verifier_key: str | None = None,
+        endpoint: str | None = None,
+        evidence: str | os.PathLike[str] | None = None,
+    ) -> results.PublishedReport:
+        """Checks that the logs contain the checkpoints in a folder, a bucket or a web server.
+
+        Without `verifier_key`, the keys stored in the database are trusted. `endpoint` is the URL
+        of an S3-compatible service. Raises `NotFound` if there is no checkpoint of this database,
+        and `IntegrityViolation` if one contradicts a log. Both signed notes are then in a file
+        whose path begins with `evidence`, by default `published` in the current folder.
+        """
+        told = self._native.verify_published(address, collection, verifier_key, endpoint, evidence)
+        return results.read(results.PublishedReport, told)
+
     def stats(self) -> results.DatabaseStats:
         """Returns the statistics of the database."""
         return results.read(results.DatabaseStats, self._native.stats())

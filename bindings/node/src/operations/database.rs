@@ -5,6 +5,7 @@ use blockdb::api::operation::collections::Dropped;
 use blockdb::{
     CollectionOptions, Db, OperationList, OperationResult, OperationResults, Result, VerifyOptions,
 };
+use blockdb_storage::{PublishedOptions, verify_published};
 
 use crate::answer::{Answer, Items};
 use crate::operations::cursor::{Cursor, Feed};
@@ -55,6 +56,16 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
                 ..Default::default()
             };
             Items::new().info(&db.verify(&options, &|_, _| {})?).into()
+        }
+        "verify_published" => {
+            let address = ask.text()?;
+            let options = PublishedOptions {
+                collection: ask.optional(Request::text)?.map(str::to_owned),
+                verifier_key: ask.optional(Request::text)?.map(str::to_owned),
+                endpoint: ask.optional(Request::text)?.map(str::to_owned),
+                evidence: ask.optional(Request::text)?.map(Into::into),
+            };
+            Items::new().info(&verify_published(db, address, &options)?).into()
         }
         "stats" => Items::new().info(&db.stats()?).into(),
         "recovery" => Items::new().info(&db.recovery()).into(),

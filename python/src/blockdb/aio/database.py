@@ -31,6 +31,7 @@ class Database:
     erase_subject = awaited(blockdb.Database.erase_subject)
     run = awaited(blockdb.Database.run)
     verify = awaited(blockdb.Database.verify)
+    verify_published = awaited(blockdb.Database.verify_published)
     stats = awaited(blockdb.Database.stats)
     backup = awaited(blockdb.Database.backup)
     encryption = awaited(blockdb.Database.encryption)

@@ -74,6 +74,18 @@ class AgainstReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PublishedReport:
+    """The logs contain all published checkpoints that were compared."""
+
+    checkpoints: int
+    """Number of published checkpoints that the logs contain."""
+    logs: int
+    """Number of logs with published checkpoints."""
+    not_checked: list[str]
+    """Sentences that describe what was not compared."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
     """A fault found by a verification, and its location."""
 

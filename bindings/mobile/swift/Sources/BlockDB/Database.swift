@@ -208,6 +208,26 @@ public final class Database: Sendable {
         }
     }
 
+    /// Checks that the logs contain the checkpoints in a folder, a bucket or a web server. Without `verifierKey`, the
+    /// keys stored in the database are trusted. `endpoint` is the URL of an S3-compatible service. If a checkpoint
+    /// contradicts a log, it fails with `integrity_violation`. Both signed notes are then in a file whose path begins
+    /// with `evidence`, by default `published` in the current folder. Packages for phones do not support it.
+    public func verifyPublished(
+        _ address: String,
+        collection: String? = nil,
+        verifierKey: String? = nil,
+        endpoint: String? = nil,
+        evidence: String? = nil
+    ) async throws -> PublishedReport {
+        let native = native
+        return try await away {
+            try report(
+                native.verifyPublished(
+                    address: address, collection: collection, verifierKey: verifierKey, endpoint: endpoint,
+                    evidence: evidence))
+        }
+    }
+
     /// Returns statistics, with the names used in all interfaces.
     public func stats() async throws -> Document {
         let native = native

@@ -103,6 +103,13 @@ public struct AgainstReport: Codable, Hashable, Sendable {
     public let logSize: Int64
 }
 
+/// `logs` logs contain `checkpoints` published checkpoints. `notChecked` describes what was not compared.
+public struct PublishedReport: Codable, Hashable, Sendable {
+    public let checkpoints: Int64
+    public let logs: Int64
+    public let notChecked: [String]
+}
+
 /// Why a witness has not signed a checkpoint.
 public struct WitnessFailure: Codable, Hashable, Sendable {
     public let witness: String

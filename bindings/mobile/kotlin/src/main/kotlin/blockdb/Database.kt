@@ -123,6 +123,21 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         fromBlock: Long? = null,
     ): VerifyReport = stoppable { blocking.verify(collection, verifierKey, against, expect, fromBlock, it) }
 
+    /**
+     * Checks that the logs contain the checkpoints in a folder, a bucket or a web server. Without [verifierKey], the
+     * keys stored in the database are trusted. [endpoint] is the URL of an S3-compatible service. If a checkpoint
+     * contradicts a log, it throws [BlockDBException.IntegrityViolation]. Both signed notes are then in a file whose
+     * path begins with [evidence], by default `published` in the current folder. Packages for phones do not support it.
+     */
+    suspend fun verifyPublished(
+        address: String,
+        collection: String? = null,
+        verifierKey: String? = null,
+        endpoint: String? = null,
+        evidence: String? = null,
+    ): PublishedReport =
+        away { blocking.verifyPublished(address, collection, verifierKey, endpoint, evidence) }
+
     /** Returns statistics, with the names used in all interfaces. */
     suspend fun stats(): Map<String, Any?> = away { blocking.stats() }
 

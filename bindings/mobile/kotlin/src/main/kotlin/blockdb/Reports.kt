@@ -122,6 +122,10 @@ data class Cosigned(val note: String, val witnesses: List<String>, val failures:
 @Serializable
 data class AgainstReport(val origin: String, val size: Long, val logSize: Long)
 
+/** [logs] logs contain [checkpoints] published checkpoints. [notChecked] describes what was not compared. */
+@Serializable
+data class PublishedReport(val checkpoints: Long, val logs: Long, val notChecked: List<String>)
+
 /** Why a witness has not signed a checkpoint. */
 @Serializable
 data class WitnessFailure(val witness: String, val code: String, val detail: String)

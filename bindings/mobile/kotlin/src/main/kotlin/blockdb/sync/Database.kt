@@ -4,6 +4,7 @@ import blockdb.BackupReport
 import blockdb.Checked
 import blockdb.CollectionInfo
 import blockdb.EncryptionStatus
+import blockdb.PublishedReport
 import blockdb.Recovery
 import blockdb.RepairReport
 import blockdb.RestoreReport
@@ -124,6 +125,16 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         fromBlock: Long?,
         stop: StopSign,
     ): VerifyReport = report(crossing { native.verify(collection, verifierKey, against, expect, fromBlock, stop) })
+
+    /** See [blockdb.Database.verifyPublished]. */
+    fun verifyPublished(
+        address: String,
+        collection: String? = null,
+        verifierKey: String? = null,
+        endpoint: String? = null,
+        evidence: String? = null,
+    ): PublishedReport =
+        report(crossing { native.verifyPublished(address, collection, verifierKey, endpoint, evidence) })
 
     /** See [blockdb.Database.stats]. */
     fun stats(): Map<String, Any?> = fieldsOf(crossing { native.stats() })
