@@ -16,7 +16,7 @@ pub struct PublishedOptions {
     pub collection: Option<String>,
     /// Trusted verifier keys: one key, or a file with one key per line. Otherwise those stored in the database.
     pub verifier_key: Option<String>,
-    /// The URL of an S3-compatible service, see [`PlaceOptions::endpoint`].
+    /// The URL of an S3-compatible service. Otherwise the variables of AWS name it.
     pub endpoint: Option<String>,
     /// The beginning of the paths of files with evidence. Otherwise `published`, in the current folder.
     pub evidence: Option<PathBuf>,
