@@ -41,8 +41,8 @@ const VARIANTS: [Variant; 2] = [
     Variant {
         name: "blockdb",
         is_program: true,
-        features: &["default", "otel", "server"],
-        dependencies: &["blockdb_server", "blockdb_storage", "rcgen"],
+        features: &["default", "otel", "parquet", "server"],
+        dependencies: &["blockdb_arrow", "blockdb_server", "blockdb_storage", "parquet", "rcgen"],
     },
 ];
 
