@@ -116,6 +116,11 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         std::thread::sleep(Duration::from_micros(5_000 + dice.below(120_000)));
         let acked = process.kill();
         acknowledged += acked;
+        if other.is_some() {
+            // The other command must recover the database itself.
+            run_other(blockdb, &db, &["seal", &format!("c{writer}")]);
+            run_other(blockdb, &db, &["verify"]);
+        }
         if db.join("shard/0/restart").exists() {
             let mut least = from;
             least[writer] += acked;
@@ -178,7 +183,12 @@ fn damage_last_write(db: &Path) {
 
 /// Runs the command and returns its standard output and standard error.
 fn run(db: &Path, arguments: &[&str]) -> (String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+    run_other(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, arguments)
+}
+
+/// Like [`run`], but with the command `blockdb`.
+fn run_other(blockdb: &Path, db: &Path, arguments: &[&str]) -> (String, String) {
+    let mut command = Command::new(blockdb);
     let output = command.arg("--db").arg(db).args(arguments).output().expect("the command starts");
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     let text = |bytes| String::from_utf8(bytes).expect("text");

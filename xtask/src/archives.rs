@@ -1,6 +1,6 @@
 //! `package command`: builds the command `blockdb` for each platform, and packs it with the licence.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
@@ -21,13 +21,26 @@ with tarfile.open(sys.argv[1], 'w:gz') as archive:
 
 /// Builds the archives in `dist/command` below the build folder, and runs the command for this machine.
 pub fn package(platforms: &[Target]) -> anyhow::Result<()> {
-    let out = workspace::target().join("dist").join("command");
+    let out = out();
     folders::fresh(&out)?;
     for platform in platforms {
         pack(*platform, &platform.command()?, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
     release::describe(&out, &["blockdb-cli"], &triples)
+}
+
+fn out() -> PathBuf {
+    workspace::target().join("dist").join("command")
+}
+
+/// Unpacks the built archive of a platform into `folder`, and returns the path of the command.
+pub fn unpack(platform: Target, folder: &Path) -> anyhow::Result<PathBuf> {
+    let (archive, into) = (word(&out().join(file(platform))), word(folder));
+    let unpack =
+        ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &into];
+    packages::python_step("command unpack", unpack)?.quietly()?;
+    Ok(folder.join(name(platform)).join(platform.command_name()))
 }
 
 fn pack(platform: Target, command: &Path, out: &Path) -> anyhow::Result<()> {

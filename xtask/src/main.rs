@@ -116,7 +116,7 @@ enum Task {
         /// The folder with the packages of all platforms, which `package --platform` has built
         folder: PathBuf,
     },
-    /// Build the command for Windows and Linux on ARM64 and try it by wine and qemu, and check the types for macOS
+    /// Build the release packages and try them on Debian 11, under wine and under qemu; check the types for macOS
     Platforms {
         /// Only these platforms
         #[arg(long, value_enum, value_delimiter = ',')]

@@ -70,8 +70,15 @@ pub fn package() -> anyhow::Result<()> {
 const CRATES: [&str; 2] = ["blockdb-node", "blockdb-cli"];
 
 /// The folder for release packages.
-fn out() -> PathBuf {
+pub fn out() -> PathBuf {
     workspace::target().join("dist").join("node")
+}
+
+/// The release packages that were built last.
+pub fn released() -> anyhow::Result<Vec<PathBuf>> {
+    let mut packages = files(&out())?;
+    packages.retain(|file| file.extension().is_some_and(|ending| ending == "tgz"));
+    Ok(packages)
 }
 
 /// Like [`package`], but with the native code of `platforms`.
@@ -343,6 +350,15 @@ if (again.collection('events').get('e-1').document.hello !== record.document.hel
 console.log('the installed package works')
 ";
 
+/// Creates a project in `folder`, and returns the path of its program. The argument of the program is a new database.
+pub fn smoke_project(folder: &Path) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(folder)?;
+    write(folder, &json!({ "private": true }))?;
+    let program = folder.join("smoke.mjs");
+    std::fs::write(&program, SMOKE)?;
+    Ok(program)
+}
+
 /// Installs the packages for this machine into an empty project, without access to a registry, and runs a program there.
 fn try_out(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
     let packages = for_here(packages);
@@ -351,9 +367,7 @@ fn try_out(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     let project = tempfile::tempdir()?;
-    write(project.path(), &json!({ "private": true }))?;
-    let program = project.path().join("smoke.mjs");
-    std::fs::write(&program, SMOKE)?;
+    let program = smoke_project(project.path())?;
     let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--prefix"];
     let install = Step::cargo("node install", install).program(npm_program("npm"));
     let install = install.arg(word(project.path()));

@@ -168,7 +168,7 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
 }
 
 /// A program that tests the installed package.
-const SMOKE: &str = "\
+pub const SMOKE: &str = "\
 import blockdb, sys
 with blockdb.open(sys.argv[1]) as db:
     db['default'].insert({'hello': 'world'}, key='a')
@@ -181,7 +181,7 @@ print('blockdb', blockdb.__version__, 'works')";
 const CRATES: [&str; 2] = ["blockdb-python", "blockdb-cli"];
 
 /// The folder for release packages.
-fn out() -> PathBuf {
+pub fn out() -> PathBuf {
     workspace::target().join("dist").join("python")
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Stdio;
 
 use anyhow::Context;
 use clap::ValueEnum;
@@ -40,23 +39,13 @@ pub fn describe(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Re
 
 /// The packages of the workspace and their dependencies on `platforms`, as cargo resolves them without a compiler.
 fn metadata(platforms: &[&str]) -> anyhow::Result<Value> {
-    let version = output(&Step::cargo("release platform", ["-vV"]).program("rustc"))?;
-    let version = String::from_utf8(version)?;
+    let version = Step::cargo("release platform", ["-vV"]).program("rustc").output()?;
     let own = version.lines().find_map(|line| line.strip_prefix("host: "));
     let own = [own.context("`rustc -vV` names no host")?];
     let platforms = if platforms.is_empty() { &own[..] } else { platforms };
     let filters = platforms.iter().map(|platform| format!("--filter-platform={platform}"));
     let metadata = ["metadata", "--format-version", "1", "--locked"];
-    Ok(serde_json::from_slice(&output(&Step::cargo("release crates", metadata).args(filters))?)?)
-}
-
-/// Runs a step, and returns its standard output.
-fn output(step: &Step) -> anyhow::Result<Vec<u8>> {
-    let mut command = step.command()?;
-    command.stdout(Stdio::piped()).stderr(Stdio::inherit());
-    let ran = command.output().with_context(|| step.line())?;
-    anyhow::ensure!(ran.status.success(), "{} failed: {}", step.line(), ran.status);
-    Ok(ran.stdout)
+    Ok(serde_json::from_str(&Step::cargo("release crates", metadata).args(filters).output()?)?)
 }
 
 /// Lists `roots` and their dependencies, without those that only tests and build scripts need.

@@ -5,7 +5,7 @@ use anyhow::{Context, bail};
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::{compiler, terminal, workspace};
@@ -122,6 +122,18 @@ impl Step {
         Ok(())
     }
 
+    /// Runs the command and returns its standard output. If it fails, the error contains its messages.
+    pub fn output(&self) -> anyhow::Result<String> {
+        let mut command = self.command()?;
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let ran = command.output().with_context(|| self.line())?;
+        if !ran.status.success() {
+            let messages = String::from_utf8_lossy(&ran.stderr);
+            bail!("{}, {}: {messages}to repeat it:\n  {}", self.name, ran.status, self.line());
+        }
+        String::from_utf8(ran.stdout).with_context(|| self.line())
+    }
+
     /// Builds the command, to be run by the caller.
     pub fn command(&self) -> anyhow::Result<Command> {
         let mut command = Command::new(&self.program);
@@ -160,7 +172,8 @@ impl Step {
     }
 }
 
-fn quoted(word: &str) -> String {
+/// Quotes a word for a shell, if necessary.
+pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
         word.to_owned()

@@ -13,7 +13,7 @@ use clap::ValueEnum;
 
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{packages, platforms, workspace};
+use crate::{packages, tools, workspace};
 
 /// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
 const GLIBC: &str = "2.17";
@@ -107,13 +107,13 @@ impl Target {
         );
         if system == "windows" && !cfg!(windows) {
             ensure!(
-                platforms::is_installed("x86_64-w64-mingw32-gcc"),
+                tools::is_installed("x86_64-w64-mingw32-gcc"),
                 "x86_64-w64-mingw32-gcc is missing: apt-get install gcc-mingw-w64-x86-64"
             );
         }
         let triple = self.triple();
         ensure!(
-            platforms::has_library(triple)?,
+            tools::has_library(triple)?,
             "the standard library for {triple} is missing: rustup target add {triple}"
         );
         Ok(())
@@ -122,8 +122,12 @@ impl Target {
     /// Builds the command for a release, and returns its path.
     pub fn command(self) -> anyhow::Result<PathBuf> {
         self.build("blockdb-cli")?;
-        let ending = if self == Target::WindowsX64 { ".exe" } else { "" };
-        Ok(self.results().join(format!("blockdb{ending}")))
+        Ok(self.results().join(self.command_name()))
+    }
+
+    /// The file name of the command.
+    pub fn command_name(self) -> &'static str {
+        if self == Target::WindowsX64 { "blockdb.exe" } else { "blockdb" }
     }
 
     /// Builds the native library in a crate of the workspace for a release, and returns its path.

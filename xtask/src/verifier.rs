@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{folders, node, packages, platforms, workspace};
+use crate::{folders, node, packages, tools, workspace};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 
@@ -40,7 +40,7 @@ fn make(out: &Path) -> anyhow::Result<()> {
 
 /// Installs the standard library for WebAssembly, unless it is installed.
 pub fn library() -> anyhow::Result<()> {
-    if platforms::has_library(TARGET)? {
+    if tools::has_library(TARGET)? {
         return Ok(());
     }
     let add = Step::cargo("wasm library", ["target", "add", TARGET]).program("rustup");

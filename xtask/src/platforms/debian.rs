@@ -1,0 +1,52 @@
+//! Tries the packages for Linux in a folder with Debian 11, whose glibc is 2.31. Its own Python and Node are too old, so
+//! those of conda-forge are installed there.
+
+use std::path::Path;
+
+use super::runtimes;
+use crate::step::Step;
+use crate::target::Target;
+use crate::workspace::word;
+use crate::{folders, node, python};
+
+/// Runs a command line in the root folder `$0`. The mounts are in a namespace of their own, and end with the command.
+const ENTER: &str = r#"mount -t proc proc "$0/proc"
+mount --rbind /dev "$0/dev"
+exec chroot "$0" /usr/bin/env -i -C /trial HOME=/trial PATH=/opt/runtimes/bin:/usr/bin:/bin sh -euxc "$1""#;
+
+/// What a user does there.
+const TRIAL: &str = "ldd --version | head -n 1
+./blockdb demo
+python3 -m venv venv
+venv/bin/python -m pip install --quiet --disable-pip-version-check --no-index --find-links wheels blockdb
+venv/bin/python smoke.py python-data
+venv/bin/blockdb --db python-data verify
+cd project
+npm install --offline --silent --no-audit --no-fund ../tarballs/*.tgz
+node smoke.mjs node-data
+npx --offline blockdb --db node-data verify";
+
+/// Tries the `command`, and the wheel and the Node packages that were built last.
+pub fn run(command: &Path) -> anyhow::Result<()> {
+    let root = super::folder().join("debian-11");
+    let stamp = root.join("installed");
+    if !stamp.exists() {
+        folders::fresh(&root)?;
+        let options = ["--mount", "debootstrap", "--variant=minbase", "bullseye", &word(&root)];
+        Step::cargo("debootstrap", options).program("unshare").output()?;
+        std::fs::write(stamp, "")?;
+    }
+    runtimes::install_into(Target::LinuxX64, &root.join("opt/runtimes"))?;
+
+    let trial = root.join("trial");
+    folders::fresh(&trial)?;
+    std::fs::copy(command, trial.join("blockdb"))?;
+    folders::copy(&python::out(), &trial.join("wheels"))?;
+    std::fs::write(trial.join("smoke.py"), python::SMOKE)?;
+    folders::copy(&node::out(), &trial.join("tarballs"))?;
+    node::smoke_project(&trial.join("project"))?;
+    Step::cargo("Debian 11", ["--mount", "--propagation", "private", "sh", "-euc", ENTER])
+        .program("unshare")
+        .args([word(&root), TRIAL.to_owned()])
+        .run()
+}

@@ -1,0 +1,215 @@
+//! `platforms`: builds the release packages for other systems than the one of CI, and tries them as far as a machine with
+//! Linux on x64 can:
+//!
+//! | platform | packages | runs in |
+//! |---|---|---|
+//! | Linux x64 | command, Python, Node | this system, and a folder with Debian 11 |
+//! | Windows x64 | command, Python | wine |
+//! | Linux on ARM64 | command, Python, Node | qemu |
+//! | macOS on ARM64 | none; types are checked | |
+//!
+//! At the end, each command opens a database of each other one.
+
+mod command;
+mod debian;
+mod emulator;
+mod git;
+mod runtimes;
+mod service;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use clap::ValueEnum;
+
+use self::command::Blockdb;
+use self::emulator::Emulator;
+use self::runtimes::Runtimes;
+use crate::step::Step;
+use crate::target::Target;
+use crate::{archives, folders, node, python, terminal, tools, workspace};
+
+/// A system with a processor, or a way to install.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Platform {
+    /// Linux on x64, also Debian 11. Needs root
+    Linux,
+    /// Windows x64
+    Windows,
+    /// Linux on ARM64
+    LinuxArm,
+    /// macOS on ARM64
+    Macos,
+    /// pip, npm and cargo install the last commit from a git address
+    Git,
+}
+
+/// A program that a platform needs, and how to install it.
+type Tool = (&'static str, &'static str);
+
+const MICROMAMBA: Tool = ("micromamba", "install it from conda-forge");
+
+impl Platform {
+    fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    fn tools(self) -> &'static [Tool] {
+        match self {
+            Platform::Linux => &[("debootstrap", "apt-get install debootstrap"), MICROMAMBA],
+            Platform::Windows => &[
+                ("x86_64-w64-mingw32-gcc", "apt-get install gcc-mingw-w64-x86-64"),
+                ("wine", "apt-get install wine wine64"),
+                MICROMAMBA,
+            ],
+            Platform::LinuxArm => &[
+                (
+                    "aarch64-linux-gnu-gcc",
+                    "apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross",
+                ),
+                ("qemu-aarch64", "apt-get install qemu-user"),
+                MICROMAMBA,
+            ],
+            Platform::Macos | Platform::Git => &[],
+        }
+    }
+
+    fn target(self) -> Target {
+        match self {
+            Platform::Linux | Platform::Git => Target::LinuxX64,
+            Platform::Windows => Target::WindowsX64,
+            Platform::LinuxArm => Target::LinuxArm64,
+            Platform::Macos => Target::MacosArm64,
+        }
+    }
+
+    /// Describes each missing tool.
+    fn missing(self) -> anyhow::Result<Vec<String>> {
+        let absent = self.tools().iter().filter(|(program, _)| !tools::is_installed(program));
+        let mut missing: Vec<_> =
+            absent.map(|(program, how)| format!("{program} is missing: {how}")).collect();
+        let triple = self.target().triple();
+        if !tools::has_library(triple)? {
+            missing.push(format!(
+                "the standard library for {triple} is missing: rustup target add {triple}"
+            ));
+        }
+        Ok(missing)
+    }
+
+    /// Builds and tries the platform. Returns its command, if it runs here.
+    fn run(self) -> anyhow::Result<Option<Blockdb>> {
+        let missing = self.missing()?;
+        ensure!(missing.is_empty(), "{}", missing.join("\n"));
+        let folder = folder().join(self.name());
+        folders::fresh(&folder)?;
+        match self {
+            Platform::Linux => linux(&folder).map(Some),
+            Platform::Windows => windows(&folder).map(Some),
+            Platform::LinuxArm => linux_arm(&folder).map(Some),
+            Platform::Macos => macos().map(|()| None),
+            Platform::Git => git::run(&folder).map(|()| None),
+        }
+    }
+}
+
+fn folder() -> PathBuf {
+    workspace::target().join("platforms")
+}
+
+/// Runs the chosen platforms, or all. If one fails or lacks a tool, the others still run.
+pub fn run(only: &[Platform]) -> anyhow::Result<()> {
+    ensure!(
+        Target::LinuxX64.runs_here(),
+        "`platforms` emulates other systems, which needs Linux on x64; use `cargo xtask test` here"
+    );
+    let chosen = if only.is_empty() { Platform::value_variants() } else { only };
+    let (mut commands, mut outcomes) = (Vec::new(), Vec::new());
+    for platform in chosen {
+        outcomes.push((platform.name(), platform.run().map(|command| commands.extend(command))));
+    }
+    if commands.len() > 1 {
+        let exchanged = command::exchange(&commands, &folder().join("exchange"));
+        outcomes.push(("databases of other platforms".to_owned(), exchanged));
+    }
+    let mut failed = Vec::new();
+    for (name, outcome) in outcomes {
+        match outcome {
+            Ok(()) => terminal::row(true, &name),
+            Err(error) => {
+                terminal::row(false, &format!("{name}: {error:#}"));
+                failed.push(name);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "{} failed", failed.join(", "));
+    Ok(())
+}
+
+/// Builds the archive of the command, unpacks it into `folder`, and tries the command.
+fn command_of(target: Target, emulator: &Emulator, folder: &Path) -> anyhow::Result<Blockdb> {
+    archives::package(&[target])?;
+    let blockdb = Blockdb::new(target, emulator, archives::unpack(target, folder)?)?;
+    blockdb.try_out(folder)?;
+    Ok(blockdb)
+}
+
+fn linux(folder: &Path) -> anyhow::Result<Blockdb> {
+    let target = Target::LinuxX64;
+    let blockdb = command_of(target, &Emulator::None, folder)?;
+    python::package_for(&[target])?;
+    node::package_for(&[target])?;
+    debian::run(blockdb.program())?;
+    Ok(blockdb)
+}
+
+fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
+    let (target, wine) = (Target::WindowsX64, Emulator::wine(folder)?);
+    let blockdb = command_of(target, &wine, folder)?;
+    service::run(&blockdb, &wine, folder)?;
+    python::package_for(&[target])?;
+    Runtimes::install(target)?.try_wheel(&wine, folder)?;
+    Ok(blockdb)
+}
+
+fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
+    let (target, qemu) = (Target::LinuxArm64, Emulator::Qemu);
+    // These tests compare the codes `sha` and `neon` with the crate `sha2`.
+    Step::cargo("linux-arm64 SHA-256", ["test", "--locked", "-p", "blockdb-sha256", "--target"])
+        .arg(target.triple())
+        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")
+        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator::QEMU.join(" "))
+        .run()?;
+    let blockdb = command_of(target, &qemu, folder)?;
+    blockdb.hash_with(&["sha", "neon"], folder)?;
+    let runtimes = Runtimes::install(target)?;
+    python::package_for(&[target])?;
+    runtimes.try_wheel(&qemu, folder)?;
+    node::package_for(&[target])?;
+    runtimes.try_node_package(&qemu, folder)?;
+    Ok(blockdb)
+}
+
+/// Checks the types of all packages. Only Apple's compiler can build the C code of the dependencies, and checking does not
+/// need its result.
+fn macos() -> anyhow::Result<()> {
+    let crates = ["blockdb-cli", "blockdb-node", "blockdb-python"];
+    Step::cargo("macos check", ["check", "--locked", "--target", Target::MacosArm64.triple()])
+        .args(crates.into_iter().flat_map(|name| ["-p", name]).map(str::to_owned))
+        .env("CC_aarch64_apple_darwin", "true")
+        .env("AR_aarch64_apple_darwin", "true")
+        .run()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_target_is_named_with_the_command_that_installs_it() {
+        let missing = Platform::Macos.missing().unwrap();
+        assert!(
+            missing.iter().all(|text| text.ends_with("rustup target add aarch64-apple-darwin"))
+        );
+    }
+}

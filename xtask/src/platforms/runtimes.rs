@@ -1,0 +1,96 @@
+//! Python and Node of other platforms, from conda-forge, and the packages of BlockDB in them.
+
+use std::path::{Path, PathBuf};
+
+use super::emulator::Emulator;
+use crate::step::Step;
+use crate::target::Target;
+use crate::workspace::word;
+use crate::{node, python};
+
+const PYTHON: &str = "3.12";
+const NODE: &str = "20";
+
+/// Installs Python into the folder `prefix`, and for Linux also Node. Does nothing if an earlier run has done it.
+pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
+    let stamp = prefix.join("installed");
+    if stamp.exists() {
+        return Ok(());
+    }
+    let (platform, has_node) = match target {
+        Target::WindowsX64 => ("win-64", false),
+        Target::LinuxArm64 => ("linux-aarch64", true),
+        Target::LinuxX64 => ("linux-64", true),
+        Target::MacosX64 | Target::MacosArm64 => {
+            anyhow::bail!("programs for macOS do not run here")
+        }
+    };
+    let options =
+        ["create", "--quiet", "--yes", "--channel", "conda-forge", "--platform", platform];
+    Step::cargo(&format!("{} runtimes", target.name()), options)
+        .program("micromamba")
+        .args(["--prefix".to_owned(), word(prefix), format!("python={PYTHON}")])
+        .args(has_node.then(|| format!("nodejs={NODE}")))
+        // The oldest systems that the programs must run on.
+        .env("CONDA_OVERRIDE_GLIBC", "2.31")
+        .env("CONDA_OVERRIDE_WIN", "10")
+        .run()?;
+    Ok(std::fs::write(stamp, "")?)
+}
+
+/// The installed Python and Node of an emulated platform.
+pub struct Runtimes {
+    target: Target,
+    prefix: PathBuf,
+}
+
+impl Runtimes {
+    pub fn install(target: Target) -> anyhow::Result<Self> {
+        let prefix = super::folder().join("runtimes").join(target.name());
+        install_into(target, &prefix)?;
+        Ok(Runtimes { target, prefix })
+    }
+
+    /// Installs the built wheel below `folder`, and runs a program with it. The pip of this system installs it, and refuses a
+    /// wheel for another platform.
+    pub fn try_wheel(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
+        let (name, site) = (self.target.name(), word(&folder.join("site-packages")));
+        let (tag, program) = match self.target {
+            Target::WindowsX64 => ("win_amd64", "python.exe"),
+            _ => ("manylinux_2_17_aarch64", "bin/python3"),
+        };
+        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
+        Step::cargo(&format!("{name} pip"), pip)
+            .program(python::python()?)
+            .args(["--only-binary=:all:", "--platform", tag, "--target", &site].map(str::to_owned))
+            .args(["--find-links".to_owned(), word(&python::out()), "blockdb".to_owned()])
+            .run()?;
+        let python = emulator
+            .step(&format!("{name} Python"), &word(&self.prefix.join(program)))
+            .env("PYTHONPATH", site)
+            .within(folder);
+        python.clone().args(["-c", python::SMOKE, "python-data"].map(str::to_owned)).run()?;
+        // Under qemu, a program cannot start another one.
+        if self.target == Target::WindowsX64 {
+            python.args(["-m", "blockdb", "--version"].map(str::to_owned)).run()?;
+        }
+        Ok(())
+    }
+
+    /// Installs the built Node packages into a project below `folder`, and runs a program there.
+    pub fn try_node_package(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
+        let (name, project) = (self.target.name(), folder.join("project"));
+        let program = node::smoke_project(&project)?;
+        // Without `--force`, npm refuses a file for another processor.
+        let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--force"];
+        Step::cargo(&format!("{name} npm"), install)
+            .program("npm")
+            .args(node::released()?.iter().map(|package| word(package)))
+            .within(&project)
+            .run()?;
+        emulator
+            .step(&format!("{name} Node"), &word(&self.prefix.join("bin/node")))
+            .args([word(&program), word(&project.join("data"))])
+            .run()
+    }
+}

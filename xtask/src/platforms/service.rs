@@ -1,0 +1,66 @@
+//! Runs the server as a service of Windows, with the service manager of wine.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use super::command::Blockdb;
+use super::emulator::Emulator;
+use crate::terminal;
+use crate::workspace::word;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Starts the service, stores a record, and stops it. The service must close its database.
+pub fn run(blockdb: &Blockdb, wine: &Emulator, folder: &Path) -> anyhow::Result<()> {
+    // Wine ends its services with its last program. This one runs until its input is closed.
+    let mut shell = wine.step("wine shell", "cmd").command()?;
+    let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
+    let outcome = start_and_stop(blockdb, wine, &folder.join("service"));
+    drop(shell.stdin.take());
+    shell.wait()?;
+    outcome
+}
+
+fn start_and_stop(blockdb: &Blockdb, wine: &Emulator, db: &Path) -> anyhow::Result<()> {
+    let sc = |words: &[&str]| {
+        wine.step("sc", "sc").args(words.iter().map(|word| (*word).to_owned())).output()
+    };
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let (program, folder) = (in_windows(blockdb.program()), in_windows(db));
+    let line = format!(r#""{program}" --db "{folder}" serve --listen {address}"#);
+    sc(&["create", "blockdb", "binPath=", &line])?;
+    sc(&["start", "blockdb"])?;
+    let url = format!("http://{address}");
+    until(|| blockdb.on(&url, ["health"]).output())?;
+    blockdb.on(&url, ["insert", "events", "--key", "e-1", r#"{"n":1}"#]).output()?;
+    sc(&["stop", "blockdb"])?;
+    until(|| Ok(TcpListener::bind(address).map(drop)?))?;
+
+    // The service signs its last records only if it closes the database.
+    let described = until(|| blockdb.on(&word(db), ["checkpoint", "events"]).output())?;
+    ensure!(described.lines().nth(1) == Some("1"), "the record is not signed: {described}");
+    terminal::row(true, "windows-x64: a service starts and stops");
+    Ok(())
+}
+
+/// The path under which programs in wine find a file of this system.
+fn in_windows(path: &Path) -> String {
+    format!("Z:{}", word(path).replace('/', "\\"))
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].
+fn until<T>(attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if started.elapsed() < PATIENCE => {
+                std::thread::sleep(Duration::from_millis(200))
+            }
+            outcome => return outcome,
+        }
+    }
+}
