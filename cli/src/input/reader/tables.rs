@@ -93,6 +93,7 @@ impl Documents {
         self.start += self.buffer.len() - without_mark(&self.buffer).len();
         let beginning = &self.buffer[self.start..];
         if copy::is_dump(beginning) {
+            copy::check_line_ends(beginning)?;
             let wanted = match &self.place {
                 Place::List(path) => Some(path.join(".")),
                 _ => None,

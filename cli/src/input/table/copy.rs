@@ -3,7 +3,7 @@
 //! precedes the rows.
 
 use blockdb::{Error, Result};
-use memchr::{memchr, memchr_iter, memmem};
+use memchr::{memchr, memchr_iter, memchr2, memmem};
 
 use super::known::Types;
 use super::rows::{Fields, NULL};
@@ -146,10 +146,22 @@ pub fn is_named(table: &str, name: &str) -> bool {
 
 /// Whether the input is a dump of PostgreSQL, or begins with the statement before the rows.
 pub fn is_dump(beginning: &[u8]) -> bool {
-    let line = &beginning[..memchr(b'\n', beginning).unwrap_or(beginning.len())];
+    let line = &beginning[..memchr2(b'\n', b'\r', beginning).unwrap_or(beginning.len())];
     let near = &beginning[..beginning.len().min(DUMP_BYTES)];
     Statement::parse(line).is_some()
         || (line.starts_with(b"--") && memmem::find(near, b"-- PostgreSQL database").is_some())
+}
+
+/// Refuses a dump whose first line ends with a carriage return and no newline. No program writes such a dump.
+pub fn check_line_ends(beginning: &[u8]) -> Result<()> {
+    let rest = &beginning[memchr2(b'\n', b'\r', beginning).unwrap_or(beginning.len())..];
+    match rest.iter().find(|byte| **byte != b'\r') {
+        None | Some(b'\n') => Ok(()),
+        Some(_) => Err(Error::invalid(
+            "the lines of the dump end with carriage returns; convert them: tr '\\r' '\\n' < FILE | blockdb \
+             import NAME -",
+        )),
+    }
 }
 
 /// The offset of `wanted` outside of quoted names.
@@ -195,6 +207,18 @@ mod tests {
             [Some(b"a\tb"), None, Some(b""), Some(b"\\N"), Some(b"ABx"), Some(b".")];
         assert_eq!(values, expected);
         assert!(split(b"a\\", b'\t', &mut fields).is_err());
+    }
+
+    #[test]
+    fn a_dump_with_line_ends_of_old_macs_is_refused_with_this_cause() {
+        for dump in ["COPY t (a) FROM stdin;\n1\n", "--\n-- PostgreSQL database dump\n--\n"] {
+            let [windows, mac] = ["\r\n", "\r"].map(|end| dump.replace('\n', end));
+            assert!(check_line_ends(dump.as_bytes()).is_ok());
+            assert!(check_line_ends(windows.as_bytes()).is_ok());
+            assert!(is_dump(mac.as_bytes()));
+            let refused = check_line_ends(mac.as_bytes()).unwrap_err();
+            assert!(refused.detail().contains("carriage returns"), "{refused}");
+        }
     }
 
     #[test]
