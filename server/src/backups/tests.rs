@@ -156,7 +156,7 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
     let (plan, place) = (setup.plan("copy"), setup.place());
     setup.add("first");
     finish(setup.back_up(&plan, &mut stored)).unwrap();
-    for (round, polls) in [3, 6, 9].into_iter().enumerate() {
+    for (round, polls) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
         let fetched = setup.path(&format!("fetched-{round}"));
         finish(async {
             let mut fetching = Box::pin(bucket::fetch(&place, &fetched));

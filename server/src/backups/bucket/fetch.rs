@@ -27,7 +27,7 @@ struct Received<'a> {
     folder: &'a Path,
     /// The parts that each file contains, in order.
     files: HashMap<String, Vec<Part>>,
-    /// When the last part was received; `None` before the first one.
+    /// When the last part or the first list was received; `None` before that list.
     last: Option<Instant>,
 }
 
@@ -62,7 +62,7 @@ impl Received<'_> {
     async fn complete(mut self, place: &Place) -> Result<()> {
         loop {
             let Err(error) = self.update(place).await else { return Ok(()) };
-            // Before the first part, the address or the network may be wrong.
+            // Before the first list, the address or the network may be wrong.
             let can_continue = self.last.is_some_and(|last| last.elapsed() < PATIENCE);
             if error.code() != Code::Unavailable || !can_continue {
                 return Err(error);
@@ -76,6 +76,7 @@ impl Received<'_> {
         let Some((number, List { files, .. })) = newest(place).await? else {
             return Err(Error::new(Code::NotFound, format!("there is no backup in {place}")));
         };
+        self.last.get_or_insert_with(Instant::now);
         // The list may have been changed by others, and must not name files elsewhere.
         let is_inside = |path: &str| {
             let mut parts = Path::new(path).components();
