@@ -34,8 +34,8 @@ final class Play {
         do {
             answer = try await call(command, Arguments(try command.arguments.mapValues(filled)))
         } catch let error as BlockDBError {
-            let told = command.fields == ["code"] ? error.code : "\(error.code) \(error.detail)"
-            return [.string("! \(told)")] + (try error.errors.map { try Value($0) })
+            if command.fields == ["code"] { return [.string("! \(error.code)")] }
+            return [.string("! \(error.code) \(error.detail)")] + (try error.errors.map { try Value($0) })
         }
         switch answer {
         case .nothing: return []

@@ -42,8 +42,11 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             else -> emptyList<Any?>().also { variables[command.variable] = if (answer is Record) shown(answer) else answer }
         }
     } catch (error: BlockDBException) {
-        val told = if (command.fields == listOf("code")) error.code else "${error.code} ${error.detail}"
-        listOf("! $told") + error.errors.map { comparable(shown(it)) }
+        if (command.fields == listOf("code")) {
+            listOf("! ${error.code}")
+        } else {
+            listOf("! ${error.code} ${error.detail}") + error.errors.map { comparable(shown(it)) }
+        }
     }
 
     private fun shown(value: Any?, fields: List<String>): Any? {
