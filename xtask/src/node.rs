@@ -92,7 +92,7 @@ pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
     for target in platforms {
         let (system, processor) = target.machine();
         let platform = platform_name(system, processor);
-        take_native(&target.library("blockdb-node")?, &platform)?;
+        take_native(&target.node_library()?, &platform)?;
         take_command(&target.command()?, &platform)?;
         names.push(platform);
     }

@@ -121,7 +121,7 @@ impl Target {
 
     /// Builds the command for a release, and returns its path.
     pub fn command(self) -> anyhow::Result<PathBuf> {
-        self.build("blockdb-cli")?;
+        self.build("command", "--bins")?;
         Ok(self.results().join(self.command_name()))
     }
 
@@ -130,10 +130,10 @@ impl Target {
         if self == Target::WindowsX64 { "blockdb.exe" } else { "blockdb" }
     }
 
-    /// Builds the native library in a crate of the workspace for a release, and returns its path.
-    pub fn library(self, package: &str) -> anyhow::Result<PathBuf> {
-        self.build(package)?;
-        Ok(self.results().join(self.library_name(package)))
+    /// Builds the native library of the Node package for a release, and returns its path.
+    pub fn node_library(self) -> anyhow::Result<PathBuf> {
+        self.build("Node library", "--lib")?;
+        Ok(self.results().join(self.library_name("blockdb-node")))
     }
 
     fn library_name(self, package: &str) -> String {
@@ -150,8 +150,10 @@ impl Target {
         workspace::target().join(self.triple()).join("release")
     }
 
-    fn build(self, package: &str) -> anyhow::Result<()> {
-        let name = format!("{} {package}", self.name());
+    /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
+    /// have the same features and are compiled once.
+    fn build(self, name: &str, selection: &str) -> anyhow::Result<()> {
+        let name = format!("{} {name}", self.name());
         let step = if self.is_linux() {
             let zigbuild = zig()?.with_file_name("cargo-zigbuild");
             let target = format!("{}.{GLIBC}", self.triple());
@@ -160,7 +162,8 @@ impl Target {
         } else {
             self.prepare(Step::cargo(&name, ["build", "--target", self.triple()]))?
         };
-        step.args(["--release", "--locked", "-p", package].map(str::to_owned)).run()
+        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
+        step.args(["--release", "--locked", selection].map(str::to_owned)).args(crates).run()
     }
 
     /// The options with which maturin builds a wheel for the platform.

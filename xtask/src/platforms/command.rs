@@ -86,8 +86,12 @@ impl Blockdb {
             let db = word(&folder.join(writer));
             self.import(&db, writer)?.env(VARIABLE, *writer).output()?;
             for reader in codes {
-                let stats = self.on(&db, ["stats"]).env(VARIABLE, *reader).output()?;
-                ensure!(stats.contains(&format!("{reader} (")), "{reader} is not in use: {stats}");
+                let stats =
+                    self.on(&db, ["--output", "json", "stats"]).env(VARIABLE, *reader).output()?;
+                ensure!(
+                    stats.contains(&format!(r#""sha256":"{reader} ("#)),
+                    "{reader} is not in use: {stats}"
+                );
                 self.on(&db, ["verify"]).env(VARIABLE, *reader).output()?;
             }
         }

@@ -36,13 +36,18 @@ fn start_and_stop(blockdb: &Blockdb, wine: &Emulator, db: &Path) -> anyhow::Resu
     sc(&["start", "blockdb"])?;
     let url = format!("http://{address}");
     until(|| blockdb.on(&url, ["health"]).output())?;
+    blockdb.on(&url, ["create", "events"]).output()?;
     blockdb.on(&url, ["insert", "events", "--key", "e-1", r#"{"n":1}"#]).output()?;
+    let restart_point = || std::fs::read(db.join("shard/0/restart"));
+    let before = restart_point()?;
     sc(&["stop", "blockdb"])?;
     until(|| Ok(TcpListener::bind(address).map(drop)?))?;
-
-    // The service signs its last records only if it closes the database.
-    let described = until(|| blockdb.on(&word(db), ["checkpoint", "events"]).output())?;
-    ensure!(described.lines().nth(1) == Some("1"), "the record is not signed: {described}");
+    // Closing the database writes a last restart point. A killed service would not.
+    until(|| {
+        ensure!(restart_point()? != before, "the service has not closed its database");
+        blockdb.on(&word(db), ["insert", "events", "--key", "e-2", r#"{"n":2}"#]).output()
+    })?;
+    blockdb.on(&word(db), ["get", "events", "e-1"]).output()?;
     terminal::row(true, "windows-x64: a service starts and stops");
     Ok(())
 }
