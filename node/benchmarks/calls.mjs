@@ -4,8 +4,9 @@
 //   node node/benchmarks/calls.mjs OTHER/node
 //
 // The argument is the folder `node` of another source tree. Both need the native code built by `cargo xtask package
-// node`. The versions are measured in turns, and the table shows the medians. `cargo bench -p blockdb-node` makes the
-// same calls without JavaScript, so the difference is the cost of the binding.
+// node`. The versions are measured in turns. The table shows the fastest round of each call, because other programs on
+// the machine can only make a round slower. `cargo bench -p blockdb-node` makes the same calls without JavaScript, so the
+// difference is the cost of the binding.
 
 import { execFileSync } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -14,11 +15,12 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-const RECORDS = 200_000
+// Fewer records allow more rounds, which helps on a shared machine.
+const RECORDS = Number(process.env.RECORDS ?? 200_000)
 const SCANS = 5
-const ROUNDS = 3
+const ROUNDS = Math.max(3, Math.round(300_000 / RECORDS))
 
-const user = n => `u${(n * 7919) % 100_000}`
+const user = n => `u${(n * 7919) % (RECORDS / 2)}`
 
 /** A typical document of about 256 bytes of JSON. */
 const document = n => ({
@@ -39,8 +41,6 @@ function* pairs() {
   for (let n = 0; n < RECORDS; n++) yield [key(n), document(n)]
 }
 
-const median = values => values.sort((a, b) => a - b)[values.length >> 1]
-
 /** Makes all calls with the package in `folder`. Returns the microseconds of each call. */
 async function measured(folder) {
   const load = createRequire(join(folder, 'package.json'))
@@ -54,7 +54,7 @@ async function measured(folder) {
       await act()
       taken.push(((performance.now() - begun) * 1000) / count)
     }
-    took[name] = median(taken)
+    took[name] = Math.min(...taken)
   }
 
   async function within({ open }, act) {
@@ -146,7 +146,7 @@ if (first === '--measure') {
   )
   for (const name of Object.keys(rounds[0][0])) {
     const times = rounds.map(runs =>
-      median(runs.map(run => run[name]))
+      Math.min(...runs.map(run => run[name]))
         .toFixed(2)
         .padStart(12),
     )

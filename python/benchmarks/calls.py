@@ -7,7 +7,8 @@
 
 `--python` names the interpreter of an environment in which the other version is installed. Use
 release builds, on a machine that does nothing else. All programs make the same calls on new
-databases with `durability="none"`, five times in turns. The table shows the medians.
+databases with `durability="none"`, ten times in turns. The table shows the fastest round of each
+call, because other programs on the machine can only make a round slower.
 """
 
 from __future__ import annotations
@@ -21,17 +22,16 @@ import tempfile
 import time
 from collections.abc import Callable
 from itertools import cycle
-from statistics import median
 from typing import Any
 
 import blockdb
 from blockdb import aio
 
 CALLS = 100_000
-FINDS = 20_000
-AWAITED = 10_000
+FINDS = 5_000
+AWAITED = 2_000
 RECORDS = 200_000
-ROUNDS = 5
+ROUNDS = 10
 
 
 def document(n: int) -> dict[str, Any]:
@@ -104,8 +104,8 @@ async def awaited(folder: str) -> dict[str, float]:
 
 
 def shown(call: str, rounds: list[dict[str, float]]) -> str:
-    """Returns the median of a call. Rust makes no awaited calls."""
-    return f"{median(each[call] for each in rounds):.2f}" if call in rounds[0] else "-"
+    """Returns the shortest time of a call. Rust makes no awaited calls."""
+    return f"{min(each[call] for each in rounds):.2f}" if call in rounds[0] else "-"
 
 
 def main() -> None:

@@ -16,7 +16,7 @@ use pyo3::types::PyDict;
 use crate::argument::{Arg, place};
 use crate::bulk::Bulk;
 use crate::database::{Home, settings};
-use crate::error::{OrRaise, told};
+use crate::error::{OrRaise, raise, told};
 use crate::feed::Feed;
 use crate::fork::Owned;
 use crate::record::Model;
@@ -143,15 +143,23 @@ impl Collection {
     fn get(
         &self,
         py: Python<'_>,
-        key: Arg<String>,
+        key: Arg<&str>,
         revision: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> Given {
         let as_of = place("as_of", as_of)?;
-        let handle = self.0.get().or_raise(py)?.clone();
-        let home = handle.home.clone();
+        let handle = self.0.get().or_raise(py)?;
+        if handle.home.reads_in_place() {
+            // This is the most frequent call, so it borrows the handle and the key.
+            return match py.detach(|| handle.get_given(key.0, revision.0, as_of)) {
+                Ok(Some(record)) => Ok(Py::new(py, handle.model.record(record))?.into_any()),
+                Ok(None) => Ok(py.None()),
+                Err(error) => Err(raise(py, &error)),
+            };
+        }
+        let (home, handle, key) = (&handle.home, handle.clone(), key.0.to_owned());
         home.read(py, move || {
-            let found = handle.collection.get_given(&key.0, revision.0, as_of)?;
+            let found = handle.collection.get_given(&key, revision.0, as_of)?;
             Ok(found.map(|record| handle.model.record(record)))
         })
     }

@@ -52,6 +52,11 @@ impl Home {
         }))
     }
 
+    /// Whether the calling thread reads a record itself.
+    pub fn reads_in_place(&self) -> bool {
+        !self.is_remote && self.style == Style::Blocking
+    }
+
     /// Reads one record. This blocks only if the database is on a server.
     pub fn read<T: Reply>(
         &self,

@@ -149,6 +149,9 @@ class Collection(Generic[D]):
         >>> events.get("e-2", as_of_seq=1), events.count(as_of_seq=1)
         (None, 1)
         """
+        # Calling `moment` would make an ordinary read a tenth slower.
+        if as_of is None and as_of_seq is None:
+            return self._native.get(key, revision)
         return self._native.get(key, revision, moment(as_of, as_of_seq))
 
     def __getitem__(self, key: str) -> Record[D]:

@@ -24,7 +24,8 @@ use data::{Numbers, Order};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const ROUNDS: u64 = 5;
+/// Many short rounds, because the speed of a shared machine changes within seconds.
+const ROUNDS: u64 = 15;
 const FIELD: &str = "v";
 /// The collections that are scanned. Their keys were inserted in ascending and in random order.
 const GROWING: &str = "growing";
@@ -56,7 +57,7 @@ const WORKLOADS: [Workload; 7] = [
 fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let records: u64 = arguments.next().map_or(Ok(1_000_000), |word| word.parse())?;
-    let seconds: u64 = arguments.next().map_or(Ok(3), |word| word.parse())?;
+    let seconds: u64 = arguments.next().map_or(Ok(1), |word| word.parse())?;
     let ending = arguments.next().unwrap_or_default();
     let folder = tempfile::tempdir_in(".")?;
     let encrypted = Options::new().master_key(MasterKey::new(&MasterKey::generate()));
@@ -70,7 +71,7 @@ fn main() -> Result<()> {
         ensure!(is_encrypted == (number == 1), "unset BLOCKDB_MASTER_KEY");
         db.close()?;
     }
-    println!("| records per second, medians | plain | encrypted | ratio, lowest to highest |");
+    println!("| records per second, medians | plain | encrypted | ratio, and its quartiles |");
     println!("|---|---:|---:|---:|");
     let mut runs = 0;
     let chosen = WORKLOADS.iter().filter(|workload| workload.name.ends_with(&ending));
@@ -93,10 +94,8 @@ fn main() -> Result<()> {
         }
         let [plain, encrypted] = rates.map(|mut rates| median(&mut rates));
         let ratio = median(&mut ratios);
-        let (lowest, highest) = (ratios[0], ratios[ratios.len() - 1]);
-        println!(
-            "| {name} | {plain:.0} | {encrypted:.0} | {ratio:.2} ({lowest:.2} to {highest:.2}) |"
-        );
+        let (low, high) = (ratios[ratios.len() / 4], ratios[ratios.len() * 3 / 4]);
+        println!("| {name} | {plain:.0} | {encrypted:.0} | {ratio:.2} ({low:.2} to {high:.2}) |");
     }
     Ok(())
 }
