@@ -6,7 +6,7 @@ use super::emulator::Emulator;
 use crate::step::Step;
 use crate::target::Target;
 use crate::workspace::word;
-use crate::{node, python};
+use crate::{node, python, terminal};
 
 const PYTHON: &str = "3.12";
 const NODE: &str = "20";
@@ -69,10 +69,12 @@ impl Runtimes {
             .step(&format!("{name} Python"), &word(&self.prefix.join(program)))
             .env("PYTHONPATH", site)
             .within(folder);
-        python.clone().args(["-c", python::SMOKE, "python-data"].map(str::to_owned)).run()?;
+        // Under wine, Python needs pipes as its standard streams.
+        let smoke = ["-c", python::SMOKE, "python-data"].map(str::to_owned);
+        terminal::row(true, &format!("{name}: {}", python.clone().args(smoke).output()?.trim()));
         // Under qemu, a program cannot start another one.
         if self.target == Target::WindowsX64 {
-            python.args(["-m", "blockdb", "--version"].map(str::to_owned)).run()?;
+            python.args(["-m", "blockdb", "--version"].map(str::to_owned)).output()?;
         }
         Ok(())
     }
