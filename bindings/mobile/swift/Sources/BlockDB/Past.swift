@@ -1,3 +1,5 @@
+import BlockDBNative
+
 /// Queries on the state of an earlier moment: a time, or the sequence number of a record. The state includes everything
 /// committed until then, except for documents that were erased since.
 extension Collection {
