@@ -235,7 +235,7 @@ fn platform_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result
         .args(words(["build", "--release", "--locked", "--out"]))
         .arg(word(&built))
         .args(platform.wheel_options())
-        .env("CARGO_TARGET_DIR", word(&workspace::target()))
+        .env("CARGO_TARGET_DIR", word(&platform.wheel_folder()))
         // In the folder `python`, LICENSE is a symbolic link, which Git for Windows may replace by a text file.
         .within(&workspace::root());
     platform.prepare(build)?.run()?;

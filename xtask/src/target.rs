@@ -176,8 +176,13 @@ impl Target {
         options
     }
 
-    /// Sets the variables that every release build for the platform needs, also that of maturin. All builds use the same
-    /// ones, so that cargo compiles the common dependencies once.
+    /// The build folder of maturin. For Linux it calls zig through another script than cargo-zigbuild does. In a common
+    /// folder, cargo would take that for another linker, and compile everything again each time.
+    pub fn wheel_folder(self) -> PathBuf {
+        if self.is_linux() { workspace::target().join("maturin") } else { workspace::target() }
+    }
+
+    /// Sets the variables that every release build for the platform needs, also that of maturin.
     pub fn prepare(self, step: Step) -> anyhow::Result<Step> {
         // The linker removes symbols, because `strip` only knows files of its own system.
         let step = step.env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
