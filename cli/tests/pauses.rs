@@ -1,6 +1,6 @@
 //! Measures how long writes pause while one node of a cluster is in trouble: its links are slow or lose packets, or its
 //! process is paused. The nodes are real processes, and a relay between them delays their messages. This prints the table
-//! of `docs/cluster.md`. It takes 20 minutes and needs idle processors:
+//! of `docs/cluster.md`. It takes 11 minutes and needs idle processors:
 //!
 //! ```console
 //! $ ETCD=/usr/bin/etcd cargo test --release -p blockdb-cli --test pauses -- --ignored --nocapture
@@ -195,7 +195,7 @@ fn blockdb(folder: &Path) -> Arc<dyn System> {
 }
 
 #[test]
-#[ignore = "measures for 20 minutes on idle processors"]
+#[ignore = "measures for 11 minutes on idle processors"]
 fn writes_go_on_while_one_node_of_a_real_cluster_is_in_trouble() {
     let seconds = std::env::var("BLOCKDB_SECONDS").map_or(10, |text| text.parse().unwrap());
     let (length, folder) = (Duration::from_secs(seconds), tempfile::tempdir().unwrap());
