@@ -74,13 +74,6 @@ pub fn out() -> PathBuf {
     workspace::target().join("dist").join("node")
 }
 
-/// The release packages that were built last.
-pub fn released() -> anyhow::Result<Vec<PathBuf>> {
-    let mut packages = files(&out())?;
-    packages.retain(|file| file.extension().is_some_and(|ending| ending == "tgz"));
-    Ok(packages)
-}
-
 /// Like [`package`], but with the native code of `platforms`.
 pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
     ensure!(

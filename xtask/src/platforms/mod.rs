@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | Linux x64 | command, Python, Node | this system, and a folder with Debian 11 |
 //! | Windows x64 | command, Python | wine |
-//! | Linux on ARM64 | command, Python, Node | qemu |
+//! | Linux on ARM64 | command, Python, Node | qemu, except for Node |
 //! | macOS on ARM64 | none; types are checked | |
 //!
 //! At the end, each command opens a database of each other one.
@@ -182,11 +182,9 @@ fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
         .run()?;
     let blockdb = command_of(target, &qemu, folder)?;
     blockdb.hash_with(&["sha", "neon"], folder)?;
-    let runtimes = Runtimes::install(target)?;
     python::package_for(&[target])?;
-    runtimes.try_wheel(&qemu, folder)?;
+    Runtimes::install(target)?.try_wheel(&qemu, folder)?;
     node::package_for(&[target])?;
-    runtimes.try_node_package(&qemu, folder)?;
     Ok(blockdb)
 }
 

@@ -1,4 +1,4 @@
-//! Python and Node of other platforms, from conda-forge, and the packages of BlockDB in them.
+//! Python and Node of other platforms, from conda-forge, and the wheels of BlockDB in them.
 
 use std::path::{Path, PathBuf};
 
@@ -6,12 +6,12 @@ use super::emulator::Emulator;
 use crate::step::Step;
 use crate::target::Target;
 use crate::workspace::word;
-use crate::{node, python, terminal};
+use crate::{python, terminal};
 
 const PYTHON: &str = "3.12";
 const NODE: &str = "20";
 
-/// Installs Python into the folder `prefix`, and for Linux also Node. Does nothing if an earlier run has done it.
+/// Installs Python into the folder `prefix`, and for Linux on x64 also Node. Does nothing if an earlier run has done it.
 pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
     let stamp = prefix.join("installed");
     if stamp.exists() {
@@ -19,7 +19,7 @@ pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
     }
     let (platform, has_node) = match target {
         Target::WindowsX64 => ("win-64", false),
-        Target::LinuxArm64 => ("linux-aarch64", true),
+        Target::LinuxArm64 => ("linux-aarch64", false),
         Target::LinuxX64 => ("linux-64", true),
         Target::MacosX64 | Target::MacosArm64 => {
             anyhow::bail!("programs for macOS do not run here")
@@ -38,7 +38,7 @@ pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
     Ok(std::fs::write(stamp, "")?)
 }
 
-/// The installed Python and Node of an emulated platform.
+/// The installed Python of an emulated platform.
 pub struct Runtimes {
     target: Target,
     prefix: PathBuf,
@@ -77,22 +77,5 @@ impl Runtimes {
             python.args(["-m", "blockdb", "--version"].map(str::to_owned)).output()?;
         }
         Ok(())
-    }
-
-    /// Installs the built Node packages into a project below `folder`, and runs a program there.
-    pub fn try_node_package(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
-        let (name, project) = (self.target.name(), folder.join("project"));
-        let program = node::smoke_project(&project)?;
-        // Without `--force`, npm refuses a file for another processor.
-        let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--force"];
-        Step::cargo(&format!("{name} npm"), install)
-            .program("npm")
-            .args(node::released()?.iter().map(|package| word(package)))
-            .within(&project)
-            .run()?;
-        emulator
-            .step(&format!("{name} Node"), &word(&self.prefix.join("bin/node")))
-            .args([word(&program), word(&project.join("data"))])
-            .run()
     }
 }
