@@ -17,6 +17,10 @@ pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
     if stamp.exists() {
         return Ok(());
     }
+    // micromamba refuses the folder of an installation that has failed.
+    if prefix.exists() {
+        std::fs::remove_dir_all(prefix)?;
+    }
     let (platform, has_node) = match target {
         Target::WindowsX64 => ("win-64", false),
         Target::LinuxArm64 => ("linux-aarch64", false),
