@@ -5,11 +5,14 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::mpsc;
 use std::task::Poll;
 
 use blockdb::{Db, EraseOptions, Options, VerifyOptions, doc};
 use blockdb_proto::cluster::NodeStatus;
 use tempfile::TempDir;
+use tokio::task::spawn_blocking;
 
 use super::*;
 
@@ -116,9 +119,28 @@ async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documen
     assert_eq!(plan.last_us(setup.db.database()).await.unwrap(), setup.newest().await);
 }
 
-/// Runs `future` on a runtime of its own. Access to files that has begun ends before this returns.
+/// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this returns.
 fn finish<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().max_blocking_threads(1).build().unwrap().block_on(future)
+}
+
+/// Polls `future` up to `steps` times, inside [`finish`]. Each step begins the next access to files and waits for its end. So
+/// the progress does not depend on the speed of the threads.
+async fn advance<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -> Option<T> {
+    for _ in 0..steps {
+        // While the only thread for files is occupied, no access can end during the poll.
+        let (release, released) = mpsc::channel();
+        let occupied = spawn_blocking(move || released.recv().unwrap());
+        let polled = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
+        release.send(()).unwrap();
+        occupied.await.unwrap();
+        spawn_blocking(|| ()).await.unwrap();
+        if let Poll::Ready(output) = polled {
+            return Some(output);
+        }
+    }
+    None
 }
 
 #[test]
@@ -128,20 +150,10 @@ fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
     setup.add("first");
     finish(setup.back_up(&plan, &mut stored)).unwrap();
     let mut is_finished = false;
-    for (round, polls) in [1, 4, 9, 16, 25, 36, 49, 10_000].into_iter().enumerate() {
+    for (round, steps) in [1, 4, 9, 16, 25, 36, 49, 10_000].into_iter().enumerate() {
         setup.add(&format!("k{round}"));
         let mut running = Box::pin(setup.back_up(&plan, &mut stored));
-        // Each poll follows the end of an access to a file.
-        let mut polls_left = polls;
-        is_finished = finish(poll_fn(|cx| {
-            polls_left -= 1;
-            match running.as_mut().poll(cx) {
-                Poll::Ready(done) => Poll::Ready(done.map(|_| true)),
-                Poll::Pending if polls_left == 0 => Poll::Ready(Ok(false)),
-                Poll::Pending => Poll::Pending,
-            }
-        }))
-        .unwrap();
+        is_finished = finish(advance(running.as_mut(), steps)).transpose().unwrap().is_some();
         drop(running);
         let found = finish(setup.restored(&format!("round-{round}"), None));
         assert!(found.contains("first"), "round {round}");
@@ -156,18 +168,11 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
     let (plan, place) = (setup.plan("copy"), setup.place());
     setup.add("first");
     finish(setup.back_up(&plan, &mut stored)).unwrap();
-    for (round, polls) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
+    for (round, steps) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
         let fetched = setup.path(&format!("fetched-{round}"));
         finish(async {
             let mut fetching = Box::pin(bucket::fetch(&place, &fetched));
-            // Each poll follows the end of an access to a file, and there are more than twenty.
-            let mut polls_left = polls;
-            poll_fn(|cx| {
-                assert!(fetching.as_mut().poll(cx).is_pending(), "it was fetched too early");
-                polls_left -= 1;
-                if polls_left == 0 { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
+            assert!(advance(fetching.as_mut(), steps).await.is_none(), "it was fetched too early");
             setup.add(&format!("k{round}"));
             setup.back_up(&plan, &mut stored).await.unwrap();
             fetching.await.unwrap();
