@@ -1,6 +1,5 @@
 //! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery and backups.
 //! `BLOCKDB_FULL=1` repeats more reads, kills and drains.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 #[path = "../../server/tests/conformance/answer.rs"]

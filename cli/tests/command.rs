@@ -1,12 +1,10 @@
 //! Tests features of the command as a whole: the demo, `verify` on damaged data, reading while another process writes,
 //! pipes, help, completions and manual pages.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::disallowed_methods, reason = "tests damage files behind the engine's back")]
 
 mod shell;
 
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
 use shell::{Shell, objects};
@@ -133,7 +131,7 @@ fn reading_changes_no_byte_and_works_beside_a_writer() {
     assert_eq!(shell.database(), before, "a reading command wrote something");
 
     let mut writer = shell
-        .command("exec blockdb import events - --batch 1 --acks")
+        .blockdb("import events - --batch 1 --acks")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -169,13 +167,18 @@ fn reading_changes_no_byte_and_works_beside_a_writer() {
 fn commands_that_write_at_once_wait_for_each_other() {
     let shell = Shell::new();
     shell.ok("blockdb create events");
-    let insert = "blockdb insert events '{}' --wait 60 > /dev/null || echo failed";
-    assert_eq!(shell.ok(&format!("for n in 1 2 3 4 5 6; do ({insert}) & done; wait")), "");
+    let insert = |()| shell.blockdb("insert events {} --wait 60").stdout(Stdio::null()).spawn();
+    for running in [(); 6].map(insert) {
+        assert!(running.unwrap().wait().unwrap().success());
+    }
     assert_eq!(shell.ok("blockdb count events").trim(), "6");
 }
 
+#[cfg(unix)]
 #[test]
 fn files_follow_the_umask_and_signing_keys_are_private() {
+    use std::os::unix::fs::PermissionsExt;
+
     let shell = Shell::new();
     shell.ok("umask 027 && blockdb create events && blockdb insert events '{}'");
     let files = shell.database();
@@ -210,7 +213,9 @@ fn times_ahead_of_the_clock_are_reported_until_a_restore_leaves_them_out() {
 fn a_backup_is_restored_from_the_address_of_its_folder() {
     let shell = Shell::new();
     shell.ok("blockdb create events && blockdb insert events --key e-1 '{}'");
-    shell.ok("blockdb backup 'a copy' && blockdb --db again restore \"file://$PWD/a%20copy\"");
+    let folder = shell.path("a%20copy").to_str().unwrap().replace('\\', "/");
+    let address = format!("file:///{}", folder.trim_start_matches('/'));
+    shell.ok(&format!("blockdb backup 'a copy' && blockdb --db again restore '{address}'"));
     assert_eq!(shell.ok("blockdb --db again count events"), "1\n");
 }
 
@@ -220,8 +225,11 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     shell.write("sample.gz", include_bytes!("../data/packages-sample.jsonl.gz"));
     shell.ok("blockdb import packages sample.gz --key-field name");
     for command in ["export packages", "scan packages", "--output json scan packages"] {
-        let line = format!("(blockdb {command}; echo status $? >&2) | head -n 1 > /dev/null");
-        assert_eq!(shell.run(&line).stderr.trim(), "status 0", "{command}");
+        let mut running = shell.blockdb(command);
+        let mut running = running.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        std::io::Read::read_exact(&mut running.stdout.take().unwrap(), &mut [0]).unwrap();
+        let ended = running.wait_with_output().unwrap();
+        assert!(ended.status.success() && ended.stderr.is_empty(), "{command}: {ended:?}");
     }
 }
 

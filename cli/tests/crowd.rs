@@ -4,7 +4,7 @@
 //!
 //! `BLOCKDB_FULL=1` uses 1,000 idle connections, 64 busy clients and 500 slow senders. The default is a tenth of that.
 
-#![cfg(unix)] // These tests run command lines in `sh`.
+#![cfg(target_os = "linux")] // It reads the memory of the server from `/proc`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 mod shell;

@@ -1,5 +1,4 @@
 //! Tests exports: round trips into another collection, and tables for spreadsheets.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;

@@ -1,5 +1,5 @@
 //! Tests exports to Parquet files, which the reader of the crate `parquet` reads again.
-#![cfg(all(unix, feature = "parquet"))] // These tests run command lines in `sh`.
+#![cfg(feature = "parquet")]
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;

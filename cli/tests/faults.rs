@@ -14,7 +14,7 @@
     clippy::unwrap_used,
     reason = "this test is a user: real processes, files and clocks"
 )]
-#![cfg(unix)]
+#![cfg(unix)] // Windows has no signal that pauses a process.
 
 #[path = "../../tests/history/mod.rs"]
 #[allow(

@@ -1,6 +1,5 @@
 //! Tests input files as users and other programs write them. The command either reads an input correctly, or rejects
 //! all of it and names its format.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;
@@ -445,6 +444,7 @@ fn a_checkpoint_is_the_same_without_its_last_newline_and_with_more() {
     }
 }
 
+#[cfg(unix)] // On Windows, names and arguments are always UTF-16.
 #[test]
 fn a_file_name_may_have_any_encoding() {
     let shell = Shell::new();
@@ -458,6 +458,7 @@ fn a_file_name_may_have_any_encoding() {
     assert_eq!(ran.status, 0, "{ran:?}");
 }
 
+#[cfg(unix)] // On Windows, names and arguments are always UTF-16.
 #[test]
 fn an_environment_variable_that_is_not_utf_8_is_named() {
     let ran = Shell::new().run("BLOCKDB_SIGNING_COMMAND=$(printf '\\374') blockdb collections");
@@ -465,6 +466,7 @@ fn an_environment_variable_that_is_not_utf_8_is_named() {
     assert_eq!(ran.status, 2);
 }
 
+#[cfg(unix)] // On Windows, names and arguments are always UTF-16.
 #[test]
 fn an_argument_that_is_not_utf_8_is_refused_and_named() {
     let shell = Shell::new();

@@ -1,5 +1,4 @@
 //! Tests import and export, mostly with a sample of real records.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;
@@ -46,8 +45,7 @@ fn an_export_equals_what_was_imported() {
 fn a_second_import_rejects_every_line_and_changes_nothing() {
     let shell = imported();
     let before = shell.ok("blockdb export packages");
-    let ran =
-        shell.run("zcat sample.gz | blockdb --output json import packages - --key-field name");
+    let ran = shell.run("cat sample.gz | blockdb --output json import packages - --key-field name");
     assert_eq!(ran.status, 1);
     let last = objects(&ran.stdout).pop().unwrap();
     assert_eq!((&last["inserted"], &last["rejected"]), (&0.into(), &COUNT.into()));
@@ -191,7 +189,7 @@ fn import_with_acks(
     options: &str,
 ) -> (Child, ChildStdin, Lines<BufReader<ChildStdout>>) {
     let mut import = shell
-        .command(&format!("exec blockdb import events - --acks {options}"))
+        .blockdb(&format!("import events - --acks {options}"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -286,17 +284,14 @@ fn an_import_can_revise_or_skip_existing_documents() {
     }
 }
 
-#[cfg(unix)]
 #[test]
 fn an_interrupted_import_reports_how_many_records_were_stored() {
-    use rustix::process::{Pid, Signal, kill_process};
-
     let shell = Shell::new();
     let (import, mut stdin, mut acknowledged) = import_with_acks(&shell, "--batch 3");
     // The input stays open, so that only the signal ends the import.
     stdin.write_all(b"{\"a\":1}\n{\"a\":2}\n{\"a\":3}\n{\"a\":4}\n").unwrap();
     assert_eq!(acknowledged.next().unwrap().unwrap(), "3");
-    kill_process(Pid::from_child(&import), Signal::INT).unwrap();
+    shell::process::interrupt(&import);
     let ended = import.wait_with_output().unwrap();
     let told = String::from_utf8(ended.stderr).unwrap();
     assert!(told.contains("the import was interrupted; 3 records were stored"), "{told}");

@@ -1,8 +1,10 @@
 //! Tests imports of several files, and state files, with which a repeated import continues where the last one ended.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;
+
+use std::process::Stdio;
+use std::time::Duration;
 
 use shell::{Shell, objects};
 
@@ -146,13 +148,16 @@ fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
     }
     let mut was_killed = false;
     for attempt in 1.. {
-        let seconds = f64::from(attempt) * 0.03;
-        let import = "blockdb import events logs --state s --batch 300";
-        let ran = shell.run(&format!("timeout -s KILL {seconds} {import}; exit $?"));
-        if ran.status == 0 {
+        let mut import = shell.blockdb("import events logs --state s --batch 300");
+        let mut import = import.stdout(Stdio::null()).spawn().unwrap();
+        std::thread::sleep(Duration::from_millis(30) * attempt);
+        if let Some(status) = import.try_wait().unwrap() {
+            assert!(status.success(), "{status}");
             break;
         }
-        assert!(ran.status == 137 && attempt < 200, "{ran:?}");
+        import.kill().unwrap();
+        import.wait().unwrap();
+        assert!(attempt < 200, "the import does not end");
         was_killed = true;
     }
     assert!(was_killed);

@@ -1,5 +1,4 @@
 //! Tests that a document is not taken for an object around a list because of the name of one of its fields.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;

@@ -1,5 +1,4 @@
 //! Tests `import --mark-missing`: records end when their rows disappear at the source, and continue when they return.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;

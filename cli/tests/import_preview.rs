@@ -1,10 +1,9 @@
 //! Tests what protects against mistakes: `import --dry-run`, and the questions and notes on a terminal.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use shell::Shell;
 
 const LINES: &str = "{\"id\":\"a\",\"n\":1,\"in\":{\"x\":1.5}}\n{\"id\":\"b\",\"n\":\"2\"}\nnonsense\n\
@@ -99,7 +98,7 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let import = "blockdb import evnets lines";
     let (status, shown) = on_terminal(&shell, import, "n");
     assert!(status == 4 && shown.contains("no collection \"evnets\", but \"events\""), "{shown}");
-    let names = || -> Vec<Value> {
+    let names = || -> Vec<serde_json::Value> {
         shell.json("collections", 0).iter().map(|each| each["name"].clone()).collect()
     };
     let (status, shown) = on_terminal(&shell, "blockdb import log lines", "");

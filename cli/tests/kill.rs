@@ -44,7 +44,7 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
         .args(["--key-field", "id", "--batch", &BATCH.to_string(), "--acks"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()
         .expect("the command starts");
     let mut input = child.stdin.take().expect("piped");
@@ -71,7 +71,12 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
 impl Import {
     /// Waits for the first acknowledgement. An emulator may need seconds to start the process.
     fn begin(&mut self) {
-        self.begun = self.acks.recv_timeout(Duration::from_secs(120)).expect("it acknowledges");
+        self.begun = self.acks.recv_timeout(Duration::from_secs(120)).unwrap_or_else(|_| {
+            self.child.kill().expect("it can be killed");
+            let status = self.child.wait().expect("it ends");
+            let messages = std::io::read_to_string(self.child.stderr.take().expect("piped"));
+            panic!("the import has acknowledged nothing ({status}): {messages:?}");
+        });
     }
 
     /// Kills the process and returns the number of acknowledged lines.

@@ -1,5 +1,4 @@
 //! Runs `monitor` against servers that stop, forget, remove and rewrite.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -193,7 +192,12 @@ fn insert_marked(shell: &Shell, names: &[&str]) {
 
 /// The marked texts in the files of the copy.
 fn marked_in_copy(shell: &Shell) -> String {
-    shell.ok("grep -raohE 'marked-(kept|erased|purged)' copy | sort -u | xargs")
+    let files = shell.files("copy");
+    let is_found = |text: &&str| {
+        files.iter().any(|(_, bytes)| bytes.windows(text.len()).any(|it| it == text.as_bytes()))
+    };
+    let texts = ["marked-erased", "marked-kept", "marked-purged"];
+    texts.into_iter().filter(is_found).collect::<Vec<_>>().join(" ") + "\n"
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Tests servers that other machines can reach: TLS certificates, tokens, and clients without them. All connections use
 //! loopback addresses.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -87,6 +86,7 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     assert!(!all.contains(admin));
 }
 
+#[cfg(unix)] // `blockdb-windows` tests the permissions of Windows.
 #[test]
 fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
     let shell = Shell::new();
@@ -356,7 +356,7 @@ fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
     let start = |node: &str, arguments: &[&str]| {
         Server::start_in(&shell.path(node), arguments, &[("BLOCKDB_MASTER_KEY", "key")])
     };
-    shell.ok("for node in a b; do mkdir $node && blockdb key master > $node/key; done");
+    shell.ok("mkdir a b && blockdb key master > a/key && blockdb key master > b/key");
     let (a, b) = (on("a"), on("b"));
     shell.ok(&format!("{a} create notes && {a} configure notes compression=none"));
     shell.ok(&format!("{a} insert notes --key copied '{{\"text\":\"marked text\"}}'"));

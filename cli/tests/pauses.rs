@@ -15,7 +15,7 @@
     clippy::unwrap_used,
     reason = "this test uses real processes, sockets and clocks"
 )]
-#![cfg(unix)]
+#![cfg(unix)] // Windows has no signal that pauses a process.
 
 #[path = "pauses/relay.rs"]
 mod relay;
@@ -30,6 +30,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use relay::Links;
+use shell::process::Signal;
 use systems::{BlockDb, Etcd, System};
 
 const NODES: usize = 3;
@@ -92,14 +93,14 @@ impl Trouble {
             }
         }
         if let Trouble::Paused = self {
-            system.signal(node, "-STOP");
+            system.signal(node, Signal::STOP);
         }
     }
 
     fn end(self, system: &dyn System, node: usize) {
         system.links().heal();
         if let Trouble::Paused = self {
-            system.signal(node, "-CONT");
+            system.signal(node, Signal::CONT);
         }
     }
 }

@@ -5,12 +5,10 @@
 //! `BLOCKDB_PROCESSES`, `BLOCKDB_RECORDS` and `BLOCKDB_KILLS` set the numbers of that test: 4, 4,000 and 4, or 8, 100,000 and 10
 //! with `BLOCKDB_FULL`. Acknowledgements arrive through pipes of the test process, so they survive a kill.
 
-#![cfg(unix)]
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -25,7 +23,6 @@ const ROLE: &str = "BLOCKDB_TEST_ROLE";
 const FOLDER: &str = "BLOCKDB_TEST_FOLDER";
 /// Begins the lines in which a process reports its progress. The others are those of the test program.
 const REPORT: char = '@';
-const SIGKILL: i32 = 9;
 /// No step takes nearly as long.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -145,13 +142,15 @@ fn kill_owners(
     let mut feed = start(folder, "watch 0 0", 0, &sender);
     let (mut seen, mut running, mut acknowledged) = (Vec::new(), processes, 0);
     let (mut killed, mut last_killed, mut complete) = (0, None, None);
+    let mut is_feed_killed = false;
     loop {
         let (number, report) = reports.recv_timeout(PATIENCE).expect("it goes on");
         match (number, report) {
             (0, Some(seq)) => seen.push(seq),
             (0, None) => {
                 // It was the owner. The next one continues.
-                assert_eq!(feed.wait().unwrap().signal(), Some(SIGKILL), "the feed failed");
+                assert!(std::mem::take(&mut is_feed_killed), "the feed failed");
+                feed.wait().unwrap();
                 let last = seen.last().copied().unwrap_or(0);
                 feed = start(folder, &format!("watch {last} 0"), 0, &sender);
             }
@@ -185,7 +184,10 @@ fn kill_owners(
                     writer.is_killed = true;
                     &mut writer.process
                 }
-                None => &mut feed,
+                None => {
+                    is_feed_killed = true;
+                    &mut feed
+                }
             };
             assert_eq!(process.id(), owner);
             process.kill().unwrap();

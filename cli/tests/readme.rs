@@ -3,7 +3,7 @@
 //!
 //! A server listens on 127.0.0.1:7420 by default, and that port may be in use. So the test replaces this address in the
 //! page by one with a free port, and sets `BLOCKDB_SERVER_LISTEN` to it.
-#![cfg(unix)] // These tests run command lines in `sh`.
+#![cfg(unix)] // The README shows command lines for bash.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -125,7 +125,8 @@ fn the_commands_of_the_readme_run_as_printed() {
     }
     let shell = Shell::new();
     shell.write("readme.sh", script);
-    let mut command = shell.command("bash -ex readme.sh");
+    let mut command = shell.prepare(std::process::Command::new("bash"));
+    command.args(["-ex", "readme.sh"]);
     command.env_remove("BLOCKDB_DB").env("BLOCKDB_SERVER_LISTEN", &address);
     let ran = command.output().unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));

@@ -1,5 +1,4 @@
 //! Tests `serve` as a process (configuration, reload, shutdown), and the commands `bench` and `top`.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -10,10 +9,10 @@ mod shell;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Child, ChildStderr, Stdio};
 
 use blockdb_server::{Config, Sources};
-use shell::Shell;
+use shell::{Shell, process};
 
 #[test]
 fn the_printed_configuration_is_that_of_the_defaults_and_reads_back_as_it() {
@@ -63,7 +62,7 @@ struct Process {
 
 impl Process {
     fn start(shell: &Shell, arguments: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        let mut command = process::blockdb();
         command.args(["--db", "data", "serve"]).args(arguments);
         command.current_dir(shell.path("")).stderr(Stdio::piped()).stdout(Stdio::null());
         let mut child = command.spawn().unwrap();
@@ -91,9 +90,10 @@ impl Process {
         lines
     }
 
-    fn signal(&self, name: &str) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args([&format!("-{name}"), &id]).status().unwrap().success());
+    /// Makes the server read its configuration again. On Windows, it notices the changed file by itself.
+    fn reload(&self) {
+        #[cfg(unix)]
+        process::signal(&self.child, process::Signal::HUP);
     }
 }
 
@@ -131,19 +131,19 @@ fn a_server_answers_reads_its_configuration_again_and_ends_in_order() {
         shell.write("blockdb.toml", format!("[server]\nlisten = \"127.0.0.1:0\"\n{log}"));
     };
     with_level("warning");
-    server.signal("HUP");
+    server.reload();
     let line = server.line_with("the configuration stays as it was");
     assert!(line.contains("there is no level") && line.contains("error, warn, info"), "{line}");
     with_level("info");
-    server.signal("HUP");
+    server.reload();
     server.line_with("the configuration was read again");
 
     shell.write("blockdb.toml", "[server]\nmemory_mb = 64\n[log]\nlevel = \"warn\"\n");
-    server.signal("HUP");
+    server.reload();
     let line = server.line_with("next start");
     assert!(line.contains("server.listen, server.memory_mb, log.format"), "{line}");
 
-    server.signal("TERM");
+    process::ask_to_end(&server.child);
     assert_eq!(server.child.wait().unwrap().code(), Some(0));
     let ran = shell.run("blockdb insert events '{\"n\":2}'");
     assert!(ran.status == 0 && ran.stderr.is_empty(), "it was not closed: {ran:?}");
@@ -159,7 +159,7 @@ fn a_server_can_have_its_database_in_memory() {
     let blockdb = format!("blockdb --db http://{}", line["address"].as_str().unwrap());
     shell.ok(&format!("{blockdb} create events && {blockdb} insert events '{{\"n\":1}}'"));
     assert_eq!(shell.ok(&format!("{blockdb} count events")).trim(), "1");
-    server.signal("TERM");
+    process::ask_to_end(&server.child);
     assert_eq!(server.child.wait().unwrap().code(), Some(0));
     assert_eq!(shell.ok("ls"), "blockdb.toml\n");
 

@@ -3,7 +3,6 @@
 //!
 //! `BLOCKDB_KILLS` sets the number of kills (default 8), and `BLOCKDB_CLIENTS` the number of clients (default 32).
 
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 mod shell;

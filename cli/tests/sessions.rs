@@ -2,8 +2,7 @@
 //! in a new folder. A step is a shell command after `$ ` and its expected output up to the next empty line: stdout,
 //! then stderr, then the exit status if it is not 0. `[..]` matches any text within a line. The same sessions also run
 //! through a server, except for commands after `$$ ` and the sessions in `sessions/files/`, because these use the files
-//! of the database.
-#![cfg(unix)] // These tests run command lines in `sh`.
+//! of the database. The sessions in `sessions/unix/` do not run on Windows.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -78,6 +77,7 @@ fn sessions(folder: &str) -> Vec<PathBuf> {
 #[test]
 fn every_session_goes_as_written() {
     let files = sessions("sessions").into_iter().chain(sessions("sessions/files"));
+    let files = files.chain(sessions("sessions/unix").into_iter().filter(|_| cfg!(unix)));
     let otherwise: String = files.map(|file| play(&file, &Shell::new(), true)).collect();
     assert!(otherwise.is_empty(), "{otherwise}");
 }

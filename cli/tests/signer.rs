@@ -1,6 +1,6 @@
 //! Tests an external program that holds the signing key. While the program is unavailable, the database accepts writes
 //! without signing them. It signs them later.
-#![cfg(unix)] // These tests run command lines in `sh`.
+#![cfg(unix)] // The signing program is a script for `sh`.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

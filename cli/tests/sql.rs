@@ -1,6 +1,6 @@
 //! `blockdb sql` finds the program `blockdb-sql` and passes its options on. A script takes the place of this program. The
 //! real one is tested in `sql/tests`.
-#![cfg(unix)]
+#![cfg(unix)] // The script is one for `sh`.
 
 mod shell;
 

@@ -4,7 +4,6 @@
 //!
 //! `BLOCKDB_KILLS` sets the number of kills (default 5), and `BLOCKDB_SEED` their moments and the faults.
 
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 #[path = "../../storage/tests/moto/mod.rs"]
@@ -176,14 +175,13 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
         Ok(records)
     };
     let restore = |name: &str, least: u64| {
-        let mut command = shell.command(&format!("blockdb --db {name} restore {BACKUPS}"));
+        let mut command = shell.blockdb(&format!("--db {name} restore {BACKUPS}"));
         let output = command.envs(with_faults).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         check(&shell.path(name), least);
     };
     let compare = |db: &str| {
-        let mut command =
-            shell.command(&format!("blockdb --db {db} verify --against {CHECKPOINTS}"));
+        let mut command = shell.blockdb(&format!("--db {db} verify --against {CHECKPOINTS}"));
         let output = command.envs(without).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };

@@ -1,6 +1,5 @@
 //! Tests imports of tables with the whole command: CSV and TSV as spreadsheets and other programs write them, and dumps
 //! of PostgreSQL.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
 mod shell;

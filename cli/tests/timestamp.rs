@@ -1,4 +1,5 @@
 //! Checks receipts with time stamps of RFC 3161, which `openssl ts` makes.
+#![cfg(unix)] // Windows has no `openssl`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test")]
 
 mod shell;

@@ -1,6 +1,5 @@
 //! Runs a witness as a process, and asks it with the command. `cargo xtask foreign` also runs the tests with software of
 //! other authors: our witness with a log of Tessera, and litewitness with our log.
-#![cfg(unix)] // These tests run command lines in `sh`.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

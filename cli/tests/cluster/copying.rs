@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use blockdb::cluster::peer::{identity_target, line};
@@ -13,9 +13,9 @@ use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptio
 use blockdb_proto::cluster as wire;
 use blockdb_server::cluster::{Question, ask};
 
-use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, free_ports};
 use crate::shell::server::Server;
+use crate::shell::{Shell, process};
 
 /// Begins to replace the data of a stopped node by a copy, which deletes the data.
 pub fn interrupt_copy(data: &Path) {
@@ -130,7 +130,7 @@ fn a_node_that_copies_data_can_be_stopped() {
 #[test]
 fn a_new_node_can_be_stopped_before_it_has_joined() {
     let (shell, ports) = (Shell::new(), free_ports(3));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+    let mut command = process::blockdb();
     command.args(["--db", "data", "serve", "--join", &ports[0]]);
     command.args(["--listen", &ports[1], "--peer-listen", &ports[2]]);
     let mut node = command.current_dir(shell.path("")).stderr(Stdio::null()).spawn().unwrap();
@@ -140,8 +140,7 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
         assert!(begun.elapsed() < Duration::from_secs(30));
         std::thread::sleep(Duration::from_millis(20));
     }
-    let id = node.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
+    process::ask_to_end(&node);
     // In a container, the system would ignore a signal without a handler.
     assert!(node.wait().unwrap().success());
 }
@@ -149,13 +148,9 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
 /// The three databases have the same id and size, but one record differs in one of them.
 #[test]
 fn a_node_whose_data_differs_from_the_others_stops() {
-    let folder = tempfile::tempdir().unwrap();
-    let ports = free_ports(6);
-    let data = |node: usize| folder.path().join(format!("node-{node}/data"));
-    let copy = |to: usize| {
-        let folders = [1, to].map(|node| folder.path().join(format!("node-{node}")));
-        assert!(Command::new("cp").arg("-r").args(folders).status().unwrap().success());
-    };
+    let (shell, ports) = (Shell::new(), free_ports(6));
+    let data = |node: usize| shell.path(&format!("node-{node}/data"));
+    let copy = |to: usize| shell.ok(&format!("cp -r node-1 node-{to}"));
     let write = |node: usize, number: i64| {
         let db = Db::open(data(node)).unwrap();
         db.collection("events").insert(("e-1", doc! { "n": number })).unwrap();
@@ -178,9 +173,8 @@ fn a_node_whose_data_differs_from_the_others_stops() {
     for node in 1..=3 {
         founding::found(&data(node), &Options::new(), node as u64, [7; 16], &members).unwrap();
     }
-    let mut servers: Vec<Server> = (1..=3)
-        .map(|node| Server::start_with(&folder.path().join(format!("node-{node}")), &[]))
-        .collect();
+    let mut servers: Vec<Server> =
+        (1..=3).map(|node| Server::start_with(&shell.path(&format!("node-{node}")), &[])).collect();
     let third = servers.pop().unwrap();
     let log = third.log_at_its_end();
     assert!(log.contains("the data of this node differs from that of 2 others"), "{log}");

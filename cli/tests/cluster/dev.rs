@@ -2,13 +2,13 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use blockdb_server::cluster::{Question, ask};
 
-use crate::shell::Shell;
+use crate::shell::{Shell, process};
 
 /// A `blockdb dev` process. An interrupt (Ctrl-C) stops its nodes.
 struct Dev {
@@ -18,7 +18,7 @@ struct Dev {
 
 impl Dev {
     fn start(shell: &Shell, nodes: u16, port: u16) -> Dev {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        let mut command = process::blockdb();
         let (nodes, port) = (nodes.to_string(), port.to_string());
         command.args(["--db", "try", "dev", "--nodes", &nodes, "--port", &port]);
         command.current_dir(shell.path("")).stdout(Stdio::piped());
@@ -61,8 +61,7 @@ impl Dev {
     }
 
     fn interrupt(&self) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
+        process::interrupt(&self.child);
     }
 }
 
@@ -95,7 +94,8 @@ fn the_first_example_of_the_documentation_works() {
     run("create events");
     run(r#"insert events --key e-1 '{"user": "u1"}'"#);
     assert!(run("cluster status").contains("leader"));
-    shell.ok(&format!("kill -9 {}", dev.process_of(leader)));
+    let kill = if cfg!(windows) { "taskkill /f /pid" } else { "kill -9" };
+    shell.ok(&format!("{kill} {}", dev.process_of(leader)));
     run(r#"insert events --key e-2 '{"user": "u2"}'"#);
     assert!(run("get events e-1").contains("u1"));
     dev.end();

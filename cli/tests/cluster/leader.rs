@@ -59,6 +59,7 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
     }
 }
 
+#[cfg(unix)] // Windows has no signal that pauses a process.
 #[test]
 fn clients_give_up_a_leader_that_hangs() {
     let folder = tempfile::tempdir().unwrap();

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::relay::{self, Links, Sender};
 use super::shell::cluster::free_ports;
+use super::shell::process::{self, Signal};
 use super::shell::server::Server;
 use super::{NODES, PATIENCE};
 
@@ -28,7 +29,7 @@ pub trait System: Send + Sync {
     fn write(&self, node: usize, number: u64) -> bool;
     fn leader(&self) -> usize;
     /// Sends a signal to the process of a node.
-    fn signal(&self, node: usize, name: &str);
+    fn signal(&self, node: usize, signal: Signal);
     fn links(&self) -> &Links;
 }
 
@@ -118,8 +119,8 @@ impl System for BlockDb {
         until(leader)
     }
 
-    fn signal(&self, node: usize, name: &str) {
-        self.nodes[node].signal(name);
+    fn signal(&self, node: usize, signal: Signal) {
+        self.nodes[node].signal(signal);
     }
 
     fn links(&self) -> &Links {
@@ -208,9 +209,8 @@ impl System for Etcd {
         until(leader)
     }
 
-    fn signal(&self, node: usize, name: &str) {
-        let id = self.nodes[node].id().to_string();
-        assert!(Command::new("kill").args([name, &id]).status().unwrap().success());
+    fn signal(&self, node: usize, signal: Signal) {
+        process::signal(&self.nodes[node], signal);
     }
 
     fn links(&self) -> &Links {

@@ -114,7 +114,7 @@ impl Cluster {
         self.running.remove(&node).unwrap().kill();
     }
 
-    /// Asks all nodes at once to end with SIGTERM, and waits until they have ended.
+    /// Asks all nodes at once to end, and waits until they have ended.
     pub fn terminate(&mut self) {
         let nodes = std::mem::take(&mut self.running).into_values();
         let ending: Vec<_> =
@@ -125,8 +125,9 @@ impl Cluster {
     }
 
     /// Pauses the process of a node until it is killed.
+    #[cfg(unix)]
     pub fn pause(&self, node: u64) {
-        self.running[&node].pause();
+        self.running[&node].signal(super::process::Signal::STOP);
     }
 
     /// The URLs of all nodes, separated by commas, as clients expect them.

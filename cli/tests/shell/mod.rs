@@ -1,4 +1,5 @@
 //! Runs shell commands in a new folder. `blockdb` is the program just built, and its default database is `./data`.
+//! On Unix, `sh` runs the command lines. Tests that also run on Windows use only what `portable.rs` understands.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -7,12 +8,21 @@
 )]
 
 pub mod cluster;
+#[cfg(windows)]
+mod filters;
+#[cfg(windows)]
+mod portable;
+pub mod process;
 pub mod server;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+
+/// The environment variables that a shell sets.
+type Variables = [(&'static str, OsString); 2];
 
 /// A folder for commands. It is removed when this value is dropped.
 pub struct Shell {
@@ -53,29 +63,42 @@ impl Shell {
         std::fs::read(self.path(name)).unwrap()
     }
 
-    /// Prepares a command line for `sh` without running it.
-    pub fn command(&self, line: &str) -> Command {
-        let binary = Path::new(env!("CARGO_BIN_EXE_blockdb"));
-        let mut path = binary.parent().unwrap().as_os_str().to_owned();
-        path.push(":");
-        path.push(std::env::var_os("PATH").unwrap());
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(line).current_dir(self.folder.path());
+    fn variables(&self) -> Variables {
+        let folder = Path::new(env!("CARGO_BIN_EXE_blockdb")).parent().unwrap().to_owned();
+        let others = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths([folder].into_iter().chain(std::env::split_paths(&others)));
+        let db = self.server.as_ref().map_or("data", |server| &server.url);
+        [("PATH", path.unwrap()), ("BLOCKDB_DB", db.into())]
+    }
+
+    /// Prepares `command` to run in the folder, with the variables of this shell.
+    pub fn prepare(&self, mut command: Command) -> Command {
+        command.current_dir(self.folder.path()).envs(self.variables()).stdin(Stdio::null());
         command
-            .env("PATH", path)
-            .env("BLOCKDB_DB", self.server.as_ref().map_or("data", |server| &server.url))
-            .stdin(Stdio::null());
+    }
+
+    /// Prepares `blockdb` without running it. Spaces separate the `arguments`.
+    pub fn blockdb(&self, arguments: &str) -> Command {
+        let mut command = self.prepare(process::blockdb());
+        command.args(arguments.split_whitespace());
         command
     }
 
     /// Runs a command line.
+    #[cfg(unix)]
     pub fn run(&self, line: &str) -> Ran {
-        let output = self.command(line).output().unwrap();
+        let output = self.prepare(Command::new("sh")).args(["-c", line]).output().unwrap();
         Ran {
             status: output.status.code().expect("a signal ended it"),
             stdout: String::from_utf8(output.stdout).unwrap(),
             stderr: String::from_utf8(output.stderr).unwrap(),
         }
+    }
+
+    /// Runs a command line.
+    #[cfg(windows)]
+    pub fn run(&self, line: &str) -> Ran {
+        portable::run(line, self.folder.path(), self.variables())
     }
 
     /// Runs a command line that must succeed. Returns its standard output.
@@ -94,8 +117,13 @@ impl Shell {
 
     /// The path and the content of every file of the database.
     pub fn database(&self) -> Vec<(PathBuf, Vec<u8>)> {
+        self.files("data")
+    }
+
+    /// The path and the content of every file below the folder `name`.
+    pub fn files(&self, name: &str) -> Vec<(PathBuf, Vec<u8>)> {
         let mut files = Vec::new();
-        let mut folders = vec![self.path("data")];
+        let mut folders = vec![self.path(name)];
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(folder).unwrap() {
                 let path = entry.unwrap().path();

@@ -8,8 +8,10 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
+
+use super::process;
 
 pub struct Server {
     child: Child,
@@ -31,7 +33,7 @@ impl Server {
 
     /// [`Server::start_with`] with these variables in the environment.
     pub fn start_in(folder: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Server {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        let mut command = process::blockdb();
         command.args(["--db", "data", "serve"]).args(arguments).current_dir(folder);
         command.envs(variables.iter().copied());
         if !arguments.contains(&"--listen") {
@@ -74,26 +76,21 @@ impl Server {
     }
 
     /// The resident memory of the process.
+    #[cfg(target_os = "linux")]
     pub fn resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
     }
 
-    /// Sends a signal to the process, such as `-STOP`.
-    pub fn signal(&self, name: &str) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args([name, &id]).status().unwrap().success());
+    #[cfg(unix)]
+    pub fn signal(&self, signal: process::Signal) {
+        process::signal(&self.child, signal);
     }
 
-    /// Pauses the process. The system still accepts connections for it.
-    pub fn pause(&self) {
-        self.signal("-STOP");
-    }
-
-    /// Asks the process to end with SIGTERM, and waits until it has ended.
+    /// Asks the process to end, and waits until it has ended.
     pub fn terminate(mut self) -> ExitStatus {
-        self.signal("-TERM");
+        process::ask_to_end(&self.child);
         self.child.wait().unwrap()
     }
 
