@@ -139,6 +139,7 @@ fn a_changed_file_with_keys_is_imported_again() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "it kills a real process after a real time")]
 fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
     let shell = Shell::new();
     shell.ok("mkdir logs");
