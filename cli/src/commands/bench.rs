@@ -75,6 +75,8 @@ impl Bench {
         let measured: Vec<_> =
             measured.map(|measured| Explained { measured, sha256: &sha256 }).collect();
         db.close()?;
+        // Some file systems of Windows do not delete a folder while its files are open.
+        drop(db);
         output.list(
             &measured,
             &["", "records/s", "median us", "99 % us"],

@@ -233,7 +233,9 @@ async fn prepare(
 /// The folder with an address like `file:///path`. `None` for other addresses.
 pub fn folder_of(address: &str) -> Option<PathBuf> {
     let path = percent_decode_str(address.strip_prefix("file://")?).decode_utf8().ok()?;
-    Some(PathBuf::from(path.into_owned()))
+    // On Windows, the path of `file:///C:/backups` begins with the drive.
+    let has_drive = cfg!(windows) && matches!(path.as_bytes(), [b'/', _, b':', ..]);
+    Some(PathBuf::from(&path[usize::from(has_drive)..]))
 }
 
 fn target(settings: &BackupSettings) -> Result<Target> {
