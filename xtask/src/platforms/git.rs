@@ -3,9 +3,11 @@
 
 use std::path::Path;
 
+use anyhow::ensure;
+
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{node, packages, python, workspace};
+use crate::{node, packages, python, terminal, workspace};
 
 const PROGRAM: &str = r#"fn main() -> blockdb::Result<()> {
     let db = blockdb::Db::open("data")?;
@@ -21,30 +23,46 @@ pub fn run(folder: &Path) -> anyhow::Result<()> {
     let address = format!("file://{}", word(&workspace::root()));
     // Outside the source tree, because cargo and npm would take a project in it for a part of BlockDB.
     let projects = tempfile::tempdir()?;
-    pip(&address, projects.path())?;
-    npm(&address, &projects.path().join("node"))?;
+    let (pip, python_program) = pip(&address, projects.path())?;
+    let (npm, node_program) = npm(&address, &projects.path().join("node"))?;
+    [&pip, &npm].into_iter().try_for_each(without_rust)?;
+    [pip, python_program, npm, node_program].iter().try_for_each(Step::run)?;
     cargo_add(&address, projects.path())?;
     cargo_install(&address, folder)
 }
 
-fn pip(address: &str, folder: &Path) -> anyhow::Result<()> {
+/// Returns the installation with pip, and a program that uses the package.
+fn pip(address: &str, folder: &Path) -> anyhow::Result<(Step, Step)> {
     packages::python_step("git venv", ["-m", "venv", "venv"])?.within(folder).run()?;
     let python = packages::interpreter(&folder.join("venv"));
-    Step::cargo("git pip", ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"])
-        .program(&python)
-        .arg(format!("git+{address}#subdirectory=python"))
-        .run()?;
+    let words = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    let install = Step::cargo("git pip", words).arg(format!("git+{address}#subdirectory=python"));
     let smoke = Step::cargo("git Python", ["-c", python::SMOKE, "python-data"]);
-    smoke.program(python).within(folder).run()
+    Ok((install.program(&python), smoke.program(python).within(folder)))
 }
 
-fn npm(address: &str, project: &Path) -> anyhow::Result<()> {
+/// Returns the installation with npm, and a program that uses the package.
+fn npm(address: &str, project: &Path) -> anyhow::Result<(Step, Step)> {
     let program = node::smoke_project(project)?;
-    Step::cargo("git npm", ["install", "--no-audit", "--no-fund", &format!("git+{address}")])
-        .program("npm")
-        .within(project)
-        .run()?;
-    Step::cargo("git Node", [&word(&program), "data"]).program("node").within(project).run()
+    let words = ["install", "--no-audit", "--no-fund", &format!("git+{address}")];
+    let install = Step::cargo("git npm", words).program("npm").within(project);
+    let smoke = Step::cargo("git Node", [&word(&program), "data"]).program("node").within(project);
+    Ok((install, smoke))
+}
+
+/// Runs an installation as on a machine without Rust. It must fail, and name what is missing.
+fn without_rust(install: &Step) -> anyhow::Result<()> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::split_paths(&path).filter(|folder| !folder.join("cargo").exists());
+    let mut command = install.command()?;
+    command.env("PATH", std::env::join_paths(path)?).env_remove("CARGO");
+    // Otherwise maturin downloads Rust by itself.
+    let ran = command.env("MATURIN_NO_INSTALL_RUST", "1").output()?;
+    let messages = String::from_utf8_lossy(&ran.stderr);
+    let advice = messages.lines().find(|line| line.contains("Rust") && line.contains("install"));
+    ensure!(!ran.status.success() && advice.is_some(), "no advice to install Rust: {messages}");
+    terminal::row(true, &format!("without Rust: {}", advice.unwrap_or_default().trim()));
+    Ok(())
 }
 
 fn cargo_add(address: &str, folder: &Path) -> anyhow::Result<()> {
