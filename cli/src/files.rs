@@ -149,9 +149,27 @@ fn create_new(path: &Path, is_private: bool) -> std::io::Result<File> {
 
 /// Opens a file to append to it. It is created if it is missing.
 pub fn append(path: &Path) -> Result<File> {
-    OpenOptions::new().append(true).create(true).open(path).map_err(|error| {
+    // Windows cannot lock a file that is only open for appending.
+    OpenOptions::new().read(cfg!(windows)).append(true).create(true).open(path).map_err(|error| {
         Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
     })
+}
+
+/// Locks a file until it is closed. Returns false if another process has the lock.
+#[cfg(unix)]
+pub fn try_lock(file: &File) -> std::io::Result<bool> {
+    match file.try_lock() {
+        Ok(()) => Ok(true),
+        Err(std::fs::TryLockError::WouldBlock) => Ok(false),
+        Err(std::fs::TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Locks a file until it is closed. Returns false if another process has the lock. With the lock of the standard library,
+/// no other handle could read the file.
+#[cfg(windows)]
+pub fn try_lock(file: &File) -> std::io::Result<bool> {
+    blockdb_windows::try_lock(file, blockdb_windows::Locking::Exclusive)
 }
 
 /// Reads a file of any length.

@@ -45,7 +45,8 @@ fn an_export_equals_what_was_imported() {
 fn a_second_import_rejects_every_line_and_changes_nothing() {
     let shell = imported();
     let before = shell.ok("blockdb export packages");
-    let ran = shell.run("cat sample.gz | blockdb --output json import packages - --key-field name");
+    let ran =
+        shell.run("zcat sample.gz | blockdb --output json import packages - --key-field name");
     assert_eq!(ran.status, 1);
     let last = objects(&ran.stdout).pop().unwrap();
     assert_eq!((&last["inserted"], &last["rejected"]), (&0.into(), &COUNT.into()));
@@ -99,7 +100,7 @@ fn packed_and_plain_input_give_the_same_records_from_files_and_pipes() {
         documents().iter().take(40).flat_map(|each| format!("{each}\n").into_bytes()).collect();
     shell.write("plain", &plain);
     shell.write("packed", zstd::encode_all(plain.as_slice(), 3).unwrap());
-    shell.ok("gzip -c plain > zipped");
+    shell.ok("cat plain | gzip > zipped");
     for (name, line) in [
         ("a", "blockdb import a plain --key-field name"),
         ("b", "blockdb import b packed --key-field name"),
@@ -175,9 +176,8 @@ fn watch_refuses_a_place_after_a_restore() {
         shell.ok(&format!("blockdb --db restored insert events --key {key} '{{}}'"));
     }
     for after in ["99", &place] {
-        // Without the refusal, the command would wait for the next record.
-        let watch = format!("timeout 60 blockdb --db restored watch events --after {after}");
-        let ran = shell.run(&watch);
+        // Without the refusal, the command would wait for the next record, until the time limit of the test.
+        let ran = shell.run(&format!("blockdb --db restored watch events --after {after}"));
         assert_eq!((ran.status, &*ran.stdout), (1, ""), "{after}: {ran:?}");
         assert!(ran.stderr.contains("start again after"), "{after}: {ran:?}");
     }

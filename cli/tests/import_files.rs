@@ -36,7 +36,7 @@ fn files_folders_and_patterns_are_read_once_and_in_order() {
     shell.write("logs/.hidden", "nonsense");
     shell.write("archive/e.jsonl", lines([7]));
     shell.write("archive/notes.txt", "nonsense");
-    shell.ok("gzip archive/e.jsonl");
+    shell.ok("cat archive/e.jsonl | gzip > archive/e.jsonl.gz && rm archive/e.jsonl");
     // The database is in the folder, too.
     let line = "events first.jsonl logs/ 'archive/*.gz' logs/a.json first.jsonl";
     assert_eq!(import(&shell, line, 0), [7, 0]);
@@ -114,7 +114,7 @@ fn a_state_file_makes_a_repeated_import_continue() {
         let ran = shell.run(&format!("blockdb import {line}"));
         assert!(ran.status == 1 && ran.stdout.starts_with("inserted 1, rejected 2,"), "{ran:?}");
         for words in [
-            "logs/a.jsonl: precondition_failed: the file is not as it was when it was imported",
+            "a.jsonl: precondition_failed: the file is not as it was when it was imported",
             "it has 1 instead of 2 documents",
         ] {
             assert!(ran.stderr.contains(words), "{words}: {ran:?}");

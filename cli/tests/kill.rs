@@ -69,7 +69,7 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
 }
 
 impl Import {
-    /// Waits for the first acknowledgement. An emulator may need seconds to start the process.
+    /// Waits for the first acknowledgement. Windows and emulators may need seconds to start the process.
     fn begin(&mut self) {
         self.begun = self.acks.recv_timeout(Duration::from_secs(120)).unwrap_or_else(|_| {
             self.child.kill().expect("it can be killed");
@@ -115,7 +115,7 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         // Only one process can open the database for writing, so the writers take turns.
         let writer = (count % WRITERS as u64) as usize;
         let mut process = import(blockdb, &db, &format!("c{writer}"), writer, from[writer]);
-        if other.is_some() {
+        if other.is_some() || cfg!(windows) {
             process.begin();
         }
         std::thread::sleep(Duration::from_micros(5_000 + dice.below(120_000)));

@@ -372,10 +372,12 @@ fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
         assert!(begun.elapsed() < PATIENCE, "the second node lacks records");
         std::thread::sleep(Duration::from_millis(100));
     }
-    // The status 1 means that grep has found nothing.
-    assert_eq!(shell.run("grep -rl 'marked text' a b").status, 1);
-    second.terminate();
-    first.terminate();
+    // Killed nodes leave their logs as they are.
+    second.kill();
+    first.kill();
+    for (path, bytes) in [shell.files("a"), shell.files("b")].concat() {
+        assert!(!String::from_utf8_lossy(&bytes).contains("marked text"), "{}", path.display());
+    }
     shell.ok(&format!("{a} verify && {b} verify"));
     let other = shell.run("BLOCKDB_MASTER_KEY=a/key blockdb --db b/data scan notes");
     assert!(other.stderr.contains("wrong master key"), "{other:?}");

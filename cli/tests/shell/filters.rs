@@ -1,6 +1,7 @@
 //! The commands of Unix that the tests use and that [`super::portable`] lacks. They have only the options that the tests
 //! use, and panic for others.
 
+use std::io::{Read, Write};
 use std::path::PathBuf;
 
 use deno_task_shell::ShellPipeReader;
@@ -14,13 +15,15 @@ pub struct Call {
 }
 
 /// A command. It returns its output and its exit status.
-pub type Filter = fn(Call) -> (String, i32);
+pub type Filter = fn(Call) -> (Vec<u8>, i32);
 
-pub const FILTERS: [(&str, Filter); 11] = [
+pub const FILTERS: [(&str, Filter); 14] = [
     ("cmp", cmp),
     ("cut", cut),
     ("find", find),
     ("grep", grep),
+    ("gzip", gzip),
+    ("head", head),
     ("ls", ls),
     ("printf", printf),
     ("sed", sed),
@@ -28,6 +31,7 @@ pub const FILTERS: [(&str, Filter); 11] = [
     ("tee", tee),
     ("touch", touch),
     ("wc", wc),
+    ("zcat", zcat),
 ];
 
 impl Call {
@@ -44,29 +48,34 @@ impl Call {
     }
 
     /// Reads the file that the only remaining word names, or else the standard input.
-    fn input(self) -> String {
+    fn bytes(self) -> Vec<u8> {
         match &self.words[..] {
             [] => {
                 let mut bytes = Vec::new();
                 self.stdin.pipe_to(&mut bytes).unwrap();
-                String::from_utf8(bytes).unwrap()
+                bytes
             }
-            [file] => std::fs::read_to_string(self.folder.join(file)).unwrap(),
+            [file] => std::fs::read(self.folder.join(file)).unwrap(),
             words => panic!("unknown options: {words:?}"),
         }
     }
+
+    /// [`Call::bytes`] as text.
+    fn input(self) -> String {
+        String::from_utf8(self.bytes()).unwrap()
+    }
 }
 
-fn joined(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    lines.into_iter().map(|line| format!("{}\n", line.as_ref())).collect()
+fn joined(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
+    lines.into_iter().flat_map(|line| format!("{}\n", line.as_ref()).into_bytes()).collect()
 }
 
-fn cmp(call: Call) -> (String, i32) {
+fn cmp(call: Call) -> (Vec<u8>, i32) {
     let [one, other] = [0, 1].map(|at| std::fs::read(call.folder.join(&call.words[at])).unwrap());
-    (String::new(), i32::from(one != other))
+    (Vec::new(), i32::from(one != other))
 }
 
-fn cut(mut call: Call) -> (String, i32) {
+fn cut(mut call: Call) -> (Vec<u8>, i32) {
     let separator = call.value("-d").unwrap_or_else(|| "\t".to_owned());
     let fields = call.value("-f").unwrap();
     let fields: Vec<usize> = fields.split(',').map(|field| field.parse().unwrap()).collect();
@@ -81,7 +90,7 @@ fn cut(mut call: Call) -> (String, i32) {
 }
 
 /// Lists the files whose names have an ending, as in `find copy -name '*.key'`.
-fn find(mut call: Call) -> (String, i32) {
+fn find(mut call: Call) -> (Vec<u8>, i32) {
     let ending = call.value("-name").unwrap().trim_start_matches('*').to_owned();
     let (mut found, mut folders) = (Vec::new(), call.words);
     while let Some(folder) = folders.pop() {
@@ -94,7 +103,7 @@ fn find(mut call: Call) -> (String, i32) {
     (joined(found.iter().filter(|path| path.ends_with(&ending))), 0)
 }
 
-fn grep(mut call: Call) -> (String, i32) {
+fn grep(mut call: Call) -> (Vec<u8>, i32) {
     let [counts, only, inverts] = ["-c", "-o", "-v"].map(|name| call.flag(name));
     let mut patterns: Vec<String> = std::iter::from_fn(|| call.value("-e")).collect();
     if patterns.is_empty() {
@@ -109,7 +118,21 @@ fn grep(mut call: Call) -> (String, i32) {
     (if counts { joined([found.len().to_string()]) } else { joined(found) }, status)
 }
 
-fn ls(call: Call) -> (String, i32) {
+fn gzip(call: Call) -> (Vec<u8>, i32) {
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    packed.write_all(&call.bytes()).unwrap();
+    (packed.finish().unwrap(), 0)
+}
+
+fn head(mut call: Call) -> (Vec<u8>, i32) {
+    if let Some(count) = call.value("-c") {
+        return (call.bytes().into_iter().take(count.parse().unwrap()).collect(), 0);
+    }
+    let count = call.value("-n").unwrap().parse().unwrap();
+    (joined(call.input().lines().take(count)), 0)
+}
+
+fn ls(call: Call) -> (Vec<u8>, i32) {
     assert!(call.words.is_empty(), "unknown options: {:?}", call.words);
     let entries = std::fs::read_dir(call.folder).unwrap();
     let mut names: Vec<_> =
@@ -118,16 +141,17 @@ fn ls(call: Call) -> (String, i32) {
     (joined(names), 0)
 }
 
-fn printf(call: Call) -> (String, i32) {
+fn printf(call: Call) -> (Vec<u8>, i32) {
     let (format, values) = call.words.split_first().unwrap();
     let format = format.replace("\\n", "\n");
     let filled =
         |value: &String| format.replace("%020d", &format!("{value:0>20}")).replace("%s", value);
-    (if values.is_empty() { format.clone() } else { values.iter().map(filled).collect() }, 0)
+    let text = if values.is_empty() { format.clone() } else { values.iter().map(filled).collect() };
+    (text.into_bytes(), 0)
 }
 
 /// Prints one line, as in `sed -n 2p`, or replaces text, as in `sed s/a/b/` and `sed 1s/a/b/`.
-fn sed(mut call: Call) -> (String, i32) {
+fn sed(mut call: Call) -> (Vec<u8>, i32) {
     if let Some(script) = call.value("-n") {
         let number: usize = script.trim_end_matches('p').parse().unwrap();
         return (joined(call.input().lines().nth(number - 1)), 0);
@@ -144,27 +168,33 @@ fn sed(mut call: Call) -> (String, i32) {
     (joined((1..).zip(call.input().lines()).map(replace)), 0)
 }
 
-fn tail(mut call: Call) -> (String, i32) {
+fn tail(mut call: Call) -> (Vec<u8>, i32) {
     let count: usize = call.value("-n").unwrap().parse().unwrap();
     let input = call.input();
     (joined(input.lines().skip(input.lines().count().saturating_sub(count))), 0)
 }
 
-fn tee(mut call: Call) -> (String, i32) {
+fn tee(mut call: Call) -> (Vec<u8>, i32) {
     let file = call.folder.join(call.words.remove(0));
     let input = call.input();
     std::fs::write(file, &input).unwrap();
-    (input, 0)
+    (input.into_bytes(), 0)
 }
 
-fn touch(call: Call) -> (String, i32) {
+fn touch(call: Call) -> (Vec<u8>, i32) {
     for file in &call.words {
         std::fs::File::options().append(true).create(true).open(call.folder.join(file)).unwrap();
     }
-    (String::new(), 0)
+    (Vec::new(), 0)
 }
 
-fn wc(mut call: Call) -> (String, i32) {
+fn wc(mut call: Call) -> (Vec<u8>, i32) {
     assert!(call.flag("-l"), "unknown options: {:?}", call.words);
     (joined([call.input().lines().count().to_string()]), 0)
+}
+
+fn zcat(call: Call) -> (Vec<u8>, i32) {
+    let mut bytes = Vec::new();
+    flate2::read::MultiGzDecoder::new(&call.bytes()[..]).read_to_end(&mut bytes).unwrap();
+    (bytes, 0)
 }

@@ -1,5 +1,5 @@
 //! Runs command lines on Windows, which has no `sh`. The shell of Deno interprets them. It has pipes, lists, variables, one
-//! redirection per command, and commands such as `cat`, `cp` and `head`. It has no loops. [`super::filters`] adds commands.
+//! redirection per command, and commands such as `cat`, `cp` and `mkdir`. It has no loops. [`super::filters`] adds commands.
 
 use std::io::Read;
 use std::path::Path;
@@ -51,8 +51,8 @@ impl ShellCommand for Builtin {
         // Another thread reads the input, because this one runs the other commands of the pipe.
         Box::pin(async move {
             let running = tokio::task::spawn_blocking(move || {
-                let (text, status) = filter(call);
-                stdout.write_all(text.as_bytes()).unwrap();
+                let (bytes, status) = filter(call);
+                stdout.write_all(&bytes).unwrap();
                 status
             });
             ExecuteResult::from_exit_code(running.await.unwrap())

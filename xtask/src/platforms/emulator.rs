@@ -1,6 +1,10 @@
 //! Runs programs of other systems on this one.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::Context;
 
 use crate::step::{Step, quoted};
 use crate::workspace::word;
@@ -15,6 +19,11 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE bytes, SIZE_T count) {
     return SystemFunction036(bytes, (ULONG)count);
 }
 "#;
+
+/// The path under which programs in wine find a file of this system.
+pub fn in_windows(path: &Path) -> String {
+    format!("Z:{}", word(path).replace('/', "\\"))
+}
 
 /// What runs the programs of a platform.
 #[derive(Clone)]
@@ -41,12 +50,29 @@ impl Emulator {
                 .args([word(&source), "-ladvapi32".to_owned()])
                 .run()?;
         }
+        // Tests name files of the source tree without a drive. So their own folders must be on the same one.
+        let temporary = folder.join("temporary");
+        std::fs::create_dir_all(&temporary)?;
+        let words = ["add", r"HKCU\Environment", "/v", "TMP", "/d", &in_windows(&temporary), "/f"];
+        wine.step("wine temporary files", "reg").args(words.map(str::to_owned)).run()?;
         Ok(wine)
     }
 
-    /// The words of a command line that runs `program`.
-    fn words(&self, program: &str) -> Vec<String> {
-        let mut words = match self {
+    /// Runs `act` while wine keeps running. Otherwise wine ends its services with its last program, and starts them again for
+    /// the next one.
+    pub fn while_running<T>(&self, act: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        // This program runs until its input is closed.
+        let mut shell = self.step("wine shell", "cmd").command()?;
+        let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let output = shell.stdout.as_mut().context("the shell has no output")?;
+        let outcome = output.read_exact(&mut [0]).map_err(Into::into).and_then(|()| act());
+        shell.wait_with_output()?;
+        outcome
+    }
+
+    /// The words before a program in its command line.
+    pub fn runner(&self) -> Vec<String> {
+        match self {
             Emulator::None => Vec::new(),
             Emulator::Qemu => QEMU.map(str::to_owned).to_vec(),
             // Without the overrides, wine asks whether it may install .NET and a browser.
@@ -56,9 +82,12 @@ impl Emulator {
                     .map(str::to_owned)
                     .to_vec()
             }
-        };
-        words.push(program.to_owned());
-        words
+        }
+    }
+
+    /// The words of a command line that runs `program`.
+    fn words(&self, program: &str) -> Vec<String> {
+        [self.runner(), vec![program.to_owned()]].concat()
     }
 
     /// A step that runs `program`.

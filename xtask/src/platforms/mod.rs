@@ -16,6 +16,7 @@ mod emulator;
 mod git;
 mod runtimes;
 mod service;
+mod wine_tests;
 
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,8 @@ pub enum Platform {
     Linux,
     /// Windows x64
     Windows,
+    /// The tests of the command for Windows
+    WindowsTests,
     /// Linux on ARM64
     LinuxArm,
     /// macOS on ARM64
@@ -57,7 +60,7 @@ impl Platform {
     fn tools(self) -> &'static [Tool] {
         match self {
             Platform::Linux => &[("debootstrap", "apt-get install debootstrap"), MICROMAMBA],
-            Platform::Windows => &[
+            Platform::Windows | Platform::WindowsTests => &[
                 ("x86_64-w64-mingw32-gcc", "apt-get install gcc-mingw-w64-x86-64"),
                 ("wine", "apt-get install wine wine64"),
                 MICROMAMBA,
@@ -77,7 +80,7 @@ impl Platform {
     fn target(self) -> Target {
         match self {
             Platform::Linux | Platform::Git => Target::LinuxX64,
-            Platform::Windows => Target::WindowsX64,
+            Platform::Windows | Platform::WindowsTests => Target::WindowsX64,
             Platform::LinuxArm => Target::LinuxArm64,
             Platform::Macos => Target::MacosArm64,
         }
@@ -106,6 +109,7 @@ impl Platform {
         match self {
             Platform::Linux => linux(&folder).map(Some),
             Platform::Windows => windows(&folder).map(Some),
+            Platform::WindowsTests => wine_tests::run(&folder).map(|()| None),
             Platform::LinuxArm => linux_arm(&folder).map(Some),
             Platform::Macos => macos().map(|()| None),
             Platform::Git => git::run(&folder).map(|()| None),
@@ -165,8 +169,10 @@ fn linux(folder: &Path) -> anyhow::Result<Blockdb> {
 
 fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
     let (target, wine) = (Target::WindowsX64, Emulator::wine(folder)?);
-    let blockdb = command_of(target, &wine, folder)?;
-    service::run(&blockdb, &wine, folder)?;
+    let blockdb = wine.while_running(|| {
+        let blockdb = command_of(target, &wine, folder)?;
+        service::run(&blockdb, &wine, folder).map(|()| blockdb)
+    })?;
     python::package_for(&[target])?;
     Runtimes::install(target)?.try_wheel(&wine, folder)?;
     Ok(blockdb)

@@ -2,13 +2,12 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
 use super::command::Blockdb;
-use super::emulator::Emulator;
+use super::emulator::{Emulator, in_windows};
 use crate::terminal;
 use crate::workspace::word;
 
@@ -16,16 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts the service, stores a record, and stops it. The service must close its database.
 pub fn run(blockdb: &Blockdb, wine: &Emulator, folder: &Path) -> anyhow::Result<()> {
-    // Wine ends its services with its last program. This one runs until its input is closed.
-    let mut shell = wine.step("wine shell", "cmd").command()?;
-    let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
-    let outcome = start_and_stop(blockdb, wine, &folder.join("service"));
-    drop(shell.stdin.take());
-    shell.wait()?;
-    outcome
-}
-
-fn start_and_stop(blockdb: &Blockdb, wine: &Emulator, db: &Path) -> anyhow::Result<()> {
+    let db = &folder.join("service");
     let sc = |words: &[&str]| {
         wine.step("sc", "sc").args(words.iter().map(|word| (*word).to_owned())).output()
     };
@@ -50,11 +40,6 @@ fn start_and_stop(blockdb: &Blockdb, wine: &Emulator, db: &Path) -> anyhow::Resu
     blockdb.on(&word(db), ["get", "events", "e-1"]).output()?;
     terminal::row(true, "windows-x64: a service starts and stops");
     Ok(())
-}
-
-/// The path under which programs in wine find a file of this system.
-fn in_windows(path: &Path) -> String {
-    format!("Z:{}", word(path).replace('/', "\\"))
 }
 
 /// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].

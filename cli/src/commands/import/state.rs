@@ -79,7 +79,8 @@ struct TableState {
 /// The state file, and its content.
 pub struct State {
     path: PathBuf,
-    file: File,
+    /// The locked file. `None` only while it is replaced.
+    file: Option<File>,
     target: Option<Target>,
     files: HashMap<String, FileState>,
     /// The tables among them.
@@ -94,7 +95,7 @@ pub struct State {
 impl State {
     /// Opens the state file, and creates it if it does not exist. Returns an error if another import uses it.
     pub fn open(path: &Path) -> Result<State> {
-        let file = lock(path)?;
+        let file = Some(lock(path)?);
         let mut state = State {
             path: path.to_owned(),
             file,
@@ -167,9 +168,25 @@ impl State {
         for table in self.tables.values() {
             text.extend(to_json(&Line::Table(table.clone())));
         }
-        files::replace(&self.path, &text)?;
-        self.file = lock(&self.path)?;
+        self.replace(&text)?;
         Ok(left)
+    }
+
+    fn replace(&mut self, text: &[u8]) -> Result<()> {
+        let mut replaced = files::replace(&self.path, text);
+        if cfg!(windows) && replaced.is_err() {
+            // Some file systems cannot replace an open file. They also refuse if another import opens it meanwhile.
+            self.file = None;
+            replaced = files::replace(&self.path, text);
+        }
+        self.file = Some(lock(&self.path)?);
+        replaced
+    }
+
+    /// Appends `text` to the file, and returns the file.
+    fn append(&self, text: &[u8]) -> std::io::Result<&File> {
+        let mut file = self.file.as_ref().ok_or(std::io::ErrorKind::NotFound)?;
+        file.write_all(text).map(|()| file)
     }
 
     /// Checks that the state belongs to the log of `collection`, which `info` describes if it exists.
@@ -247,7 +264,7 @@ impl State {
         }
         let line = Line::Batch(files);
         text.extend(to_json(&line));
-        let written = self.file.write_all(&text).and_then(|()| self.file.sync_data());
+        let written = self.append(&text).and_then(File::sync_data);
         written.map_err(|error| Error::storage("write", &self.path, error))?;
         self.apply(line);
         self.remove_stored(collection, batch, &doubts)
@@ -283,7 +300,7 @@ impl State {
         if self.batch.is_empty() {
             return Ok(());
         }
-        let written = self.file.write_all(&to_json(&Line::Stored));
+        let written = self.append(&to_json(&Line::Stored));
         written.map_err(|error| Error::storage("write", &self.path, error))?;
         self.settle();
         Ok(())
@@ -322,8 +339,8 @@ impl State {
 /// Opens the state file for this import alone.
 fn lock(path: &Path) -> Result<File> {
     let file = files::append(path)?;
-    match file.try_lock() {
-        Err(std::fs::TryLockError::WouldBlock) => {
+    match files::try_lock(&file) {
+        Ok(false) => {
             let path = path.display();
             Err(Error::new(Code::Locked, format!("another import uses the state file {path}")))
         }
