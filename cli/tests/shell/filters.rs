@@ -17,7 +17,8 @@ pub struct Call {
 /// A command. It returns its output and its exit status.
 pub type Filter = fn(Call) -> (Vec<u8>, i32);
 
-pub const FILTERS: [(&str, Filter); 14] = [
+pub const FILTERS: [(&str, Filter); 15] = [
+    ("cat", cat),
     ("cmp", cmp),
     ("cut", cut),
     ("find", find),
@@ -68,6 +69,11 @@ impl Call {
 
 fn joined(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
     lines.into_iter().flat_map(|line| format!("{}\n", line.as_ref()).into_bytes()).collect()
+}
+
+/// The command of the shell itself would wait forever in front of a full pipe.
+fn cat(call: Call) -> (Vec<u8>, i32) {
+    (call.bytes(), 0)
 }
 
 fn cmp(call: Call) -> (Vec<u8>, i32) {

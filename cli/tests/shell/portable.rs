@@ -1,5 +1,5 @@
 //! Runs command lines on Windows, which has no `sh`. The shell of Deno interprets them. It has pipes, lists, variables, one
-//! redirection per command, and commands such as `cat`, `cp` and `mkdir`. It has no loops. [`super::filters`] adds commands.
+//! redirection per command, and commands such as `cp`, `mkdir` and `rm`. It has no loops. [`super::filters`] adds commands.
 
 use std::io::Read;
 use std::path::Path;

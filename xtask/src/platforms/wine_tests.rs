@@ -17,7 +17,7 @@ const REPLACING: [&str; 5] = [
 ];
 
 /// Tests that start so many servers that they take too long under wine.
-const SLOW: &str = "(binary(cluster) and not test(dev::))";
+const SLOW: &str = "(binary(cluster) and not test(dev::)) or binary(server_kill)";
 
 pub fn run(folder: &Path) -> anyhow::Result<()> {
     let wine = Emulator::wine(folder)?;
