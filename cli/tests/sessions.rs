@@ -36,8 +36,9 @@ fn play(file: &Path, shell: &Shell, has_files: bool) -> String {
             found.push(format!("exit {}", ran.status));
         }
         let expected: Vec<&str> = expected.collect();
+        let mut pairs = expected.iter().zip(&found);
         let same = expected.len() == found.len()
-            && expected.iter().zip(&found).all(|(pattern, line)| matches(pattern, line));
+            && pairs.all(|(pattern, line)| matches(&with_slashes(pattern), &with_slashes(line)));
         if !same {
             otherwise += &format!(
                 "\n{}\n$ {command}\nexpected:\n{}\nfound:\n{}\n",
@@ -48,6 +49,11 @@ fn play(file: &Path, shell: &Shell, has_files: bool) -> String {
         }
     }
     otherwise
+}
+
+/// Replaces the separators in paths of Windows, also in JSON.
+fn with_slashes(text: &str) -> String {
+    if cfg!(windows) { text.replace(r"\\", "/").replace('\\', "/") } else { text.to_owned() }
 }
 
 /// Whether `line` matches `pattern`, in which `[..]` stands for any text.
@@ -74,12 +80,26 @@ fn sessions(folder: &str) -> Vec<PathBuf> {
     files
 }
 
-#[test]
-fn every_session_goes_as_written() {
+/// Plays the sessions that erase or encrypt, or the others. Some file systems of Windows can do neither.
+fn play_in_folders(replacing: bool) {
     let files = sessions("sessions").into_iter().chain(sessions("sessions/files"));
     let files = files.chain(sessions("sessions/unix").into_iter().filter(|_| cfg!(unix)));
+    let files = files.filter(|file| {
+        let text = std::fs::read_to_string(file).unwrap();
+        replacing == (text.contains("blockdb erase") || text.contains("blockdb encrypt"))
+    });
     let otherwise: String = files.map(|file| play(&file, &Shell::new(), true)).collect();
     assert!(otherwise.is_empty(), "{otherwise}");
+}
+
+#[test]
+fn sessions_go_as_written() {
+    play_in_folders(false);
+}
+
+#[test]
+fn sessions_that_erase_or_encrypt_go_as_written() {
+    play_in_folders(true);
 }
 
 #[test]
