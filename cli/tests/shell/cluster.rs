@@ -6,8 +6,8 @@
     reason = "a part of tests, which look at processes themselves; not each uses all of it"
 )]
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
+use std::collections::BTreeMap;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -36,21 +36,20 @@ pub struct Cluster {
     pub variables: Vec<(&'static str, String)>,
 }
 
-/// Finds ports that are free now. Each port is returned only once, because another cluster of this process may need it
-/// later: its nodes are not yet started, or they were killed.
+/// Finds ports that stay free while a node is not yet started, or killed. They are below the range that the system assigns to
+/// other sockets. Until this process ends, it occupies the same ports of UDP, so that no other test chooses them.
 pub fn free_ports(count: usize) -> Vec<String> {
-    static RETURNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut returned = RETURNED.lock().unwrap();
-    let (mut listeners, mut ports) = (Vec::new(), Vec::new());
-    while ports.len() < count {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        if returned.insert(address.clone()) {
-            ports.push(address);
-        }
-        // While a listener is open, the system does not assign its port again.
-        listeners.push(listener);
-    }
+    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    let reserve = |port: u32| {
+        let address = format!("127.0.0.1:{port}");
+        let reservation = UdpSocket::bind(&address).ok()?;
+        TcpListener::bind(&address).ok()?;
+        RESERVED.lock().unwrap().push(reservation);
+        Some(address)
+    };
+    let first = 21_000 + std::process::id() % 500 * 20;
+    let ports: Vec<String> = (first..32_000).filter_map(reserve).take(count).collect();
+    assert_eq!(ports.len(), count, "too few ports are free");
     ports
 }
 

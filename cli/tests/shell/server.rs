@@ -42,9 +42,11 @@ impl Server {
         command.env("BLOCKDB_LOG_FORMAT", "json").stderr(Stdio::piped()).stdout(Stdio::null());
         let mut child = command.spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
+        let mut before = String::new();
         let url = loop {
             let mut line = String::new();
-            assert!(log.read_line(&mut line).unwrap() > 0, "the server ended before it answered");
+            assert!(log.read_line(&mut line).unwrap() > 0, "the server has ended: {before}");
+            before += &line;
             let Ok(line) = serde_json::from_str::<serde_json::Value>(&line) else { continue };
             if let Some(address) = line["address"].as_str() {
                 break format!("http://{address}");
