@@ -36,6 +36,8 @@ pub mod database;
 pub mod disk;
 pub mod document;
 pub mod error;
+#[cfg(all(feature = "cluster", feature = "client"))]
+pub mod groups;
 pub mod host;
 pub mod ledger;
 pub mod limits;

@@ -35,6 +35,9 @@ fn check(module: &str, file: &Path, faults: &mut Vec<String>) {
                 used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
             let place = MODULES.iter().position(|name| *name == used);
             let place = place.or_else(|| (used == "api").then_some(MODULES.len()));
+            // `api` must not use the module after it either.
+            let place = place
+                .or_else(|| (used == "groups" && module != "groups").then_some(MODULES.len() + 1));
             let neighbours =
                 ["host", "disk"].contains(&module) && ["host", "disk"].contains(&&*used);
             if place.is_some_and(|place| place > own) && !neighbours {

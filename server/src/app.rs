@@ -9,10 +9,13 @@ use axum::http::Extensions;
 use blockdb::access::{self, Act, Needs, Permission, Room};
 use blockdb::api::catalogue::{On, needs};
 use blockdb::api::operation::{Control, Offer};
-use blockdb::api::parts::Revisions;
+use blockdb::api::parts::{self, Revisions};
 use blockdb::database::Database;
+use blockdb::groups::Hub;
 use blockdb::proof::{Receipt, decode_leaf};
-use blockdb::{Code, Db, Document, Error, ProveOptions, Record, Result, Timestamp};
+use blockdb::{
+    Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
+};
 
 use crate::access::{Access, Caller, FeedPlace};
 use crate::backups::Backups;
@@ -59,8 +62,14 @@ pub struct ServerState {
     /// Number of requests that ended in a panic.
     pub panics: Arc<AtomicU64>,
     /// The permits to run calls.
-    pub(crate) shares: ArcSwap<Shares>,
+    pub(crate) shares: Arc<ArcSwap<Shares>>,
+    /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
+    hub: Option<Arc<Hub>>,
 }
+
+/// In the extensions of a request that another group than 0 answers, or all groups together.
+#[derive(Clone, Debug)]
+pub(crate) struct Chosen(pub App);
 
 impl Deref for App {
     type Target = ServerState;
@@ -96,10 +105,46 @@ impl App {
             contact,
             backups: Arc::default(),
             panics: Arc::default(),
-            shares: ArcSwap::from_pointee(Shares::new(limits)),
+            shares: Arc::new(ArcSwap::from_pointee(Shares::new(limits))),
+            hub: None,
         };
+        App::with_state(db, state)
+    }
+
+    /// Serves another group of the same node, with the same users and limits.
+    pub(crate) fn of_group(&self, db: Db, contact: Contact) -> Self {
+        let state = self.state_for(&db, contact);
+        App::with_state(db, state)
+    }
+
+    /// Serves the whole database of a cluster with several groups, with the same users and limits.
+    pub(crate) fn of_whole(&self, hub: &Arc<Hub>, contact: Contact) -> Result<Self> {
+        let db = hub.whole()?;
+        let state = ServerState {
+            hub: Some(hub.clone()),
+            commits: Commits::of_other_nodes(),
+            ..self.state_for(&db, contact)
+        };
+        Ok(App::with_state(db, state))
+    }
+
+    fn state_for(&self, db: &Db, contact: Contact) -> ServerState {
+        ServerState {
+            engine: db.database().clone(),
+            access: self.access.clone(),
+            commits: Commits::new(db.database().shard.env.clone()),
+            inserts: Inserts::default(),
+            contact: Some(contact),
+            backups: self.backups.clone(),
+            panics: self.panics.clone(),
+            shares: self.shares.clone(),
+            hub: None,
+        }
+    }
+
+    fn with_state(db: Db, state: ServerState) -> Self {
         App {
-            transactions: Transactions::new(db.clone()),
+            transactions: Transactions::new(db.clone()).over_groups(state.hub.is_some()),
             caller: None,
             inside: None,
             presence: None,
@@ -111,6 +156,10 @@ impl App {
     /// Returns the same state for the caller of a request with these extensions. Its calls are checked against the
     /// caller's rights, and its records store the caller's name.
     pub fn of(&self, extensions: &Extensions) -> Result<App> {
+        extensions.get::<Chosen>().map_or(self, |chosen| &chosen.0).of_caller(extensions)
+    }
+
+    fn of_caller(&self, extensions: &Extensions) -> Result<App> {
         let presence = extensions.get::<Arc<Presence>>().cloned();
         if !self.access.is_required() {
             return Ok(App { presence, ..self.clone() });
@@ -216,6 +265,26 @@ impl App {
         Timestamp::from_micros(self.engine.shard.snapshot().last_time_us)
     }
 
+    /// Like [`App::now`], for the collections whose names begin with `prefix`. They can be in several groups.
+    pub async fn present(&self, prefix: &str) -> Result<Timestamp> {
+        let Some(hub) = self.hub.clone() else { return Ok(self.now()) };
+        let prefix = prefix.to_owned();
+        self.call(move |_| hub.present(&prefix)).await
+    }
+
+    /// Whether [`App::db`] has the collections of several groups.
+    pub fn is_whole(&self) -> bool {
+        self.hub.is_some()
+    }
+
+    /// Reads the document of a result again if it was released to save memory.
+    pub fn complete(&self, result: OperationResult) -> Result<OperationResult> {
+        match &self.hub {
+            Some(hub) => parts::complete_in(&hub.whole()?, result),
+            None => parts::complete(&self.engine, result),
+        }
+    }
+
     /// The receipt of exactly the revision in `record`. In a feed this is not always the newest one. `None` if the record
     /// was erased since, together with its personal key.
     pub fn receipt(&self, record: &Record) -> Result<Option<Vec<u8>>> {
@@ -226,7 +295,9 @@ impl App {
             receipt => receipt?,
         };
         let state = self.engine.shard.snapshot();
-        if state.by_name(&record.collection).is_ok_and(|view| view.core.has_personal_keys) {
+        if self.is_whole()
+            || state.by_name(&record.collection).is_ok_and(|view| view.core.has_personal_keys)
+        {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;
             return Ok((seq == record.seq).then_some(receipt));

@@ -67,7 +67,13 @@ impl App {
             let act = || app.transactions.inside(app.inside.as_deref(), || act(&app));
             let running = Running::new(share, app.presence.clone(), ends_with_client);
             let act = || noted(written.as_ref(), || patience::within(left_ms, act));
-            running.supervise(permit, act)
+            running.supervise(permit, act).map_err(|error| match error.code() {
+                // The replica has moved to another node, where clients can continue.
+                Code::Closed if app.engine.shard.current().is_part => {
+                    Error::new(Code::Unavailable, error.detail())
+                }
+                _ => error,
+            })
         })
     }
 

@@ -11,10 +11,14 @@ use tokio::sync::watch;
 /// How often the thread checks whether feeds are still listening.
 const LOOK_AROUND: Duration = Duration::from_secs(1);
 
+/// Interval at which feeds over several groups ask them for new commits.
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+
 /// Notifies feeds of commits.
 #[derive(Clone, Debug)]
 pub struct Commits {
-    env: Arc<Environment>,
+    /// `None` if the commits happen on other nodes.
+    env: Option<Arc<Environment>>,
     news: watch::Sender<u64>,
     is_running: Arc<Mutex<bool>>,
 }
@@ -22,8 +26,12 @@ pub struct Commits {
 impl Commits {
     /// For the database that uses `env`.
     pub fn new(env: Arc<Environment>) -> Self {
-        let (news, _) = watch::channel(0);
-        Commits { env, news, is_running: Arc::default() }
+        Commits { env: Some(env), ..Commits::of_other_nodes() }
+    }
+
+    /// For feeds over several groups. No signal reports their commits, so the feeds are woken regularly.
+    pub fn of_other_nodes() -> Self {
+        Commits { env: None, news: watch::Sender::new(0), is_running: Arc::default() }
     }
 
     /// Returns a receiver that changes after every commit from now on.
@@ -31,7 +39,8 @@ impl Commits {
         let listener = self.news.subscribe();
         let mut is_running = self.is_running.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_running {
-            let (commits, seen) = (self.clone(), self.env.published.seen());
+            let (commits, seen) =
+                (self.clone(), self.env.as_ref().map_or(0, |env| env.published.seen()));
             let thread = std::thread::Builder::new().name("feeds".to_owned());
             thread.spawn(move || commits.run(seen)).map_err(|error| {
                 Error::new(Code::Unavailable, format!("cannot start a thread for feeds: {error}"))
@@ -41,10 +50,20 @@ impl Commits {
         Ok(listener)
     }
 
+    /// Waits for a commit after the one with the number `seen`, for a limited time. Returns the number of the newest one.
+    #[allow(clippy::disallowed_methods)] // Servers use the real clock.
+    fn next(&self, seen: u64) -> u64 {
+        let Some(env) = &self.env else {
+            std::thread::sleep(ASK_AGAIN);
+            return seen + 1;
+        };
+        env.published.wait(seen, Some(LOOK_AROUND));
+        env.published.seen()
+    }
+
     fn run(&self, mut seen: u64) {
         loop {
-            self.env.published.wait(seen, Some(LOOK_AROUND));
-            let now = self.env.published.seen();
+            let now = self.next(seen);
             if now != seen {
                 seen = now;
                 self.news.send_replace(now);

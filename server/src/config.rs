@@ -152,6 +152,8 @@ settings! {
         start election_ms: u32 = 500;
         /// Whether this node takes the lead whenever it can.
         start prefers_lead: bool = false;
+        /// The region of this node. The replicas of each further group are spread over the regions.
+        live region: String = String::new();
         /// How much of its log the leader keeps in MiB while another node lacks entries. A node that lacks deleted entries copies
         /// all data again.
         start log_mb: u32 = 1024;

@@ -17,6 +17,7 @@
 
 pub mod access;
 pub mod app;
+mod attesting;
 pub mod backups;
 mod calls;
 pub mod cluster;
@@ -26,6 +27,7 @@ mod connections;
 pub mod cosigning;
 mod cursors;
 mod endings;
+mod groups;
 pub mod grpc;
 mod guests;
 mod health;

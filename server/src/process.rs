@@ -84,7 +84,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
             }
         }
         loop {
-            let (opening, place) = (options.clone().as_member(), dir.clone());
+            let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
             let opening = tokio::task::spawn_blocking(move || opening.open(place));
             let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
             let database = db.database().clone();

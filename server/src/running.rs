@@ -13,13 +13,13 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::app::App;
+use crate::attesting::Attesting;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::grpc::Service;
 use crate::metrics::Metrics;
 use crate::monitor::Report;
 use crate::tls::Tls;
-use crate::{cosigning, publishing, timestamping};
 
 /// The phases of a server, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,12 +45,8 @@ pub struct Running {
     pub health: ArcSwap<Report>,
     /// Certificates.
     pub tls: Arc<Tls>,
-    /// The configured witnesses, and how they answer.
-    pub witnesses: Arc<cosigning::Standing>,
-    /// The place for copies of checkpoints, and when it was reached.
-    pub published: Arc<publishing::Standing>,
-    /// Whether the time-stamping authority answers.
-    pub timestamping: timestamping::Standing,
+    /// How outsiders attest the logs of group 0.
+    pub attesting: Arc<Attesting>,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<Cluster>>,
     /// Reports readiness to clients of the gRPC health protocol (`grpc.health.v1`).
@@ -63,13 +59,15 @@ impl Running {
     pub fn new(app: App, config: Config, tls: Arc<Tls>, cluster: Option<Arc<Cluster>>) -> Self {
         app.backups.configure(&config.backup, app.engine.shard.env.host.clock.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
-        let witnesses = Arc::<cosigning::Standing>::default();
-        let published = Arc::<publishing::Standing>::default();
+        let attesting = Attesting::new(app.db.clone(), config.clone());
         Running {
-            metrics: Metrics::new(&app, &config, (&witnesses, &published), cluster.as_ref()),
-            witnesses,
-            published,
-            timestamping: timestamping::Standing::default(),
+            metrics: Metrics::new(
+                &app,
+                &config,
+                (&attesting.witnesses, &attesting.published),
+                cluster.as_ref(),
+            ),
+            attesting,
             app,
             config,
             tls,

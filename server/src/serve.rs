@@ -26,22 +26,22 @@ use crate::access::Access;
 use crate::app::App;
 use crate::cluster::{self, Admin, Cluster};
 use crate::config::Config;
+use crate::groups::Groups;
 use crate::identity::{self, Identity, Meant};
 use crate::monitor::{self, Monitor};
 use crate::requests::{Front, Protocol, refuse};
 use crate::running::{Phase, Running, ms};
 use crate::socket::Listener;
 use crate::tls::Tls;
-use crate::{
-    backups, connections, cosigning, grpc, health, http, publishing, requests, timestamping,
-};
+use crate::{backups, connections, grpc, health, http, requests};
 
 /// How long a node that stops waits for the leader's response to a forwarded request.
 const LEADER_WITHIN: Duration = Duration::from_secs(1);
 
 /// All services of the server. Requests with a gRPC content type go to gRPC, all others to HTTP.
-fn router(running: &Arc<Running>, identity: Identity) -> Router {
-    let admin = running.cluster.clone().map(Admin);
+fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>>) -> Router {
+    let admin =
+        running.cluster.clone().zip(groups.clone()).map(|(cluster, groups)| Admin(cluster, groups));
     let grpc = grpc::routes(running.app.clone(), &running.grpc_health, admin).into_axum_router();
     let http = http::router(running.app.clone()).merge(health::router(running.clone()));
     let running = running.clone();
@@ -54,7 +54,7 @@ fn router(running: &Arc<Running>, identity: Identity) -> Router {
             true => (grpc.clone(), Protocol::Grpc),
             false => (http.clone(), Protocol::Http),
         };
-        let (identity, running) = (identity.clone(), running.clone());
+        let (identity, running, groups) = (identity.clone(), running.clone(), groups.clone());
         let is_head = request.method() == Method::HEAD;
         async move {
             let meant = match identity.check(&request, protocol) {
@@ -79,14 +79,15 @@ fn router(running: &Arc<Running>, identity: Identity) -> Router {
                     response
                 }
             };
-            let mut response = match &running.cluster {
+            let mut response = match running.cluster.as_ref().zip(groups.as_ref()) {
                 None => answer(request).await,
-                Some(cluster) => {
+                Some((cluster, groups)) => {
                     let has_tokens = running.app.access.is_required();
-                    let served = cluster::serve(cluster, protocol, has_tokens, request, answer);
+                    let served =
+                        cluster::serve(cluster, groups, protocol, has_tokens, request, answer);
                     tokio::select! {
                         response = served => response,
-                        error = stopping(&running) => refuse(protocol, &error),
+                        error = stopping(&running, groups) => refuse(protocol, &error),
                     }
                 }
             };
@@ -100,11 +101,11 @@ fn router(running: &Arc<Running>, identity: Identity) -> Router {
 
 /// Waits until the server has stopped for so long that the leader does not answer a forwarded request soon. It may wait
 /// for a lock.
-async fn stopping(running: &Running) -> Error {
+async fn stopping(running: &Running, groups: &Groups) -> Error {
     running.reached(Phase::Ending).await;
     sleep(LEADER_WITHIN).await;
-    if running.database().shard.leads() {
-        // The request runs here and ends with the others.
+    if running.database().shard.leads() || groups.exist() {
+        // The request may run here, and ends with the others.
         std::future::pending::<()>().await;
     }
     let detail = "this node is stopping; the request may have been carried out";
@@ -133,7 +134,9 @@ pub struct Server {
     running: Arc<Running>,
     connections: JoinHandle<()>,
     /// Background tasks that run as long as the server.
-    watching: [JoinHandle<()>; 6],
+    watching: [JoinHandle<()>; 4],
+    /// The further groups of a node of a cluster.
+    groups: Option<Arc<Groups>>,
 }
 
 impl Server {
@@ -184,6 +187,8 @@ impl Server {
         let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
         let app = App::with_access(db, access, contact, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, cluster));
+        let start_groups = |cluster| Groups::start(cluster, &running.app, running.config.clone());
+        let groups = running.cluster.clone().map(start_groups).transpose()?;
         let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
         running.database().set_backup_schedule(&schedule);
         if running.app.access.is_required() {
@@ -196,15 +201,14 @@ impl Server {
         let watching = [
             tokio::spawn(monitor.run(running.clone())),
             tokio::spawn(monitor::end_abandoned(running.clone())),
-            tokio::spawn(cosigning::run(running.clone())),
-            tokio::spawn(publishing::run(running.clone())),
+            tokio::spawn(running.attesting.clone().run()),
             tokio::spawn(backups::run(running.clone())),
-            tokio::spawn(timestamping::run(running.clone())),
         ];
         let identity = Identity::of(running.database());
-        let front = Arc::new(Front::new(router(&running, identity), running.clone()));
+        let front =
+            Arc::new(Front::new(router(&running, identity, groups.clone()), running.clone()));
         let connections = tokio::spawn(connections::accept(Listener::Network(listener), front));
-        Ok(Ok(Server { address, running, connections, watching }))
+        Ok(Ok(Server { address, running, connections, watching, groups }))
     }
 
     /// The address on which the server listens.
@@ -273,6 +277,7 @@ impl Server {
     pub async fn stop(mut self) -> Result<()> {
         self.running.enter(Phase::Ending);
         self.running.database().end_waits();
+        self.groups.iter().for_each(|groups| groups.end_waits());
         self.running.app.backups.stop();
         let patience = ms(self.running.config.load().server.shutdown_ms);
         if timeout(patience, &mut self.connections).await.is_err() {
@@ -282,6 +287,9 @@ impl Server {
         }
         self.watching.iter().for_each(JoinHandle::abort);
         self.running.app.access.clone().note_repeated(true).await;
+        if let Some(groups) = &self.groups {
+            groups.stop().await;
+        }
         if let Some(cluster) = &self.running.cluster {
             cluster.sign_logs().await;
             cluster.stop().await;

@@ -24,6 +24,8 @@ pub struct Transactions {
     /// The authenticated caller; `None` if the server does not authenticate.
     caller: Option<Arc<str>>,
     guard: Option<Arc<Guard>>,
+    /// Whether the transactions can use several groups. Then they do not end with the lead of this node.
+    is_over_groups: bool,
 }
 
 /// The open transactions by id, and the outcomes of recent ones.
@@ -59,13 +61,18 @@ impl Transactions {
     /// Starts without open transactions.
     pub fn new(db: Db) -> Self {
         let all = All { db, endings: Endings::default(), open: Mutex::default() };
-        Transactions { all: Arc::new(all), caller: None, guard: None }
+        Transactions { all: Arc::new(all), caller: None, guard: None, is_over_groups: false }
+    }
+
+    /// Sets whether the database has several groups.
+    pub(crate) fn over_groups(self, is_over_groups: bool) -> Self {
+        Transactions { is_over_groups, ..self }
     }
 
     /// The same state for an authenticated caller.
     pub fn of(&self, caller: &Arc<Guard>) -> Self {
         let (name, guard) = (caller.principal.name.clone(), caller.clone());
-        Transactions { all: self.all.clone(), caller: Some(name), guard: Some(guard) }
+        Transactions { caller: Some(name), guard: Some(guard), ..self.clone() }
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Held>> {
@@ -74,7 +81,7 @@ impl Transactions {
 
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
     fn permit(&self) -> Option<Permit> {
-        self.all.db.database().shard.permit().ok()
+        self.all.db.database().shard.permit().ok().filter(|_| !self.is_over_groups)
     }
 
     /// The request id under which the commit is stored. It contains the caller, so that no other caller finds the
@@ -162,22 +169,37 @@ impl Transactions {
 
     /// Commits a transaction. The result is stored, so that a client that got no answer can repeat the call.
     pub fn commit(&self, id: &str) -> Result<CommitInfo> {
+        self.commit_with(id, Transaction::commit_once)
+    }
+
+    /// Like [`Transactions::commit`], but the result may lack the records.
+    pub fn commit_briefly(&self, id: &str) -> Result<CommitInfo> {
+        self.commit_with(id, Transaction::commit_briefly)
+    }
+
+    fn commit_with(
+        &self,
+        id: &str,
+        commit: fn(&Transaction, &RequestId) -> Result<CommitInfo>,
+    ) -> Result<CommitInfo> {
         let request = self.commit_of(id);
         let using = match self.using(id) {
             Ok(using) => using,
             Err(error) => return self.all.db.committed(&request)?.ok_or(error),
         };
-        let committed = match using.commit_once(&request) {
+        let committed = match commit(&using, &request) {
             // An earlier call of the same commit has succeeded meanwhile.
             Err(error) if using.state() == TransactionState::Committed => {
                 self.all.db.committed(&request)?.ok_or(error)
             }
             committed => committed,
         };
-        // After a conflict or deadlock the transaction stays until its lease runs out, so that the client can call
-        // `again`.
-        if !committed.as_ref().is_err_and(|error| gives_way(error.code())) {
-            self.end(id, using.state());
+        match committed.as_ref().map_err(Error::code) {
+            // The transaction stays until its lease runs out, so that the client can call `again`.
+            Err(Code::Conflict | Code::Deadlock) => {}
+            // Only the log knows the outcome.
+            Err(Code::Unavailable | Code::Timeout) => drop(self.open().remove(id)),
+            _ => self.end(id, using.state()),
         }
         committed
     }
@@ -270,10 +292,6 @@ fn word(state: TransactionState) -> &'static str {
         TransactionState::Committed => COMMITTED,
         TransactionState::RolledBack => "rolled_back",
     }
-}
-
-fn gives_way(code: Code) -> bool {
-    matches!(code, Code::Conflict | Code::Deadlock)
 }
 
 impl std::ops::Deref for Using {

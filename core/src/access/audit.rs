@@ -143,7 +143,9 @@ impl AuditLog {
     /// `None` if this node does not know the collection.
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
-        state.by_name(collection).ok().map(|view| view.core.has_personal_keys)
+        let own = state.by_name(collection).ok().map(|view| view.core.has_personal_keys);
+        let directory = state.groups().filter(|directory| directory.is_elsewhere(collection));
+        own.or_else(|| Some(directory?.places.get(collection)?.has_personal_keys))
     }
 
     fn view(&self) -> Result<View> {

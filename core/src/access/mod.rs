@@ -36,5 +36,5 @@ pub use permission::{Needs, Permission, Permissions};
 pub use principal::{Principal, Right};
 pub use registry::{Registry, Table};
 pub use role::{BUILT_IN, Grant};
-pub use tenant::{Room, Tenant, Usage};
+pub use tenant::{Room, Tenant, Usage, usage_in_group};
 pub use token::{TokenId, is_token};

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use super::audit::AUDIT_NAME;
 use super::pattern::Pattern;
 use crate::database::Database;
+pub use crate::database::others::Usage;
 use crate::error::{Code, Error, Result};
 use crate::host::quick;
 
@@ -29,17 +30,6 @@ pub struct Tenant {
     pub feeds_max: Option<u32>,
     /// The last usage count, and its monotonic time.
     pub(super) counted: Mutex<Option<(u64, Usage)>>,
-}
-
-/// The amount of data of a tenant.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Number of collections.
-    pub collections: u64,
-    /// Number of records, counting all revisions.
-    pub records: u64,
-    /// Size of all documents, and of the audit events that its users have caused, in bytes.
-    pub bytes: u64,
 }
 
 /// The remaining quota of a tenant.
@@ -69,20 +59,26 @@ impl Room {
     }
 }
 
+/// Counts the data of the tenant `name` in one group.
+pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> Usage {
+    let state = database.shard.snapshot();
+    let names = state.names.range(prefix.to_owned()..);
+    let own = names.take_while(|(name, _)| name.starts_with(prefix));
+    let views = own.filter_map(|(_, id)| state.collections.get(id));
+    let events = database.audit_bytes.bytes_of(&database.shard, AUDIT_NAME, name);
+    let of_views =
+        views.map(|view| Usage { collections: 1, records: view.records, bytes: view.body_bytes });
+    of_views.fold(Usage { bytes: events, ..Usage::default() }, Usage::and)
+}
+
 impl Tenant {
-    /// Counts the tenant's data.
+    /// Counts the tenant's data. That in other groups of a cluster was counted a moment ago.
     pub fn usage(&self, database: &Database) -> Usage {
-        let state = database.shard.snapshot();
-        let prefix = self.on.prefix().unwrap_or_default().to_owned();
-        let names = state.names.range(prefix.clone()..);
-        let own = names.take_while(|(name, _)| name.starts_with(&prefix));
-        let views = own.filter_map(|(_, id)| state.collections.get(id));
-        let events = database.audit_bytes.bytes_of(&database.shard, AUDIT_NAME, &self.name);
-        views.fold(Usage { bytes: events, ..Usage::default() }, |sum, view| Usage {
-            collections: sum.collections + 1,
-            records: sum.records + view.records,
-            bytes: sum.bytes + view.body_bytes,
-        })
+        let own = usage_in_group(database, &self.name, self.on.prefix().unwrap_or_default());
+        let others = database
+            .other_groups()
+            .map(|others| others.usage(&self.name, database.shard.env.group));
+        own.and(others.unwrap_or_default())
     }
 
     /// Returns the usage as it was within the last second.

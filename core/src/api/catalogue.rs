@@ -110,6 +110,11 @@ pub const ADMINISTRATION: &[Administration] = &[
     administered("cluster_status", "/blockdb.cluster.v1.Cluster/Status", "", "cluster status", One(Operate)),
     administered("transfer_lead", "/blockdb.cluster.v1.Cluster/TransferLead", "", "cluster transfer-leader", One(Operate)),
     administered("drain", "/blockdb.cluster.v1.Cluster/Drain", "", "cluster drain", One(Operate)),
+    administered("cluster_groups", "/blockdb.cluster.v1.Cluster/Groups", "", "cluster groups", One(Operate)),
+    administered("add_groups", "/blockdb.cluster.v1.Cluster/AddGroups", "", "cluster add-groups", One(Operate)),
+    administered("move_collection", "/blockdb.cluster.v1.Cluster/MoveCollection", "", "cluster move", One(Operate)),
+    administered("balance", "/blockdb.cluster.v1.Cluster/Balance", "", "cluster balance", One(Operate)),
+    administered("spread", "/blockdb.cluster.v1.Cluster/Spread", "", "cluster spread", One(Operate)),
     administered("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", One(Operate)),
 ];
 

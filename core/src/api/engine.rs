@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use crate::api::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::VerifiedLeaves;
@@ -41,6 +42,7 @@ use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
+use crate::shard::entry::Actor;
 use crate::shard::read::KeyRange;
 use crate::transaction::{TransactionOptions, TransactionState};
 
@@ -186,6 +188,12 @@ pub trait Engine: Debug + Send + Sync {
     fn embedded(&self) -> Option<&Arc<Database>> {
         None
     }
+
+    /// The same engine for one user of a server; `None` if this is a client.
+    #[doc(hidden)]
+    fn acting_for(&self, _actor: Actor) -> Option<Box<dyn Guardable>> {
+        None
+    }
 }
 
 /// An iterator that reads events on demand.
@@ -223,6 +231,12 @@ pub trait Session: Debug + Send + Sync {
     }
     /// Commits all writes atomically. If `told` is false, returns `None` instead of building a `CommitInfo`.
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
+    /// Like [`Session::commit`], but the result may lack the records. This can be faster.
+    #[doc(hidden)]
+    fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
+        Ok(self.commit(true, Some(request))?.expect("commit returns its info if it is asked to"))
+    }
+
     /// Rolls the transaction back. A second call does nothing.
     fn rollback(&self);
     /// Begins a new attempt after a conflict or deadlock. It keeps the age of this transaction, so that it

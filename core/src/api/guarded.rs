@@ -10,7 +10,6 @@ use std::sync::Arc;
 use crate::access::{Guard, Part, Permission, Room};
 use crate::api::catalogue::{self, On};
 use crate::api::db::Db;
-use crate::api::embedded::Embedded;
 use crate::api::engine::{
     CollectionInfos, Committed, Engine, Events, Follow, Records, Session, Visit,
 };
@@ -43,10 +42,16 @@ macro_rules! needs {
 }
 use needs;
 
+/// An engine that a server offers to its users.
+pub trait Guardable: Engine {
+    /// Executes an operation with the rights of `guard`, which has checked them.
+    fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()>;
+}
+
 /// The database with the rights of one caller.
 #[derive(Debug)]
 pub struct Guarded {
-    engine: Embedded,
+    engine: Box<dyn Guardable>,
     database: Arc<Database>,
     guard: Arc<Guard>,
 }
@@ -58,7 +63,8 @@ impl Db {
     pub fn guarded(&self, guard: &Arc<Guard>) -> Db {
         let database = self.database().clone();
         let actor = Some(guard.principal.name.clone());
-        let engine = Embedded::by(database.clone(), actor);
+        let engine =
+            self.engine.acting_for(actor).expect("only called on the database of a server");
         let engine = Guarded { engine, database, guard: guard.clone() };
         Db { engine: Arc::new(engine), trust: self.trust.clone() }
     }

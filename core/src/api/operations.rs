@@ -132,6 +132,12 @@ impl OperationList {
         OperationList { held_bytes_max: Some(bytes_max), ..self }
     }
 
+    /// Whether [`OperationList::holding_at_most`] was called.
+    #[doc(hidden)]
+    pub fn is_limited(&self) -> bool {
+        self.held_bytes_max.is_some()
+    }
+
     /// Adds the size of a record to `bytes`, the size of those before it. Releases its document if this is too much.
     fn hold(&self, bytes: &mut usize, found: Option<&mut Record>) {
         let (Some(bytes_max), Some(record)) = (self.held_bytes_max, found) else { return };
@@ -244,6 +250,16 @@ impl OperationList {
         begin: impl FnOnce() -> Result<Transaction>,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
+        self.run_until(begin, request, |_| Ok(None))
+    }
+
+    /// Like [`OperationList::run`]. After each failed attempt, ends with the results that `earlier` returns for its error.
+    pub(crate) fn run_until(
+        &self,
+        begin: impl FnOnce() -> Result<Transaction>,
+        request: Option<&RequestId>,
+        earlier: impl Fn(&Error) -> Result<Option<OperationResults>>,
+    ) -> Result<OperationResults> {
         let mut progress = match suspension::take() {
             Some(progress) => progress,
             None => Progress::begin(begin()?),
@@ -257,17 +273,26 @@ impl OperationList {
                 }
                 Err(error) => error,
             };
+            progress.transaction.rollback();
+            if let Some(results) = earlier(&error)? {
+                return Ok(results);
+            }
             match progress.transaction.retry(error.code())? {
                 Some(next) => progress = Progress::begin(next),
                 None => return Err(error),
             }
         };
-        let read = progress.read;
         let commit = commit.expect("commit returns its info if it is asked to");
-        let mut written = commit.records.into_iter();
-        let results = read.into_iter().map(|read| match read {
+        let (mut written, mut read) = (commit.records, progress.read.into_iter());
+        written.reverse();
+        let results = self.operations.iter().map(|operation| match read.next().flatten() {
             Some(record) => OperationResult::Read(record),
-            None => OperationResult::Written(written.next().expect("one for each write")),
+            // A result that was looked up after a lost answer has its records in this order only within each collection.
+            None => {
+                let at =
+                    written.iter().rposition(|record| record.collection == operation.collection);
+                OperationResult::Written(written.remove(at.expect("one for each write")))
+            }
         });
         Ok(OperationResults {
             transaction: commit.transaction,

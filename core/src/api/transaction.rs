@@ -272,6 +272,12 @@ impl Transaction {
         Ok(info.expect("commit returns its info if it is asked to"))
     }
 
+    /// Like [`Transaction::commit_once`], but the result may lack the records. In a cluster with several groups this is faster.
+    #[doc(hidden)]
+    pub fn commit_briefly(&self, id: &RequestId) -> Result<CommitInfo> {
+        self.session.commit_briefly(id)
+    }
+
     /// Begins a new attempt after a `conflict` or `deadlock`. It keeps the age of this transaction, so that
     /// it wins against younger ones.
     pub fn again(&self) -> Result<Transaction> {

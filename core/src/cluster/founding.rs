@@ -117,6 +117,8 @@ pub fn open_log(database: &Database) -> Result<GroupLog> {
     let segment_bytes = env.tuning.log_segment_bytes;
     let options = RaftLogOptions::new(env.host.vfs.clone(), dir, env.database_id.0);
     let cache_bytes = options.cache_bytes.min(env.tuning.memory_bytes as usize / CACHE_PART);
+    // A node can have many groups.
+    let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
     let env = Some(env.clone());
     let options = RaftLogOptions { segment_bytes, cache_bytes, env, ..options };
     let (log, _) = RaftLog::open(&options)?;

@@ -23,6 +23,8 @@ use crate::shard::member::{self, Identity};
 
 /// A new node gets its vote when it is no more than this many entries behind.
 const CAUGHT_UP_ENTRIES: u64 = 100;
+/// The most voters that group 0 gets in a cluster with several groups.
+const VOTERS_MAX: usize = 5;
 /// A node that is further behind is reported.
 const BEHIND_ENTRIES: u64 = 10_000;
 /// A node without an answer for this long is reported.
@@ -97,6 +99,23 @@ pub fn others_of(node: &Node<TypeConfig>, own: NodeId) -> BTreeMap<NodeId, Membe
     nodes.map(|(number, member)| (*number, member.clone())).collect()
 }
 
+/// Returns all nodes, each with whether it has joined to vote.
+pub fn roles(node: &Node<TypeConfig>, database: &Database) -> Result<BTreeMap<NodeId, bool>> {
+    let assigned = joining::assigned(database)?;
+    let is_learner =
+        |number: &NodeId| assigned.iter().any(|it| it.number == *number && it.is_learner);
+    Ok(metrics(node)
+        .membership_config
+        .nodes()
+        .map(|(number, _)| (*number, !is_learner(number)))
+        .collect())
+}
+
+/// Returns the addresses of a node.
+pub fn member(node: &Node<TypeConfig>, number: NodeId) -> Option<Member> {
+    node.server_metrics().borrow_watched().membership_config.get_node(&number).cloned()
+}
+
 /// Returns the nodes that vote.
 pub fn voters(node: &Node<TypeConfig>) -> BTreeSet<NodeId> {
     metrics(node).membership_config.voter_ids().collect()
@@ -162,7 +181,9 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
         let is_wanted = |number: &NodeId| {
             assigned.iter().any(|assigned| assigned.number == *number && !assigned.is_learner)
         };
-        let next = ready.into_iter().find(is_wanted);
+        // With further groups, a cluster can have many nodes. More voters would only slow group 0 down.
+        let has_room = database.shard.current().groups().is_none() || voters.len() < VOTERS_MAX;
+        let next = ready.into_iter().find(is_wanted).filter(|_| has_room);
         if let Some(number) = next {
             // Promote one node at a time. If it fails, the next iteration tries again.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([number]));

@@ -76,7 +76,7 @@ impl ReceivingFolder {
                 // A damaged database must not be taken for an empty folder.
                 refuse_remains(vfs, dir)?;
                 refuse_files(vfs, dir)?;
-                if let Some(encryption) = vfs.encryption() {
+                if let Some(encryption) = vfs.encryption().filter(|_| options.parent.is_none()) {
                     encryption.begin(dir, false)?;
                 }
                 let new = (CollectionId::random(&*options.host.random), RestartPoint::default());
@@ -276,7 +276,7 @@ fn first_file(vfs: &dyn Vfs, dir: &Path) -> Result<Option<PathBuf>> {
 }
 
 /// Deletes the contents of a folder, if it exists.
-pub(super) fn remove_within(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub(crate) fn remove_within(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     for entry in list_found(vfs, dir)? {
         let path = dir.join(&entry.name);
         let removed = match entry.is_dir {

@@ -20,7 +20,7 @@ use super::group_log::GroupLog;
 use super::receiving::replaced;
 use super::types::{Entry, LogId, Member, Membership, NodeId, Payload};
 use crate::collection::CollectionId;
-use crate::database::{Options, recovery};
+use crate::database::{Options, group_dir, recovery};
 use crate::error::{Code, Error, Result};
 use crate::shard::member;
 use crate::shard::restart::RestartPoint;
@@ -65,10 +65,33 @@ pub fn newest(dir: &Path, options: &Options) -> Result<Newest> {
     Ok(newest_of(&restart, last))
 }
 
-/// Makes the stopped node in `dir` the only voter of its cluster. Returns the end of its log.
+/// Makes the stopped node in `dir` the only voter of its cluster, in all groups. Returns the end of its log of group 0. Fails if the
+/// node lacks a replica of a group.
 pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
+    let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
+    let (_, restart) = load(dir, options)?;
+    let cluster = restart.member.as_ref().ok_or_else(no_node)?.identity.group;
+    let cluster = next_group(cluster, options.host.random.array());
+    let of_group = |group: &u32| (group_dir(dir, *group), options.clone().of_group(*group));
+    for (group, (dir, options)) in restart.groups.iter().map(|group| (group, of_group(group))) {
+        load(&dir, &options).map_err(|error| {
+            Error::invalid(format!(
+                "this node has no complete replica of group {group}, so it cannot continue the database alone: use a node with \
+                 replicas of all groups, or restore a backup ({})",
+                error.detail()
+            ))
+        })?;
+    }
+    // Group 0 comes last. After a crash before it, the command can be repeated.
+    for (dir, options) in restart.groups.iter().map(of_group) {
+        continue_group(&dir, &options, cluster)?;
+    }
+    continue_group(dir, options, cluster)
+}
+
+/// Makes a replica the only voter of its group, in the cluster with the id `cluster`.
+fn continue_group(dir: &Path, options: &Options, cluster: [u8; 16]) -> Result<Newest> {
     let vfs = &*options.host.vfs;
-    let _lock = recovery::take_lock(vfs, dir, false)?;
     let (id, mut restart) = load(dir, options)?;
     let (log, last) = open_log(dir, options, id, &restart)?;
     let found = newest_of(&restart, last);
@@ -77,8 +100,7 @@ pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
     let own = own.ok_or_else(|| removed(found.node, dir))?;
     // Store the new id first. If a crash follows, the node belongs to a cluster without other nodes, and the command
     // can be repeated.
-    let random: [u8; 10] = options.host.random.array();
-    member.identity.group = next_group(member.identity.group, random);
+    member.identity.group = cluster;
     restart.store(vfs, dir, id, recovery::SHARD)?;
     let entry_id = LogId::new_term_index(last.leader_id.term, last.index + 1);
     let entry = Entry { log_id: entry_id, payload: Payload::Membership(only(found.node, own)?) };

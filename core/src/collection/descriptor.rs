@@ -3,6 +3,7 @@
 //! revision.
 
 use crate::collection::{CollectionId, IndexDescriptor, Settings};
+use crate::disk::fields::Field;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 
@@ -16,6 +17,12 @@ pub enum Status {
     /// Documents, tables and indexes have been deleted or are being deleted. Leaves and tiles are
     /// kept.
     Purged,
+    /// It moves here from another group, which still has it. Only its blocks are added.
+    Arriving,
+    /// It moves to another group, and accepts no more writes.
+    Leaving,
+    /// Another group has it. Its files here have been deleted or are being deleted.
+    Moved,
 }
 
 impl Status {
@@ -25,7 +32,25 @@ impl Status {
             Status::Live => "live",
             Status::Dropped => "dropped",
             Status::Purged => "purged",
+            Status::Arriving => "arriving",
+            Status::Leaving => "leaving",
+            Status::Moved => "moved",
         }
+    }
+
+    /// Whether the collection belongs to this group, and to no other one.
+    pub fn is_own(self) -> bool {
+        matches!(self, Status::Live | Status::Dropped | Status::Purged)
+    }
+
+    /// Whether this group has all leaves of the collection.
+    pub fn is_complete(self) -> bool {
+        self.is_own() || self == Status::Leaving
+    }
+
+    /// Whether its documents and tables have been deleted or are being deleted.
+    pub fn is_emptied(self) -> bool {
+        matches!(self, Status::Purged | Status::Moved)
     }
 }
 
@@ -210,6 +235,9 @@ impl Descriptor {
             "live" => Status::Live,
             "dropped" => Status::Dropped,
             "purged" => Status::Purged,
+            "arriving" => Status::Arriving,
+            "leaving" => Status::Leaving,
+            "moved" => Status::Moved,
             _ => return Err(malformed("status")),
         };
         Ok(Descriptor {
@@ -223,7 +251,10 @@ impl Descriptor {
                 Some(_) => Some(text(&object, "created_by")?.to_owned()),
             },
             settings,
-            tombstone: if status == Status::Live { None } else { Some(tombstone(&object)?) },
+            tombstone: match status {
+                Status::Dropped | Status::Purged => Some(tombstone(&object)?),
+                _ => None,
+            },
             schema: match object.get("schema") {
                 None => None,
                 Some(Value::Object(schema)) => Some(SchemaVersion::from_object(schema)?),
@@ -288,6 +319,17 @@ impl Descriptor {
         object.insert("keys", Value::String("utf-8, bytewise, 1 to 1024 bytes".to_owned()));
         object.insert("settings", Value::Object(self.settings.to_object()));
         Document::from_value(&object)
+    }
+}
+
+/// Like the bytes of its system record. Descriptors are much smaller than the largest document, so encoding cannot fail.
+impl Field for Descriptor {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.to_document().map(Document::into_bytes).unwrap_or_default().put(out);
+    }
+
+    fn take(from: &mut &[u8]) -> Option<Self> {
+        Descriptor::from_document(&Document::from_canonical(Field::take(from)?).ok()?).ok()
     }
 }
 

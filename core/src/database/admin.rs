@@ -42,9 +42,16 @@ impl Database {
         if let Ok(view) = self.shard.snapshot().by_name(name) {
             return existing(view, options, &settings);
         }
+        let state = self.shard.snapshot();
+        let missing = state.missing(name);
+        if missing.code() != Code::CollectionNotFound {
+            return Err(missing);
+        }
+        let place = state.directory.as_ref().and_then(|directory| directory.places.get(name));
         let groups = self.all_groups()?;
         let _naming = groups.naming.lock();
         let predecessors = self.predecessors(&groups, name)?;
+        let predecessors = predecessors.max(place.map_or(0, |place| place.incarnation));
         let random = &*self.shard.env.host.random;
         let descriptor = Descriptor {
             id: CollectionId::random(random),

@@ -296,6 +296,7 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let sign_us = shard.signing.sign_due(shard)?;
     let rotate_us = shard.tables.rotate_due(shard)?;
     shard.purges.purge_agreed(shard)?;
+    let delete_us = shard.delete_departed()?;
     let remove_us = shard.removals_due();
     let erase_us = shard.erasure.continue_erasure(shard)?;
     shard.sealer.make_due_restart_point(shard)?;
@@ -303,7 +304,7 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let purge_us = shard.purges.purge_due(shard)?;
     let expire_us = shard.sessions.expire_due(&shard.env);
     let due_us = [seal_us, sign_us, rotate_us, remove_us, erase_us, render_us, purge_us, expire_us];
-    Ok(due_us.into_iter().flatten().min())
+    Ok(due_us.into_iter().chain([delete_us]).flatten().min())
 }
 
 /// For durability `interval`: syncs the log at most `interval` after a write, and sleeps while

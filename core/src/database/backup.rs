@@ -59,6 +59,11 @@ impl Database {
     pub fn backup_and_keep(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
         self.check_writable()?;
         self.check_outside(dir)?;
+        if self.shard.current().groups().is_some()
+            && let Some(others) = self.other_groups()
+        {
+            return others.backup(dir, keep);
+        }
         self.check_one_group("backed up")?;
         let env = &self.shard.env;
         let check = |found| check_own(found, env.database_id, dir);
@@ -74,6 +79,12 @@ impl Database {
             None => self.shard.cut_everywhere()?,
             Some(leader) => self.shard.cut_at(leader.end_blocks()?)?,
         };
+        if cut.state.groups().is_some() {
+            return Err(Error::new(
+                Code::Unavailable,
+                "the cluster has got further groups; try again",
+            ));
+        }
         if let Some(id) = before.collections.keys().find(|id| !cut.ends.contains_key(id)) {
             return Err(newer(dir, format!("collection {id} is missing")));
         }
@@ -177,7 +188,7 @@ pub(super) fn check_own(
     }
 }
 
-fn newer(dir: &Path, what: String) -> Error {
+pub(super) fn newer(dir: &Path, what: String) -> Error {
     let detail = format!("the backup in {} does not match this database: {what}", dir.display());
     Error::new(Code::IntegrityViolation, detail)
 }

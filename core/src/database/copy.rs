@@ -147,8 +147,12 @@ impl Copy {
     pub fn take_note(&self, id: CollectionId, from: &Path) -> Result<()> {
         let path = from.join("checkpoint");
         let note = read_found(&*self.vfs, &path, NOTE_BYTES_MAX)?;
-        let Some(bytes) = note else { return Ok(()) };
-        replace_file(&*self.vfs, &self.folder(id).join("checkpoint"), &bytes)
+        note.map_or(Ok(()), |note| self.put_note(id, &note))
+    }
+
+    /// Stores the last signed checkpoint of a collection.
+    pub fn put_note(&self, id: CollectionId, note: &[u8]) -> Result<()> {
+        replace_file(&*self.vfs, &self.folder(id).join("checkpoint"), note)
     }
 
     /// The folder that holds a collection's checkpoint, for use as `from` in `take_note`.

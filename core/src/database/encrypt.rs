@@ -141,7 +141,6 @@ impl Database {
     /// open with any earlier key. Copies of the folder from before, such as backups, keep the earlier master key.
     pub fn rotate_master_key(&self, master: MasterKey) -> Result<EncryptionStatus> {
         let encryption = self.encryption_layer()?;
-        self.check_one_group("given another master key")?;
         let now = Timestamp::from_micros(self.shard.env.host.clock.wall_us());
         encryption.rotate(&self.shard.env.dir, master, now)?;
         self.encryption()

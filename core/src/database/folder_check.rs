@@ -32,7 +32,8 @@ impl Database {
         {
             report.faults.push(Fault { collection: None, ..of_error("", &path, error)? });
         }
-        for view in state.collections.values().filter(|view| view.core.id != state.system) {
+        let own = state.collections.values().filter(|view| view.descriptor.status.is_own());
+        for view in own.filter(|view| view.core.id != state.system) {
             let path = view.core.dir.join("metadata.toml");
             let text = metadata_toml(&view.descriptor);
             self.verify_rendered(&path, &text, Some(view), report)?;
@@ -132,7 +133,7 @@ impl Database {
         };
         for entry in entries {
             let is_collection = state.collections.keys().any(|id| id.folder() == entry.name);
-            let is_group = entry.name == GROUPS && !self.groups.open().is_empty();
+            let is_group = entry.name == GROUPS && !self.shard.sealer.lock().groups.is_empty();
             if is_collection || is_group || known.contains(&entry.name.as_str()) {
                 continue;
             }

@@ -5,12 +5,14 @@
 //! the group of its collection. Names of collections are unique over all groups. All groups share memory and worker threads.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use crate::collection::SYSTEM_NAME;
 use crate::database::background::Crew;
 use crate::database::claim_check::Claims;
+use crate::database::others::OtherGroups;
+use crate::database::recovery::SHARD;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
 use crate::error::{Code, Error, Result};
@@ -21,6 +23,11 @@ use crate::shard::restart::{PartOf, RestartPoint};
 /// The folder with the folders of the other groups.
 pub(super) const GROUPS: &str = "groups";
 
+/// Returns the folder of a group of the database in `dir`.
+pub(crate) fn group_dir(dir: &Path, number: u32) -> PathBuf {
+    dir.join(GROUPS).join(number.to_string())
+}
+
 /// What the groups of a database have in common.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
@@ -30,6 +37,8 @@ pub(super) struct Groups {
     open: Mutex<BTreeMap<u32, Arc<Database>>>,
     /// Held while a collection gets its name, because names are unique over all groups.
     pub(super) naming: Mutex<()>,
+    /// On a node of a cluster: the connection to all groups.
+    pub(super) others: Mutex<Option<Arc<dyn OtherGroups>>>,
 }
 
 /// Group 0, as another group of the same database uses it.
@@ -45,6 +54,13 @@ impl Parent {
     /// The place of group `number`, as its restart point stores it.
     pub fn part(&self, number: u32) -> PartOf {
         PartOf { database_id: self.shard.env.database_id, group: number }
+    }
+
+    /// The number of earlier logs of the system collection of group 0. The other groups of a restored database must not use the
+    /// origins of the original either.
+    pub fn predecessors(&self) -> u64 {
+        let state = self.shard.snapshot();
+        state.collections[&state.system].descriptor.predecessors
     }
 
     /// The signing keys of the database.
@@ -108,6 +124,12 @@ impl Database {
     /// Opens the groups with these numbers, which the restart point names.
     pub(super) fn open_groups(&self, numbers: &[u32]) -> Result<()> {
         for &number in numbers {
+            // A node of a cluster has replicas of only some groups.
+            let restart =
+                RestartPoint::load(&*self.shard.env.host.vfs, &self.group_dir(number), SHARD);
+            if self.shard.is_replica() && restart?.is_none() {
+                continue;
+            }
             let group = self.open_group(number, false)?;
             self.groups.open.lock().insert(number, group);
         }
@@ -115,13 +137,26 @@ impl Database {
     }
 
     fn open_group(&self, number: u32, create: bool) -> Result<Arc<Database>> {
+        Database::open(&self.group_dir(number), &self.group_options(number)?.create(create))
+    }
+
+    /// The folder of another group.
+    #[doc(hidden)]
+    pub fn group_dir(&self, number: u32) -> PathBuf {
+        group_dir(&self.shard.env.dir, number)
+    }
+
+    /// The options for the folder of another group. They do not open it as a node of a cluster.
+    #[doc(hidden)]
+    pub fn group_options(&self, number: u32) -> Result<Options> {
         let no_resources = || {
             let detail =
                 "only a database that was opened with `share_resources` can have several groups";
             Error::new(Code::Unsupported, detail)
         };
         let mut options = self.groups.options.clone().ok_or_else(no_resources)?;
-        options.create = create;
+        options.member = false;
+        options.encrypts = false;
         options.group = number;
         options.guest_server = None;
         options.parent = Some(Parent {
@@ -129,7 +164,7 @@ impl Database {
             keyring: self.keyring.clone(),
             groups: Arc::downgrade(&self.groups),
         });
-        Database::open(&self.shard.env.dir.join(GROUPS).join(number.to_string()), &options)
+        Ok(options)
     }
 
     /// Creates group `number`, which must not be 0, unless it exists. Earlier programs refuse a database with several groups.
@@ -245,8 +280,7 @@ impl Database {
         if others.is_empty() {
             return self.verify_group(options, progress);
         }
-        let claims = Claims::read(options)?;
-        let log_name = claims.origin().and_then(|origin| origin.rsplit('/').next());
+        let log_name = options.claimed_log()?;
         if options.collection.is_some() || log_name.is_some() {
             let is_asked = |group: &&Arc<Database>| {
                 let state = group.shard.snapshot();
@@ -255,7 +289,7 @@ impl Database {
                     None => state
                         .collections
                         .values()
-                        .any(|view| Some(&*view.descriptor.log_name()) == log_name),
+                        .any(|view| Some(view.descriptor.log_name()) == log_name),
                 }
             };
             let group = others.iter().find(is_asked).map_or(self, |group| &**group);
@@ -287,9 +321,20 @@ impl Database {
     }
 }
 
+impl VerifyOptions {
+    /// The name of the log that the checkpoint or the receipt of these options belongs to.
+    #[doc(hidden)]
+    pub fn claimed_log(&self) -> Result<Option<String>> {
+        Ok(Claims::read(self)?
+            .origin()
+            .and_then(|origin| origin.rsplit('/').next())
+            .map(str::to_owned))
+    }
+}
+
 impl VerifyReport {
     /// Adds the report about another group.
-    fn add(&mut self, other: VerifyReport) {
+    pub(crate) fn add(&mut self, other: VerifyReport) {
         self.collections.extend(other.collections);
         self.faults.extend(other.faults);
         self.not_checked.extend(other.not_checked);

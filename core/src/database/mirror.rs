@@ -14,17 +14,20 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Status};
-use crate::database::Options;
-use crate::database::backup::{BackupReport, check_own};
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::database::backup::{BackupReport, check_own, newer};
 use crate::database::copy::{Copy, take_folder};
+use crate::database::keep::Keep;
 use crate::database::restore::{descriptors, erasures_from};
+use crate::database::{Database, Options, states};
 use crate::disk::VfsLock;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::ledger::{Ledger, LedgerOptions, Slot, StoredLeaf};
+use crate::proof::Hash;
 use crate::proof::{Leaf, LeafKind};
 use crate::shard::restart::{Copied, RestartPoint};
+use crate::shard::signed::Signed;
 
 /// A backup folder that grows by verified leaves.
 #[derive(Debug)]
@@ -50,17 +53,44 @@ struct Growing {
     bytes: u64,
 }
 
+/// A collection as a backup has to contain it.
+#[derive(Clone, Debug)]
+pub struct Original {
+    /// Its descriptor.
+    pub descriptor: Descriptor,
+    /// The number of its leaves.
+    pub end_seq: u64,
+    /// The hash of its last block.
+    pub head: Hash,
+    /// If it was dropped, its last signed checkpoint.
+    pub last_note: Option<(Signed, String)>,
+}
+
 impl Mirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
     /// `options` have the master key. Errors are those of [`Database::backup`](crate::database::Database::backup).
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
-        let host = options.host.clone();
-        let check = |found| check_own(found, database_id, dir);
-        let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
-        if let Some(encryption) = host.vfs.encryption() {
+        let mirror = Mirror::take(options.host.clone(), dir, database_id)?;
+        if let Some(encryption) = mirror.host.vfs.encryption() {
             // An earlier call may have begun the folder without a master key.
             encryption.begin(dir, true)?;
         }
+        Ok(mirror)
+    }
+
+    /// Opens a backup of a node of a cluster with several groups. It is encrypted with the keys of the node, like every backup.
+    pub fn of_database(database: &Database, dir: &Path) -> Result<Self> {
+        let env = &database.shard.env;
+        let encryption = env.host.vfs.encryption();
+        encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
+        let mirror = Mirror::take(env.host.clone(), dir, env.database_id)?;
+        encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
+        Ok(mirror)
+    }
+
+    fn take(host: Host, dir: &Path, database_id: CollectionId) -> Result<Self> {
+        let check = |found| check_own(found, database_id, dir);
+        let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
         let copy = Copy::new(&host, dir, LedgerOptions::default().segment_bytes);
         let (dir, growing) = (dir.to_owned(), BTreeMap::new());
         Ok(Mirror { database_id, host, dir, copy, restart, growing, _lock: lock })
@@ -114,6 +144,49 @@ impl Mirror {
 
     /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
     pub fn finish(mut self) -> Result<BackupReport> {
+        let report = self.sync()?;
+        self.store()?;
+        self.finish_encryption()?;
+        Ok(report)
+    }
+
+    /// Like [`Mirror::finish`], for a backup of the state at `time_us`, which consists of `originals`. `described` are those of other
+    /// groups than 0. Keeps the earlier states that `keep` includes.
+    pub fn finish_backup(
+        mut self,
+        originals: &[Original],
+        described: Vec<Descriptor>,
+        time_us: i64,
+        keep: &Keep,
+    ) -> Result<BackupReport> {
+        let report = self.sync()?;
+        let mut ends = self.restart.collections.clone();
+        for Original { descriptor, end_seq, head, last_note } in originals {
+            let end = ends.remove(&descriptor.id).unwrap_or_default();
+            if (end.end_seq, end.head) != (*end_seq, *head) {
+                return Err(newer(
+                    &self.dir,
+                    format!("the log of {} was rolled back or rewritten", descriptor.name),
+                ));
+            }
+            if let Some((signed, text)) = last_note {
+                if self.restart.signed.insert(descriptor.id, *signed) != Some(*signed) {
+                    self.copy.put_note(descriptor.id, text.as_bytes())?;
+                }
+            }
+        }
+        if let Some(id) = ends.keys().next() {
+            return Err(newer(&self.dir, format!("collection {id} is missing")));
+        }
+        (self.restart.described, self.restart.last_time_us) = (described, time_us);
+        self.store()?;
+        states::add(&*self.host.vfs, &self.dir, self.database_id, &self.restart, keep)?;
+        self.finish_encryption()?;
+        Ok(report)
+    }
+
+    /// Makes the new blocks durable, and enters them in the restart point without storing it.
+    fn sync(&mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
         for (id, growing) in &self.growing {
             let before = self.restart.collections.get(id).copied().unwrap_or_default();
@@ -135,21 +208,31 @@ impl Mirror {
         report.records = ends.clone().map(|end| end.records).sum();
         self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
         (self.restart.clean, self.restart.copied) = (true, Some(Copied::Backup));
+        Ok(report)
+    }
+
+    /// Stores the restart point, and removes the documents that were erased or purged.
+    fn store(&mut self) -> Result<()> {
         self.copy.store(&self.restart, self.database_id)?;
         self.erase()?;
-        self.purge()?;
+        self.purge()
+    }
+
+    fn finish_encryption(&self) -> Result<()> {
         if let Some(encryption) = self.host.vfs.encryption() {
             encryption.encrypt_files(&self.dir, &mut |_| Ok(()))?;
             encryption.finish(&self.dir)?;
         }
-        Ok(report)
+        Ok(())
     }
 
     /// Removes the documents of purged collections. A restore would not return them either.
     fn purge(&self) -> Result<()> {
         let ends = &self.restart.collections;
         let system = self.copy.ledger(self.database_id, ends[&self.database_id]);
-        for (id, descriptor) in descriptors(&system, u64::MAX)? {
+        let mut descriptors = descriptors(&system, u64::MAX)?;
+        self.restart.describe(&mut descriptors);
+        for (id, descriptor) in descriptors {
             if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged) {
                 self.copy.purge(id, *end)?;
             }

@@ -35,6 +35,7 @@ pub mod mirror;
 pub mod model;
 pub mod opening;
 mod options;
+pub mod others;
 mod outside;
 mod pending_check;
 pub mod proofs;
@@ -65,6 +66,8 @@ use crate::shard::environment::Durability;
 use crate::transaction::LockManager;
 
 pub use background::Workers;
+#[cfg(feature = "cluster")]
+pub(crate) use groups::group_dir;
 use groups::{Groups, Parent};
 pub use keyring::{KeyPair, KeySource, Keyring};
 pub use opening::RecoveryReport;

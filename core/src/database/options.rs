@@ -225,7 +225,7 @@ impl Options {
         self
     }
 
-    /// The number of the Raft group that the folder belongs to (default 0). Servers have only this group so far.
+    /// The number of the Raft group that the folder belongs to (default 0).
     #[doc(hidden)]
     #[cfg(feature = "cluster")]
     pub fn of_group(mut self, group: u32) -> Self {

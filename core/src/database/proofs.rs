@@ -220,8 +220,7 @@ impl Database {
         loop {
             // The previous holder of `proof_turn` may already have signed this leaf.
             let state = self.shard.snapshot();
-            let now = state.live(core.id).cloned();
-            let now = now.ok_or_else(|| crate::shard::state::collection_not_found(name))?;
+            let now = state.view_of(core, name)?.clone();
             if let Some(note) = newest(&now)? {
                 return Ok((now, note));
             }

@@ -1,6 +1,7 @@
 //! Opens a database: builds a running shard from the files. Each step depends only on the steps
 //! before it. Nothing is repaired silently; the report lists everything that was removed.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use crate::collection::{CollectionId, Descriptor, Settings, Status};
 use crate::database::Options;
 use crate::database::background::Crew;
 use crate::database::folder_lock::{is_locked, missing, sync_name, wait_for_lock};
-use crate::database::groups::{check_part, crew_for, system_name};
+use crate::database::groups::{Parent, check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
@@ -117,10 +118,12 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         Some(_) => shard.sealer.statistics.remove(&shard.env)?,
         None => shard.sealer.statistics.load(&shard.env)?,
     }
-    shard.register(vec![system_descriptor(database_id, part)])?;
+    let predecessors = options.parent.as_ref().map_or(0, Parent::predecessors);
+    shard.register(vec![Descriptor { predecessors, ..system_descriptor(database_id, part) }])?;
     let mut descriptors = registry(&shard).map_err(missing_is_corrupt)?;
+    restart.describe(&mut descriptors);
     if restart.copied.is_some() {
-        for descriptor in &mut descriptors {
+        for descriptor in descriptors.values_mut() {
             let position = restart.collections.get(&descriptor.id);
             descriptor.cut_indexes(position.map_or(0, |position| position.end_seq));
             if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
@@ -129,7 +132,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             }
         }
     }
-    shard.register(descriptors)?;
+    shard.register(descriptors.into_values().collect())?;
+    shard.register_directory()?;
     if options.member {
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });
@@ -154,6 +158,14 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let (env, last_commit_us) = (&shard.env, shard.snapshot().last_time_us);
     env.keys.continue_after(last_commit_us);
     shard.opening.end();
+    shard.postpone_departed();
+    if env.read_only && shard.current().groups().is_some() {
+        report.warnings.push(
+            "the cluster of this node has several groups, and its folder shows only the collections of group 0: connect to a \
+             running node for the others"
+                .to_owned(),
+        );
+    }
     report.note_clock(env.host.clock.wall_us(), last_commit_us);
     report.warn(env.read_only, last_commit_us);
     report.warn_of_damage(&env.pool.damages().list());
@@ -255,7 +267,8 @@ fn create(
         let mark = dir.join(COPYING);
         vfs.unlink(&mark).during("remove", &mark)?;
     }
-    if let Some(encryption) = vfs.encryption() {
+    // All groups use the keys of the database.
+    if let Some(encryption) = vfs.encryption().filter(|_| part_of.is_none()) {
         encryption.begin(dir, false)?;
     }
     make_folders(vfs, dir, &FOLDERS)?;
@@ -328,13 +341,14 @@ fn missing_is_corrupt(error: Error) -> Error {
 }
 
 /// The descriptors in the sealed part of the system collection.
-fn registry(shard: &Shard) -> Result<Vec<Descriptor>> {
+fn registry(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>> {
     let state = shard.snapshot();
     let view = &state.collections[&state.system];
-    let mut descriptors = Vec::new();
+    let mut descriptors = BTreeMap::new();
     for leaf in view.scan(&KeyRange::prefix(b"collection/")) {
         if let Slot::Live { body, .. } = leaf?.slot {
-            descriptors.push(Descriptor::from_document(&Document::from_canonical(body)?)?);
+            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+            descriptors.insert(descriptor.id, descriptor);
         }
     }
     Ok(descriptors)

@@ -162,11 +162,13 @@ impl Options {
         let ledger = |id: &CollectionId| {
             source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
         };
-        let newest = descriptors(&ledger(&database_id), u64::MAX)?;
-        let descriptors = match (time, promised.collections.get(&database_id)) {
+        let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
+        whole.describe(&mut newest);
+        let mut descriptors = match (time, promised.collections.get(&database_id)) {
             (Some(_), Some(system)) => descriptors(&ledger(&database_id), system.end_seq)?,
             _ => newest.clone(),
         };
+        promised.describe(&mut descriptors);
         let is_purged = |descriptors: &BTreeMap<CollectionId, Descriptor>, id: &CollectionId| {
             descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
         };
@@ -236,6 +238,7 @@ impl Options {
         // may have been left out.
         next.last_time_us =
             next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
+        next.described = promised.described;
         next.copied = Some(Copied::Whole { incarnation: self.next_incarnation(&newest) });
         target.store(&next, database_id)?;
         drop((lock, target));

@@ -260,6 +260,8 @@ impl Database {
         let state = self.shard.snapshot();
         let options = run.options;
         let system = &state.collections[&state.system];
+        // A collection that moves is verified by the group in which it is live.
+        let own = || state.collections.values().filter(|view| view.descriptor.status.is_own());
         // `None` if damage hides the earlier logs of a collection with the right name.
         let mut is_asked = |view: &View, origin: &str| -> Result<Option<bool>> {
             match self.had_origin(&run.keys, view, origin) {
@@ -285,7 +287,7 @@ impl Database {
         }
         if let Some(origin) = origin {
             let mut found = None;
-            for view in state.collections.values() {
+            for view in own() {
                 match is_asked(view, origin)? {
                     Some(true) => {
                         found = Some(view);
@@ -307,7 +309,7 @@ impl Database {
         if options.from_block.is_some() {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
-        let mut views: Vec<View> = state.collections.values().cloned().collect();
+        let mut views: Vec<View> = own().cloned().collect();
         views.sort_by(|a, b| (&a.descriptor.name, a.core.id).cmp(&(&b.descriptor.name, b.core.id)));
         Ok(Some(views))
     }

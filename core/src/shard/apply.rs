@@ -14,9 +14,10 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::Ordering;
-use crate::proof::LeafKind;
+use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::core::{CompiledSchema, Core, SealJob};
+use crate::shard::directory::Listing;
 use crate::shard::entry::{Batch, Entry, Part, Seal};
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::lane::Lane;
@@ -75,6 +76,7 @@ impl Shard {
                 Staged::TwoPhase { step, holder } => {
                     ended.extend(self.apply_step(&mut state, step, holder)?);
                 }
+                Staged::Answers(answers) => state.requests.merge(&answers),
                 Staged::Signed(all) => {
                     apply_signed(&mut state, &all, self.opening.is_running())?;
                 }
@@ -157,17 +159,21 @@ impl Shard {
         let memtable = tables.memtables().first().expect("a set begins with a memtable");
         let indexes = core.indexes.load();
         let now_us = self.env.host.clock.monotonic_us();
-        let mut changes_erasures = false;
+        let (mut changes_erasures, mut has_erased) = (false, false);
         for slot in &part.slots {
             changes_erasures |= slot.kind == LeafKind::Erasure;
             progress.body_bytes += slot.body_len() as u64;
-            if slot.kind == LeafKind::Record && slot.key(payload).is_some() {
+            if slot.kind == LeafKind::Record {
+                has_erased |= slot.is_erased();
                 let is_new = slot.revision(payload) == 1;
                 progress.records += 1;
                 progress.keys += u64::from(is_new);
                 // It can follow an erased revision.
                 changes_erasures |= !is_new;
             }
+        }
+        if has_erased {
+            hide_erased(&core, &part);
         }
         if changes_erasures {
             self.apply_erasures(&core, &part, payload)?;
@@ -262,14 +268,17 @@ impl Shard {
         Ok(())
     }
 
-    /// Applies the collection descriptors among the records of the system collection.
+    /// Applies the collection descriptors and the records of the directory among the records of the system collection.
     fn apply_descriptors(&self, state: &mut ShardState, part: &PendingPart) -> Result<()> {
-        for slot in &part.part.slots {
-            let is_descriptor = slot.kind == LeafKind::Record
-                && slot.key(&part.payload).is_some_and(Descriptor::is_key);
-            if is_descriptor {
-                let body = Document::from_canonical(slot.body_bytes(&part.payload))?;
-                self.apply_descriptor(state, Descriptor::from_document(&body)?)?;
+        for (slot, seq) in part.part.slots.iter().zip(part.part.first_seq..) {
+            let key = slot.key(&part.payload).filter(|_| slot.kind == LeafKind::Record);
+            let body = || Document::from_canonical(slot.body_bytes(&part.payload));
+            match key {
+                Some(key) if Descriptor::is_key(key) => {
+                    self.apply_descriptor(state, Descriptor::from_document(&body()?)?)?;
+                }
+                Some(key) if Listing::is_key(key) => state.apply_listing(seq, key, &body()?)?,
+                _ => {}
             }
         }
         Ok(())
@@ -283,6 +292,13 @@ impl Shard {
         descriptor: Descriptor,
     ) -> Result<()> {
         let (id, status) = (descriptor.id, descriptor.status);
+        self.note_departed(id, (status == Status::Moved).then_some(state.applied));
+        if status == Status::Moved
+            && state.collections.get(&id).is_none()
+            && !self.opening.expects(id)
+        {
+            return Ok(());
+        }
         let descriptor = Arc::new(descriptor);
         let before = state.collections.get(&id).map(|view| view.descriptor.status);
         self.purges.note_dropped(before == Some(Status::Dropped), status == Status::Dropped);
@@ -296,7 +312,8 @@ impl Shard {
         self.expiring.note(had_expiring, expires(&descriptor));
         match state.collections.get_mut(&id) {
             Some(view) => {
-                if view.descriptor.name != descriptor.name || status != Status::Live {
+                if state.names.get(&view.descriptor.name) == Some(&id) {
+                    // A newer collection can have the name, for example when a dropped one is purged.
                     state.names.remove(&view.descriptor.name);
                 }
                 view.core.ledger.set_compression(descriptor.settings.compression);
@@ -337,7 +354,10 @@ impl Shard {
             }
         }
         if let Some(view) = state.collections.get(&id) {
-            view.core.dropped.store(status != Status::Live, Ordering::Release);
+            // Readers that have begun can finish while a collection leaves.
+            let has_ended = matches!(status, Status::Dropped | Status::Purged | Status::Moved);
+            view.core.moved.store(status == Status::Moved, Ordering::Release);
+            view.core.dropped.store(has_ended, Ordering::Release);
         }
         if status == Status::Live {
             state.names.insert(descriptor.name.clone(), id);
@@ -345,6 +365,7 @@ impl Shard {
         if let Some(view) = state.collections.get(&id) {
             self.tables.queue_builds(&self.env, &view.core, &descriptor);
         }
+        // This also wakes the thread that deletes a collection that has moved.
         self.rendering.note_stale(&self.env, id);
         Ok(())
     }
@@ -368,6 +389,14 @@ impl Shard {
         core.indexes.store(Arc::new(next));
         Ok(())
     }
+}
+
+/// Hides the records of a part that arrive from another group without their documents. Their block then gets only their
+/// commitments. The leaves that have erased them arrive later.
+#[cold]
+fn hide_erased(core: &Core, part: &Part) {
+    let erased = part.slots.iter().zip(part.first_seq..).filter(|(slot, _)| slot.is_erased());
+    core.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
 }
 
 /// Compiles the schema of a new descriptor if it differs from the previous one.
@@ -395,7 +424,8 @@ fn index_part(indexes: &[Arc<Index>], part: &mut Part, payload: &bytes::Bytes) -
     let computed = std::mem::take(&mut part.index_keys);
     let keys_of = |at: usize| computed.get(at).and_then(Option::as_ref);
     let records = part.slots.iter().zip(part.first_seq..).enumerate();
-    let records = records.filter(|(_, (slot, _))| slot.kind == LeafKind::Record);
+    let records =
+        records.filter(|(_, (slot, _))| slot.kind == LeafKind::Record && !slot.is_erased());
     for (_, (slot, seq)) in records.clone().filter(|(at, _)| keys_of(*at).is_none()) {
         enter_recovered(&into, seq, &slot.body_bytes(payload))?;
     }

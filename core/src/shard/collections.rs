@@ -34,6 +34,11 @@ impl Collections {
         self.0.insert(id, Arc::new(view));
     }
 
+    /// Removes a collection.
+    pub fn remove(&mut self, id: &CollectionId) {
+        self.0.remove(id);
+    }
+
     /// Iterates over the ids, in no particular order.
     pub fn keys(&self) -> impl Iterator<Item = &CollectionId> {
         self.0.keys()

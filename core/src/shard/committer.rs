@@ -23,6 +23,7 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::log::LogWriter;
 use crate::shard::Shard;
+use crate::shard::carried::Carried;
 use crate::shard::entry::Proposal;
 use crate::shard::environment::Durability;
 use crate::shard::epoch::{OwnEpoch, Permit};
@@ -53,6 +54,8 @@ pub enum Work {
     TwoPhase(Request),
     /// Log these checkpoints before they are signed.
     Sign(Vec<(CollectionId, Signed)>),
+    /// Log these entries with the times that they already have.
+    Carry(Carried),
 }
 
 impl Work {
@@ -69,6 +72,7 @@ impl Work {
             Work::Rotate(_) => 128,
             Work::TwoPhase(request) => request.bytes(),
             Work::Sign(all) => 64 * all.len(),
+            Work::Carry(carried) => carried.bytes(),
         }
     }
 }

@@ -160,6 +160,8 @@ pub struct Core {
     pub memtable_since_us: AtomicU64,
     /// Whether the collection was dropped. Readers check this and stop.
     pub dropped: AtomicBool,
+    /// Whether the reason is that the collection has moved to another group.
+    pub(super) moved: AtomicBool,
     /// Whether the tables were purged. Changed only under the lock of `table_work`.
     pub purged: AtomicBool,
     /// Why some keys are unknown. The collection then accepts no writes, and only answers for which all known keys are
@@ -234,6 +236,7 @@ impl Core {
             memtable_counted: AtomicU64::new(0),
             memtable_since_us: AtomicU64::new(0),
             dropped: AtomicBool::new(false),
+            moved: AtomicBool::new(false),
             purged: AtomicBool::new(false),
             lost_keys: OnceLock::new(),
             are_tiles_rebuilt: AtomicBool::new(false),
@@ -267,6 +270,11 @@ impl Core {
             }
             checked => checked,
         }
+    }
+
+    /// Whether the collection has moved to another group. If it comes back, it gets a new [`Core`].
+    pub fn has_moved(&self) -> bool {
+        self.moved.load(Ordering::Acquire)
     }
 
     /// Notes that damage hides some keys.

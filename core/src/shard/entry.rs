@@ -10,6 +10,7 @@
 //!   zero.
 //! - 7, signed checkpoints: see `signed.rs`.
 //! - 8, a batch with an erasure: the same as kind 1. Versions that do not know erasures refuse it.
+//! - 9, results of requests that move here with a collection: see `Requests` in `requests.rs`.
 
 mod batch;
 mod batch_builder;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 
 use crate::collection::CollectionId;
 use crate::error::Result;
+use crate::shard::requests::Requests;
 use crate::shard::signed::{self, Signed};
 use crate::shard::two_phase::{self, Step};
 
@@ -38,6 +40,7 @@ const TAG_SEAL: u8 = 2;
 /// Kinds 3 to 6 are defined in `two_phase/step.rs`.
 pub(super) const TAG_SIGNED: u8 = 7;
 const TAG_ERASING: u8 = 8;
+pub(super) const TAG_ANSWERS: u8 = 9;
 
 /// A log entry.
 #[derive(Debug)]
@@ -50,6 +53,8 @@ pub enum Entry {
     TwoPhase(Step),
     /// Checkpoints that are about to be signed.
     Signed(Vec<(CollectionId, Signed)>),
+    /// Stored results of requests that another group has executed.
+    Answers(Requests),
 }
 
 /// Whether an entry orders that records are erased.
@@ -69,6 +74,7 @@ pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<Entry> {
         TAG_BATCH | TAG_ERASING => Entry::Batch(decode_batch(payload.clone(), txn)?),
         TAG_SEAL => Entry::Seals(seal::decode_seals(&mut reader)?),
         TAG_SIGNED => Entry::Signed(signed::decode_signed(&mut reader)?),
+        TAG_ANSWERS => Entry::Answers(reader.get()?),
         tag if two_phase::is_tag(tag) => Entry::TwoPhase(Step::decode(payload.clone())?),
         tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
     };

@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::{CollectionId, Descriptor};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::sync::Mutex;
@@ -53,7 +53,7 @@ pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bo
     for slot in records.flat_map(|part| &part.slots) {
         if slot.key(payload).is_some_and(Descriptor::is_key) {
             let body = Document::from_canonical(slot.body_bytes(payload))?;
-            if Descriptor::from_document(&body)?.status == Status::Purged {
+            if Descriptor::from_document(&body)?.status.is_emptied() {
                 return Ok(true);
             }
         }

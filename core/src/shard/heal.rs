@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Status};
+use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -73,7 +73,7 @@ impl Heals {
         for (id, needs) in waiting {
             let state = shard.snapshot();
             let view = state.collections.get(&id);
-            let view = view.filter(|view| view.descriptor.status != Status::Purged);
+            let view = view.filter(|view| !view.descriptor.status.is_emptied());
             let healed = match view {
                 Some(view) => self.heal(shard, view, needs, cancel),
                 None => Ok(true),
@@ -100,7 +100,7 @@ impl Heals {
                 state.collections.values().find(|view| damage.file.starts_with(&view.core.dir));
             let Some(view) = owner else { continue };
             let core = &view.core;
-            if view.descriptor.status == Status::Purged {
+            if view.descriptor.status.is_emptied() {
                 // Its files were deleted while they were read.
                 shard.env.pool.damages().forget(|file| file == damage.file);
             } else if is_derived(core, &damage.file) {

@@ -17,7 +17,7 @@ use crate::shard::Shard;
 use crate::shard::acts::Act;
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
-use crate::shard::restart::Copied;
+use crate::shard::restart::{Copied, RestartPoint};
 use crate::shard::state::{ShardState, View};
 
 /// Maximum number of collections whose new incarnation is logged by one entry.
@@ -96,6 +96,7 @@ impl Shard {
         let mut next = restart.clone();
         next.copied = None;
         next.lost_erasures.clear();
+        next.described.clear();
         next.store(
             &*self.env.host.vfs,
             &self.env.dir,
@@ -108,8 +109,14 @@ impl Shard {
 
     fn record_all_incarnations(&self, incarnation: u64) -> Result<()> {
         let act = self.begin_act()?;
-        let lost = self.sealer.lock().lost_erasures.clone();
+        self.retire_groups(&act)?;
+        let RestartPoint { lost_erasures: lost, described, .. } = self.restart_point();
         let state = self.snapshot();
+        // The live ones are recorded with their new incarnation.
+        let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
+        for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
+            self.record_act(&act, &view.descriptor, None)?;
+        }
         let mut due: Vec<&View> = state
             .collections
             .values()

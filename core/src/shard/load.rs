@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Descriptor, IndexDescriptor, Status};
+use crate::collection::{CollectionId, Descriptor, IndexDescriptor};
 use crate::disk::DirEntry;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
@@ -128,7 +128,7 @@ impl Opening {
             false => cut(&shard.env, core)?,
         };
         let manifest = without_dropped(&shard.env, core, descriptor, manifest)?;
-        if descriptor.status == Status::Purged {
+        if descriptor.status.is_emptied() {
             remove_orphans(&shard.env, core, &manifest, &entries)?;
             core.table_work.lock().manifest = manifest;
             return Ok(());
@@ -247,7 +247,7 @@ fn is_outdated(index: &IndexDescriptor, manifest: &Manifest) -> bool {
 /// Whether a collection has an outdated index.
 fn has_outdated_index(descriptor: &Descriptor, manifest: &Manifest) -> bool {
     let mut live = descriptor.indexes.iter().filter(|index| index.is_live());
-    descriptor.status != Status::Purged && live.any(|index| is_outdated(index, manifest))
+    !descriptor.status.is_emptied() && live.any(|index| is_outdated(index, manifest))
 }
 
 /// Fails if the manifest covers records that are not in the ledger.

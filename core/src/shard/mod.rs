@@ -34,11 +34,14 @@ pub mod agreement;
 pub mod apply;
 pub mod backward;
 pub mod builder;
+pub mod carried;
 pub mod collections;
 pub mod committer;
 pub mod context;
 pub mod core;
 pub mod cosigned;
+mod departed;
+pub mod directory;
 pub mod entry;
 pub mod environment;
 pub mod epoch;
@@ -55,6 +58,7 @@ pub mod lane;
 pub mod load;
 pub mod logged;
 pub mod member;
+pub mod moving;
 mod note_file;
 mod opening;
 pub mod operations;
@@ -129,6 +133,7 @@ pub struct Shard {
     expiring: Expiring,
     removals: Removals,
     heals: Heals,
+    departed: departed::Departed,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
@@ -158,6 +163,8 @@ impl Shard {
             names: imbl::OrdMap::new(),
             two_phase: Arc::new(restart.two_phase.clone()),
             requests: restart.requests.clone(),
+            directory: None,
+            is_part: restart.part_of.is_some() && restart.member.is_some(),
         });
         let two_phase = Machinery::default();
         let trail = restart.member.as_ref().map(|member| Trail::new(member, restart.applied));
@@ -179,6 +186,7 @@ impl Shard {
             erasure: Erasure::default(),
             removals: Removals::default(),
             heals: Heals::default(),
+            departed: departed::Departed::default(),
             rendering: Rendering::default(),
             opening,
             admin: Mutex::new(()),

@@ -52,6 +52,11 @@ impl Opening {
         (position, self.signed.lock().remove(&id))
     }
 
+    /// Whether the restart point names a collection that is not registered yet.
+    pub fn expects(&self, id: CollectionId) -> bool {
+        self.ledgers.lock().contains_key(&id)
+    }
+
     /// Returns the first erasure leaf of a collection whose documents may still be in files, as far as leaves of the
     /// ledger are concerned. The log has all later ones.
     pub fn removed_seq(&self, id: CollectionId) -> u64 {

@@ -43,7 +43,9 @@ impl PendingPart {
 
     fn leaf(&self, position: usize, commitment: Hash) -> PendingLeaf<'_> {
         let txn = self.txn.as_ref().map(|txn| txn.as_slice());
-        self.part.slots[position].leaf(&self.payload, self.time_us, txn, commitment)
+        let slot = &self.part.slots[position];
+        let commitment = slot.erased_commitment(&self.payload).unwrap_or(commitment);
+        slot.leaf(&self.payload, self.time_us, txn, commitment)
     }
 
     fn stored(&self, seq: u64) -> StoredLeaf {
@@ -63,7 +65,10 @@ impl PendingPart {
             actor: leaf.actor.map(str::to_owned),
             commit_alg: COMMITMENT_SHA256,
             body_len: leaf.body.len() as u64,
-            slot: LedgerSlot::Live { salt: leaf.salt, body: slot.body_bytes(&self.payload) },
+            slot: match slot.erased_commitment(&self.payload) {
+                None => LedgerSlot::Live { salt: leaf.salt, body: slot.body_bytes(&self.payload) },
+                Some(commitment) => LedgerSlot::Erased(commitment),
+            },
         }
     }
 }

@@ -168,6 +168,15 @@ impl Purges {
         )?;
         *restart = next;
         drop(restart);
+        self.purge_tables(shard, &core)?;
+        erased.map_err(|error| {
+            error.note("the collection was dropped, but documents in this file were not deleted")
+        })
+    }
+
+    /// Deletes the tables and memtables of a collection.
+    pub(super) fn purge_tables(&self, shard: &Shard, core: &Core) -> Result<()> {
+        core.make_folder(&shard.env)?;
 
         let mut work = core.table_work.lock();
         // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
@@ -177,7 +186,7 @@ impl Purges {
             next_number: work.manifest.next_number,
             ..Manifest::default()
         };
-        manifest.store(&shard.env.host.vfs, &core.dir, id.0)?;
+        manifest.store(&shard.env.host.vfs, &core.dir, core.id.0)?;
         work.manifest = manifest;
         let sets = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
         let mut old = vec![sets(&core.files, core.tables.load_full())];
@@ -195,10 +204,7 @@ impl Purges {
         shard.env.lend_memory();
         core.memtable_since_us.store(0, Ordering::Relaxed);
         drop((work, units));
-        delete_tables(shard, &core, old)?;
-        erased.map_err(|error| {
-            error.note("the collection was dropped, but documents in this file were not deleted")
-        })
+        delete_tables(shard, core, old)
     }
 
     /// Completes purges that a crash has interrupted, and removes the documents from the log.

@@ -217,7 +217,7 @@ impl Opening {
         let old = old.unwrap_or_default();
         shard.sealer.cover_at_opening(&shard.env, core)?;
         let end_seq = core.ledger.position().end_seq;
-        if descriptor.status == Status::Purged {
+        if descriptor.status.is_emptied() {
             let manifest = Manifest { watermark_seq: end_seq, ..Manifest::default() };
             return core.store_manifest(&shard.env, &manifest);
         }
@@ -408,7 +408,7 @@ pub(super) fn has_lost_tables(env: &Environment, core: &Core, descriptor: &Descr
     let indexes = descriptor.indexes.iter().filter(|index| index.is_live()).count() as u64;
     let entries = core.ledger.position().records.saturating_mul(1 + indexes);
     !env.read_only
-        && descriptor.status != Status::Purged
+        && !descriptor.status.is_emptied()
         && entries.saturating_mul(ENTRY_BYTES_MIN) > env.tuning.memtable_bytes_max()
 }
 

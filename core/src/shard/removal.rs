@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Status};
+use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -251,7 +251,7 @@ impl Shard {
     fn remove_documents(&self, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
         let state = self.snapshot();
         let view = state.collections.get(&id);
-        let Some(view) = view.filter(|view| view.descriptor.status != Status::Purged) else {
+        let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
             return Ok(Removed::Nothing);
         };
         let core = &view.core;

@@ -176,6 +176,30 @@ impl Requests {
         self.answers.insert(lane, answer);
     }
 
+    /// Returns the results of the requests that wrote to a collection, without their records in other collections.
+    pub(super) fn about(&self, collection: CollectionId) -> Requests {
+        let mut found = Requests::default();
+        for (lane, answer) in self.iter() {
+            if let Some(part) = answer.parts.iter().find(|(id, ..)| *id == collection) {
+                found.insert(*lane, Answer { parts: Arc::new([*part]), ..answer.clone() });
+            }
+        }
+        found
+    }
+
+    /// Adds the results of another group. A transaction may have written to both groups.
+    pub(super) fn merge(&mut self, others: &Requests) {
+        for (lane, answer) in others.iter() {
+            let own = self
+                .answers
+                .get(lane)
+                .filter(|own| (own.number, own.txn) == (answer.number, answer.txn));
+            let own = own.into_iter().flat_map(|own| own.parts.iter());
+            let parts = own.filter(|part| !answer.parts.contains(part)).chain(&*answer.parts);
+            self.insert(*lane, Answer { parts: parts.copied().collect(), ..answer.clone() });
+        }
+    }
+
     /// Returns all results, in the order in which they expire.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8; 16], &Answer)> {
         self.by_end.iter().filter_map(|(_, lane)| Some((lane, self.answers.get(lane)?)))
@@ -291,6 +315,16 @@ impl Shard {
             return Ok(Some(answer.clone()));
         };
         let state = self.after_end_of(&BTreeSet::from([txn]), self.patience_end_us())?;
+        Ok(state.requests.find(mark)?.cloned())
+    }
+
+    /// Like [`Shard::answer_to`], but first waits for undecided transactions of the request.
+    pub fn final_answer_to(&self, mark: &Mark) -> Result<Option<Answer>> {
+        let state = self.snapshot();
+        let prepared = state.two_phase.prepared().into_iter();
+        let own = prepared.filter(|it| it.request.is_some_and(|known| known.lane == mark.lane));
+        let own: BTreeSet<TxnId> = own.map(|prepared| prepared.terms.txn).collect();
+        let state = self.after_end_of(&own, self.patience_end_us())?;
         Ok(state.requests.find(mark)?.cloned())
     }
 

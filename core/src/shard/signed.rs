@@ -4,7 +4,7 @@
 //!
 //! Entry: `7, count u16`, then per checkpoint `collection 16, size u64, root 32`, little-endian.
 
-use crate::collection::CollectionId;
+use crate::collection::{CollectionId, Status};
 use crate::disk::fields::{Field, Short, fields};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::shard::entry::{Reader, TAG_SIGNED};
 use crate::shard::environment::Environment;
 use crate::shard::lane::Lane;
 use crate::shard::stage::{Stage, Staged};
-use crate::shard::state::ShardState;
+use crate::shard::state::{ShardState, View};
 
 /// The last checkpoint of a collection that was signed or is about to be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +55,11 @@ pub(super) fn stage_signed(
     env: &Environment,
     lane: &mut Lane,
     stage: &mut Stage,
-    all: Vec<(CollectionId, Signed)>,
+    mut all: Vec<(CollectionId, Signed)>,
 ) -> Result<Result<Committed>> {
+    // A replica may have deleted a collection that has moved meanwhile.
+    let is_here = |view: &View| view.descriptor.status != Status::Moved;
+    all.retain(|(id, _)| lane.state.collections.get(id).is_some_and(is_here));
     for (id, next) in &all {
         let view = lane.state.collections.get(id);
         if let Some(last) = view.and_then(|view| view.signed).filter(|last| !last.admits(next)) {

@@ -216,6 +216,7 @@ impl Signing {
         }
         let mut left: BTreeSet<CollectionId> = state.unsealed().into_iter().collect();
         left.extend(shard.sealer.unsigned.lock().keys());
+        left.retain(|id| state.collections.get(id).is_some_and(|it| it.descriptor.status.is_own()));
         Ok(left.len())
     }
 
@@ -279,7 +280,9 @@ impl Signing {
                 |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
             shard.env.check_not_stopping().inspect_err(later)?;
             shard.sealer.unsigned.lock().remove(id);
-            let Some(view) = state.collections.get(id) else { continue };
+            // Only one group signs the log of a collection that moves.
+            let may_sign = |view: &&View| view.descriptor.status.is_own();
+            let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
             let next = self
                 .next_signed(shard, view)
                 .inspect_err(|_| shard.sealer.note_unsigned(&shard.env, *id))?;

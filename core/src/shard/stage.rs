@@ -15,7 +15,7 @@ use crate::shard::committer::{Committed, Work, no_log};
 use crate::shard::core::{Core, Progress};
 use crate::shard::entry::{Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing};
 use crate::shard::lane::{Journal, Lane};
-use crate::shard::requests::Mark;
+use crate::shard::requests::{Mark, Requests};
 use crate::shard::signed::{Signed, stage_signed};
 use crate::shard::state::View;
 use crate::shard::two_phase::{LockHolder, Step, TwoPhase};
@@ -48,6 +48,8 @@ pub(super) enum Staged {
     },
     /// Checkpoints that are about to be signed.
     Signed(Vec<(CollectionId, Signed)>),
+    /// Stored results of requests that another group has executed.
+    Answers(Requests),
 }
 
 impl Staged {
@@ -58,6 +60,7 @@ impl Staged {
             Entry::Seals(seals) => Staged::Seals { seals, log_end },
             Entry::TwoPhase(step) => Staged::TwoPhase { step, holder: None },
             Entry::Signed(all) => Staged::Signed(all),
+            Entry::Answers(answers) => Staged::Answers(answers),
         }
     }
 
@@ -67,7 +70,7 @@ impl Staged {
             Staged::Batch { batch, .. } => Some(batch.time_us),
             Staged::Seals { seals, .. } => seals.iter().map(|seal| seal.timestamp_us).max(),
             Staged::TwoPhase { step, .. } => Some(step.time_us()),
-            Staged::Signed(_) => None,
+            Staged::Signed(_) | Staged::Answers(_) => None,
         }
     }
 }
@@ -128,7 +131,7 @@ impl Stage {
     }
 
     /// Fails if another call has executed the request since it was looked up.
-    fn check_request(&self, lane: &Lane, mark: &Mark) -> Result<()> {
+    pub fn check_request(&self, lane: &Lane, mark: &Mark) -> Result<()> {
         let is_claimed = self.claimed.iter().any(|known| known.lane == mark.lane);
         match is_claimed || lane.state.requests.find(mark)?.is_some() {
             true => Err(executed()),
@@ -241,6 +244,7 @@ impl Shard {
             }
             Work::TwoPhase(request) => self.stage_request(lane, stage, request),
             Work::Sign(all) => stage_signed(&self.env, lane, stage, all),
+            Work::Carry(carried) => self.stage_carried(lane, stage, carried),
         }
     }
 
@@ -273,17 +277,30 @@ impl Shard {
         stage: &mut Stage,
         proposal: Proposal,
     ) -> Result<Committed> {
+        let (committed, full) = self.stage_batch(lane, stage, proposal, stage.time_us)?;
+        self.stage_seals(lane, stage, &full)?;
+        Ok(committed)
+    }
+
+    /// Stages a batch with the time `time_us`. Also returns the collections whose blocks are full.
+    #[inline]
+    pub(super) fn stage_batch(
+        &self,
+        lane: &mut Lane,
+        stage: &mut Stage,
+        proposal: Proposal,
+        time_us: i64,
+    ) -> Result<(Committed, Vec<CollectionId>)> {
         let bytes = proposal.bytes() as u64;
         let (first_seqs, full) = self.stage_parts(lane, stage, proposal.parts(), bytes);
         let (txn, request) = (proposal.txn(), proposal.request());
-        let batch = proposal.number(stage.time_us, &first_seqs);
+        let batch = proposal.number(time_us, &first_seqs);
         stage.append_named(lane, self.env.shard_number, txn, request, &batch.payload)?;
-        stage.note_time(stage.time_us);
+        stage.note_time(time_us);
         stage.erases |= is_erasing(&batch.payload);
-        let committed = Committed { time_us: stage.time_us, first_seqs };
+        let committed = Committed { time_us, first_seqs };
         stage.entries.push(Staged::Batch { batch, request });
-        self.stage_seals(lane, stage, &full)?;
-        Ok(committed)
+        Ok((committed, full))
     }
 
     /// Assigns sequence numbers. Returns the first one of each part, and the collections whose blocks are full.
@@ -319,7 +336,17 @@ impl Shard {
         stage: &mut Stage,
         ids: &[CollectionId],
     ) -> Result<()> {
-        let time_us = stage.time_us;
+        self.stage_seals_at(lane, stage, ids, stage.time_us)
+    }
+
+    /// [`Shard::stage_seals`] with the time `time_us`.
+    pub(super) fn stage_seals_at(
+        &self,
+        lane: &mut Lane,
+        stage: &mut Stage,
+        ids: &[CollectionId],
+        time_us: i64,
+    ) -> Result<()> {
         let mut seals = Vec::with_capacity(ids.len());
         for id in ids {
             let (core, progress) = stage.collection(lane, *id);

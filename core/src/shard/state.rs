@@ -14,6 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::collections::Collections;
 use crate::shard::core::Core;
+use crate::shard::directory::Directory;
 use crate::shard::epoch::Epoch;
 use crate::shard::requests::Requests;
 use crate::shard::signed::Signed;
@@ -62,6 +63,7 @@ impl View {
     #[inline]
     pub fn check_live(&self) -> Result<()> {
         match self.core.dropped.load(Ordering::Acquire) {
+            true if self.core.has_moved() => Err(elsewhere(&self.descriptor.name)),
             true => Err(collection_not_found(&self.descriptor.name)),
             false => Ok(()),
         }
@@ -87,13 +89,34 @@ pub struct ShardState {
     pub two_phase: Arc<TwoPhase>,
     /// Stored results of requests.
     pub requests: Requests,
+    /// The groups of a cluster, if this is its group 0 and it ever had others.
+    pub directory: Option<Arc<Directory>>,
+    /// Whether this is another group of a cluster than group 0. It does not know which collections exist elsewhere.
+    pub is_part: bool,
 }
 
 impl ShardState {
     /// Returns the live collection with this name.
     pub fn by_name(&self, name: &str) -> Result<&View> {
         let view = self.names.get(name).and_then(|id| self.collections.get(id));
-        view.ok_or_else(|| collection_not_found(name))
+        view.ok_or_else(|| self.missing(name))
+    }
+
+    /// Returns the view of the collection of `core`, whose name is `name`. Fails if it is not live. It also fails if the
+    /// collection has moved away and come back, because `core` then lacks its newest records.
+    #[inline]
+    pub fn view_of(&self, core: &Core, name: &str) -> Result<&View> {
+        let view = self.live(core.id).filter(|view| std::ptr::eq(&*view.core, core));
+        view.ok_or_else(|| if core.has_moved() { elsewhere(name) } else { self.missing(name) })
+    }
+
+    /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the request
+    /// is sent there, and `collection_not_found` otherwise.
+    pub fn missing(&self, name: &str) -> Error {
+        match self.is_part || self.directory.as_ref().is_some_and(|it| it.is_elsewhere(name)) {
+            true => elsewhere(name),
+            false => collection_not_found(name),
+        }
     }
 
     /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only the
@@ -119,6 +142,17 @@ impl ShardState {
     pub fn live(&self, id: CollectionId) -> Option<&View> {
         self.collections.get(&id).filter(|view| view.descriptor.status == Status::Live)
     }
+}
+
+const ELSEWHERE: &str = "is not in this group of the cluster";
+
+fn elsewhere(name: &str) -> Error {
+    Error::new(Code::NotLeader, format!("collection {name:?} {ELSEWHERE}; try again"))
+}
+
+/// Whether a call was refused because another group may have its collection.
+pub fn is_elsewhere(error: &Error) -> bool {
+    error.code() == Code::NotLeader && error.detail().contains(ELSEWHERE)
 }
 
 /// Returns the error `collection_not_found` for `name`.

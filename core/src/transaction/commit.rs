@@ -7,13 +7,15 @@
 //! - It checks that no other transaction has read a range or filter that the writes would change.
 //!   If one has, the commit releases all gates before it waits for that transaction.
 
+use std::sync::Arc;
+
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::suspension;
 use crate::host::sync::RwLockReadGuard;
 use crate::ledger::Slot;
-use crate::shard::committer::Work;
+use crate::shard::committer::{Committed, Work};
 use crate::shard::core::Core;
 use crate::shard::entry::{BatchBuilder, Proposal};
 use crate::shard::requests::Mark;
@@ -47,6 +49,17 @@ pub struct Commit {
 }
 
 impl Commit {
+    /// Takes the writes of a transaction that are `committed`.
+    pub(super) fn of(inner: &mut Inner, committed: Committed) -> Self {
+        let parts = std::mem::take(&mut inner.parts);
+        Commit { time_us: Some(committed.time_us), parts, first_seqs: committed.first_seqs }
+    }
+
+    /// The names of the collections that were written to, in the order in which they are logged.
+    pub fn collections(&self) -> Vec<String> {
+        self.parts.iter().map(|part| part.name.clone()).collect()
+    }
+
     /// The records, in the order in which they were written.
     pub fn records(self) -> Vec<CommittedRecord> {
         let mut records = Vec::new();
@@ -106,29 +119,55 @@ impl Session {
         if inner.parts.is_empty() {
             // The committer checks the permit of all others.
             self.check_permit()?;
+            self.check_places(inner, &self.shard.current())?;
             return Ok(Commit::default());
         }
-        let cores: Vec<_> = inner.parts.iter().map(|part| part.core.clone()).collect();
+        let cores = inner.parts.cores();
+        let gates = self.pass_all(inner, &cores).map_err(moved)?;
+        let proposal = self.encode(inner).named(request);
+        let committed = self.shard.commit(Work::Write(proposal)).map_err(moved)?;
+        drop(gates);
+        Ok(Commit::of(inner, committed))
+    }
+
+    /// Returns the gates of the collections `cores` when nothing is in the way of the writes any more.
+    pub(super) fn pass_all<'c>(
+        &self,
+        inner: &mut Inner,
+        cores: &'c [Arc<Core>],
+    ) -> Result<Vec<RwLockReadGuard<'c, ()>>> {
         let bytes = || {
             let writes = inner.parts.iter().flat_map(|part| &part.writes);
             writes.map(|staged| staged.item.document.as_bytes().len() as u64).sum()
         };
         self.shard.throttle(cores.iter().map(|core| &**core), bytes)?;
-        let gates = loop {
-            match self.pass(inner, &cores)? {
-                Passed::Yes(gates) => break gates,
+        loop {
+            match self.pass(inner, cores)? {
+                Passed::Yes(gates) => return Ok(gates),
                 // This cannot run again from its beginning.
                 Passed::Outdated => suspension::blocking(|| self.renew(inner))?,
             }
-        };
-        let proposal = self.encode(inner).named(request);
-        let committed = self.shard.commit(Work::Write(proposal)).map_err(moved)?;
-        drop(gates);
-        let parts = std::mem::take(&mut inner.parts);
-        Ok(Commit { time_us: Some(committed.time_us), parts, first_seqs: committed.first_seqs })
+        }
     }
 
-    fn encode(&self, inner: &mut Inner) -> Proposal {
+    /// Whether the writes were prepared for the current schemas and indexes. Fails if a collection does not accept them any more.
+    /// The caller holds the gates.
+    pub(super) fn is_current(&self, inner: &Inner) -> Result<bool> {
+        let state = self.shard.snapshot();
+        self.check_places(inner, &state)?;
+        for part in inner.parts.iter() {
+            let view = state.view_of(&part.core, &part.name)?;
+            if !view.descriptor.settings.revisions && part.has_further_revisions() {
+                return Err(no_revisions(&part.name));
+            }
+            if !part.model.is_current(&part.core) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn encode(&self, inner: &mut Inner) -> Proposal {
         let permit = match bug!("permit_after_read") {
             true => self.shard.permit().unwrap_or(self.permit),
             false => self.permit,
@@ -140,20 +179,12 @@ impl Session {
 
     /// Acquires all gates. Waits for transactions that have read a range or filter the writes would
     /// change.
-    fn pass<'c>(&self, inner: &mut Inner, cores: &'c [std::sync::Arc<Core>]) -> Result<Passed<'c>> {
+    fn pass<'c>(&self, inner: &mut Inner, cores: &'c [Arc<Core>]) -> Result<Passed<'c>> {
         let deadline = self.wait_until();
         loop {
             let gates: Vec<_> = cores.iter().map(|core| core.gate.read()).collect();
-            let state = self.shard.snapshot();
-            for part in inner.parts.iter() {
-                let view = state.live(part.core.id);
-                let view = view.ok_or_else(|| collection_not_found(&part.name))?;
-                if !view.descriptor.settings.revisions && part.has_further_revisions() {
-                    return Err(no_revisions(&part.name));
-                }
-                if !part.model.is_current(&part.core) {
-                    return Ok(Passed::Outdated);
-                }
+            if !self.is_current(inner)? {
+                return Ok(Passed::Outdated);
             }
             let blocked = self.blocked(inner)?;
             let Some((name, blocked)) = blocked else { return Ok(Passed::Yes(gates)) };
@@ -174,11 +205,7 @@ impl Session {
                 continue;
             }
             let replaced = self.replaced(part)?;
-            let entering =
-                part.all_newest().map(|one| (one.item.key.as_bytes(), &one.item.document));
-            let leaving = replaced.iter().filter(|_| !bug!("forget_what_leaves"));
-            let leaving = leaving.map(|(key, document)| (*key, document));
-            let writes: Vec<(&[u8], &Document)> = entering.chain(leaving).collect();
+            let writes = part.writes_and(&replaced);
             if let Err(blocked) = inner.owner.check_writes(id, writes.iter().copied()) {
                 return Ok(Some((part.name.clone(), blocked)));
             }
@@ -187,7 +214,7 @@ impl Session {
     }
 
     /// Reads the committed documents that the writes replace, with their keys.
-    fn replaced<'p>(&self, part: &'p Part) -> Result<Vec<(&'p [u8], Document)>> {
+    pub(super) fn replaced<'p>(&self, part: &'p Part) -> Result<Vec<(&'p [u8], Document)>> {
         let mut replaced = Vec::new();
         for staged in &part.writes {
             let Some(seq) = staged.prev_seq else { continue };
@@ -249,7 +276,7 @@ impl Session {
 
 /// Turns `not_leader` into `conflict`: the new leader may have changed what the transaction has
 /// read, so the transaction has to run again.
-fn moved(error: Error) -> Error {
+pub(super) fn moved(error: Error) -> Error {
     match error.code() {
         Code::NotLeader => Error::new(Code::Conflict, error.detail()),
         _ => error,

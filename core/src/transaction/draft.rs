@@ -16,7 +16,7 @@ use crate::shard::Shard;
 use crate::shard::core::Core;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
 use crate::shard::epoch::Permit;
-use crate::shard::state::{View, collection_not_found};
+use crate::shard::state::View;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
 use crate::transaction::locks::{LockManager, Mode, lock_of};
@@ -199,7 +199,7 @@ pub(super) fn admit<'v>(
         && owner.held_count() == count;
     // The locks are held from here on, so the state of these keys cannot change.
     let state = shard.snapshot();
-    let newest = state.live(core.id).ok_or_else(|| collection_not_found(&view.descriptor.name))?;
+    let newest = state.view_of(core, &view.descriptor.name)?;
     if !is_usual {
         return Ok(None);
     }

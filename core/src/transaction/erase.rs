@@ -17,7 +17,7 @@ use crate::shard::core::Core;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::find::encoded;
 use crate::shard::retention::Retention;
-use crate::shard::state::{View, collection_not_found};
+use crate::shard::state::View;
 use crate::table::Entry;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
 use crate::transaction::write::Caller;
@@ -99,7 +99,7 @@ pub fn erase(
     };
     // The locks are held from here on, so the state of these keys cannot change.
     let state = shard.snapshot();
-    let view = state.live(core.id).ok_or_else(|| collection_not_found(&view.descriptor.name))?;
+    let view = state.view_of(core, &view.descriptor.name)?;
     let retention = Retention::of(view, shard.env.times.now_us())?;
     let (found, retained) = find(view, keys, chosen, &retention)?;
     if found.records == 0 {

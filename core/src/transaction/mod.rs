@@ -11,6 +11,7 @@
 
 mod admission;
 mod batches;
+mod branch;
 mod commit;
 mod draft;
 mod duplicates;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::collection::CollectionId;
+use crate::document::Document;
+use crate::host::bugs::bug;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{COMMITMENT_SHA256, LeafKind};
 use crate::shard::core::Core;
@@ -78,6 +80,11 @@ impl Parts {
         self.0.retain(|part| !part.writes.is_empty());
     }
 
+    /// The collections, sorted by id.
+    pub fn cores(&self) -> Vec<Arc<Core>> {
+        self.0.iter().map(|part| part.core.clone()).collect()
+    }
+
     /// Whether no collection was entered.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -131,6 +138,16 @@ impl Part {
     /// The last write to each key, sorted by key.
     pub fn all_newest(&self) -> impl DoubleEndedIterator<Item = &Staged> {
         self.newest.values().map(|at| &self.writes[*at])
+    }
+
+    /// The documents that enter results of scans, followed by the `replaced` ones, which leave them.
+    pub fn writes_and<'p>(
+        &'p self,
+        replaced: &'p [(&'p [u8], Document)],
+    ) -> Vec<(&'p [u8], &'p Document)> {
+        let entering = self.all_newest().map(|one| (one.item.key.as_bytes(), &one.item.document));
+        let leaving = replaced.iter().filter(|_| !bug!("forget_what_leaves"));
+        entering.chain(leaving.map(|(key, document)| (*key, document))).collect()
     }
 
     /// Whether the transaction has written `key`.

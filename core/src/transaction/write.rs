@@ -10,7 +10,7 @@ use crate::shard::core::Core;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::epoch::Permit;
 use crate::shard::requests::Mark;
-use crate::shard::state::{View, collection_not_found};
+use crate::shard::state::View;
 use crate::table::Hit;
 use crate::transaction::admission::{Admission, Admitted};
 use crate::transaction::batches::OnError;
@@ -184,7 +184,7 @@ impl Rule {
         let Ready { model, items: prepared } = ready;
         // The locks are held from here on, so the state of these keys cannot change.
         let state = shard.current();
-        let view = state.live(core.id).ok_or_else(|| collection_not_found(name))?;
+        let view = state.view_of(core, name)?;
         let mut accepted = Accepted::new(core, &items, admitted.distinct)?;
         let mut verdicts = Vec::with_capacity(items.len());
         for (place, (item, prepared)) in items.iter().zip(prepared).enumerate() {

@@ -220,8 +220,7 @@ impl Access {
         }
         let door = Door::of(request.uri().path());
         let from = from_of(request);
-        let is_judged_again = request.extensions().get::<Forwardable>().is_some()
-            && !self.db.database().shard.leads();
+        let is_judged_again = request.extensions().get::<Forwardable>().is_some();
         let given = token_of(request.headers()).map(|token| token.map(str::to_owned));
         let token = given.as_ref().ok().cloned().flatten();
         let found = given.and_then(|token| match token {
@@ -253,6 +252,12 @@ impl Access {
         }
         request.extensions_mut().insert(Caller { guard });
         Ok(())
+    }
+
+    /// Whether a request has a token that this node accepts, or needs none. Records nothing.
+    pub fn knows(&self, headers: &HeaderMap) -> bool {
+        let is_valid = |token: &str| self.authenticate(token).is_ok();
+        !self.is_required() || token_of(headers).is_ok_and(|token| token.is_some_and(is_valid))
     }
 
     /// Whether the sender of an admitted request is known, or the server does not authenticate.

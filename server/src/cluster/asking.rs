@@ -167,6 +167,8 @@ fn error_of(url: &str, status: &Status) -> Error {
         ),
         tonic::Code::InvalidArgument => Error::invalid(status.message()),
         tonic::Code::NotFound => Error::new(Code::NotFound, status.message()),
+        tonic::Code::Aborted => Error::new(Code::Conflict, status.message()),
+        tonic::Code::FailedPrecondition => Error::new(Code::PreconditionFailed, status.message()),
         tonic::Code::Unauthenticated => Error::new(Code::Unauthenticated, status.message()),
         tonic::Code::PermissionDenied => Error::new(Code::PermissionDenied, status.message()),
         _ if std::error::Error::source(status).is_some() => {

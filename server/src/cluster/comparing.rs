@@ -49,7 +49,7 @@ pub async fn compare(
     differing: Differing,
     conditions: Conditions,
 ) {
-    let peers = Peers::new(identity, tls.node.clone());
+    let peers = Peers::new(identity, tls.node.clone()).of_group(database.shard.env.group);
     let clock = database.shard.env.host.clock.clone();
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut known: BTreeMap<u64, (Peer, BTreeMap<_, u64>)> = BTreeMap::new();

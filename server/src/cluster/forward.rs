@@ -26,6 +26,7 @@ use tokio::time::{Duration, sleep};
 use super::origin::{self, Forwarded};
 use super::reading::{self, Wish};
 use super::{Cluster, Leader, agreed};
+use crate::groups::{self, Again, Groups};
 use crate::requests::{Outcome, Protocol, refuse};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
@@ -112,6 +113,7 @@ fn is_of_node(path: &str) -> bool {
 /// response states the newest log entry whose effects it may show.
 pub async fn serve<F: Future<Output = Response<Body>>>(
     cluster: &Cluster,
+    groups: &Groups,
     protocol: Protocol,
     has_tokens: bool,
     mut request: Request<Body>,
@@ -124,16 +126,30 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     if let Some(ended) = cluster.contact.ended() {
         return refuse(protocol, &ended);
     }
+    if groups.exist() {
+        // The future is large, and most clusters have one group.
+        return Box::pin(groups::serve(groups, protocol, request, answer)).await;
+    }
     let mut response = match Wish::of(&request, has_tokens) {
         Ok(Some(wish)) => reading::serve(cluster, protocol, wish, request, answer).await,
-        Ok(None) if request.uri().path() == REMOVE => {
-            removal(cluster, protocol, request, answer).await
-        }
-        Ok(None) => by_leader(cluster, protocol, request, answer).await,
+        Ok(None) => by_root(cluster, protocol, request, answer).await,
         Err(error) => refuse(protocol, &error),
     };
     response.headers_mut().entry(SEEN).or_insert_with(|| cluster.applied().into());
     response
+}
+
+/// Like [`by_leader`] for group 0, whose leader also answers operators.
+pub async fn by_root<F: Future<Output = Response<Body>>>(
+    cluster: &Cluster,
+    protocol: Protocol,
+    request: Request<Body>,
+    answer: impl Fn(Request<Body>) -> F,
+) -> Response<Body> {
+    match request.uri().path() == REMOVE {
+        true => removal(cluster, protocol, request, answer).await,
+        false => by_leader(cluster, protocol, request, answer).await,
+    }
 }
 
 /// Answers `request` with `answer` if this node leads, and forwards it otherwise.
@@ -174,10 +190,11 @@ pub async fn by_leader<F: Future<Output = Response<Body>>>(
             }
         }
         Ok(Leader::Other(_)) if was_forwarded => {
-            refuse(protocol, &Error::new(Code::NotLeader, "another node leads now"))
+            Again::Leader.refuse(protocol, &Error::new(Code::NotLeader, "another node leads now"))
         }
         Ok(Leader::Other(address)) => match forward(cluster, address, request).await {
             Ok(response) => response,
+            Err(error) if error.code() == Code::NotLeader => Again::Leader.refuse(protocol, &error),
             Err(error) => refuse(protocol, &error),
         },
     }
@@ -212,13 +229,8 @@ async fn removal<F: Future<Output = Response<Body>>>(
     }
 }
 
-async fn forward(
-    cluster: &Cluster,
-    mut address: String,
-    request: Request<Body>,
-) -> Result<Response<Body>> {
-    let (mut parts, body) = request.into_parts();
-    // Convert the headers for a new HTTP/2 connection.
+/// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be kept.
+fn prepare(cluster: &Cluster, parts: &mut Parts, body: &Body) -> bool {
     for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING, HOST, TE] {
         parts.headers.remove(name);
     }
@@ -226,12 +238,57 @@ async fn forward(
     if kind.starts_with(b"application/grpc") {
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    origin::sign(cluster.identity, &mut parts);
+    origin::sign(cluster.identity, parts);
     parts.version = Version::HTTP_2;
-    // A body without a length is a stream and cannot be buffered.
+    // A body without a length is a stream.
     let length =
         parts.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let is_short = body.is_end_stream() || length.is_some_and(|bytes: u64| bytes <= HELD_BYTES_MAX);
+    body.is_end_stream() || length.is_some_and(|bytes: u64| bytes <= HELD_BYTES_MAX)
+}
+
+/// Sends a prepared request to the node at `address`. Fails with `not_leader` if the request did not arrive, or if repeating it is harmless.
+async fn send(
+    cluster: &Cluster,
+    address: &str,
+    mut parts: Parts,
+    body: Body,
+    is_short: bool,
+) -> Result<Response<Body>> {
+    let can_repeat = matches!(parts.method, Method::GET | Method::HEAD);
+    parts.uri = uri_at(&parts.uri, address, cluster.tls.clients.load().is_some())?;
+    let forwarding = cluster.forwarding();
+    let (client, place) = forwarding.1.0.take(use_of(&parts, is_short))?;
+    match client.request(Request::from_parts(parts, body)).await {
+        Ok(response) => Ok(response.map(|body| Body::new(Placed::new(body, place)))),
+        Err(error) if error.is_connect() || can_repeat => {
+            Err(Error::new(Code::NotLeader, format!("the node at {address} cannot be reached")))
+        }
+        Err(error) => {
+            let detail =
+                format!("the leader failed; the request may have been carried out: {error}");
+            Err(Error::new(Code::Unavailable, detail))
+        }
+    }
+}
+
+/// Sends a request to the node at `address`. Fails with `not_leader` if it can be sent to another one instead.
+pub async fn forward_once(
+    cluster: &Cluster,
+    address: &str,
+    request: Request<Body>,
+) -> Result<Response<Body>> {
+    let (mut parts, body) = request.into_parts();
+    let is_short = prepare(cluster, &mut parts, &body);
+    send(cluster, address, parts, body, is_short).await
+}
+
+async fn forward(
+    cluster: &Cluster,
+    mut address: String,
+    request: Request<Body>,
+) -> Result<Response<Body>> {
+    let (mut parts, body) = request.into_parts();
+    let is_short = prepare(cluster, &mut parts, &body);
     let (held, mut whole): (Option<Bytes>, Option<Body>) = match is_short {
         true => {
             let bytes = to_bytes(body, HELD_BYTES_MAX as usize).await;
@@ -242,31 +299,21 @@ async fn forward(
         false => (None, Some(body)),
     };
     // Send the request until a leader accepts it.
-    let can_repeat = matches!(parts.method, Method::GET | Method::HEAD);
     for _ in 0..ATTEMPTS_MAX {
         let body = match (&held, whole.take()) {
             (Some(bytes), _) => Body::from(bytes.clone()),
             (None, Some(body)) => body,
             (None, None) => break,
         };
-        parts.uri = uri_at(&parts.uri, &address, cluster.tls.clients.load().is_some())?;
-        let forwarding = cluster.forwarding();
-        let (client, place) = forwarding.1.0.take(use_of(&parts, is_short))?;
-        match client.request(Request::from_parts(parts.clone(), body)).await {
-            Ok(response) => {
-                let mut response = response.map(|body| Body::new(Placed::new(body, place)));
+        match send(cluster, &address, parts.clone(), body, is_short).await {
+            Ok(mut response) => {
                 // Clients that know this address go there directly from now on.
                 let leader = HeaderValue::try_from(&address);
                 response.headers_mut().extend(leader.ok().map(|leader| (LEADER_HEADER, leader)));
                 return Ok(response);
             }
-            // The request did not arrive, or repeating it is harmless.
-            Err(error) if error.is_connect() || can_repeat => {}
-            Err(error) => {
-                let detail =
-                    format!("the leader failed; the request may have been carried out: {error}");
-                return Err(Error::new(Code::Unavailable, detail));
-            }
+            Err(error) if error.code() == Code::NotLeader => {}
+            Err(error) => return Err(error),
         }
         // Until the election is over, the old leader's address is returned.
         sleep(PAUSE).await;
@@ -278,7 +325,10 @@ async fn forward(
     let detail = format!(
         "the leader at {address} cannot be reached, and there is no new one yet: more than half of the voters must run"
     );
-    Err(Error::new(Code::Unavailable, detail))
+    // With further groups, the caller has kept the message of a gRPC call, and can send it again.
+    let state = cluster.database.shard.current();
+    let has_groups = state.is_part || state.groups().is_some();
+    Err(Error::new(if has_groups { Code::NotLeader } else { Code::Unavailable }, detail))
 }
 
 /// The same resource at another node. All nodes of a cluster use TLS for clients, or none does.

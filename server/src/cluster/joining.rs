@@ -134,7 +134,8 @@ pub async fn copy(
     Err(last)
 }
 
-async fn try_copy(
+/// Copies everything from the node at `address`, in one attempt.
+pub async fn try_copy(
     folder: &ReceivingFolder,
     address: &str,
     target: &Target,

@@ -27,6 +27,7 @@ const LOOK: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Way {
     identity: Identity,
+    group: u32,
     node: Node<TypeConfig>,
     tls: Arc<Tls>,
     runtime: Handle,
@@ -40,8 +41,8 @@ impl fmt::Debug for Way {
 
 impl Way {
     /// Must be called on the Tokio runtime.
-    pub fn new(identity: Identity, node: Node<TypeConfig>, tls: Arc<Tls>) -> Self {
-        Way { identity, node, tls, runtime: Handle::current() }
+    pub fn new(identity: Identity, group: u32, node: Node<TypeConfig>, tls: Arc<Tls>) -> Self {
+        Way { identity, group, node, tls, runtime: Handle::current() }
     }
 
     /// The number of the leader and a connection to it. `unavailable` if this node leads, or no leader is known.
@@ -49,7 +50,12 @@ impl Way {
         let leader = members::leader(&self.node).filter(|(node, _)| *node != self.identity.node);
         let (number, member) =
             leader.ok_or_else(|| Error::new(Code::Unavailable, "no node leads the cluster"))?;
-        Ok((number, Peers::new(self.identity, self.tls.node.clone()).peer(number, &member)))
+        Ok((
+            number,
+            Peers::new(self.identity, self.tls.node.clone())
+                .of_group(self.group)
+                .peer(number, &member),
+        ))
     }
 
     /// Like [`Way::leader`], but uses the connection in `known` again while the same node leads.

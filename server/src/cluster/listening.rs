@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use blockdb::api::remote::status::status_of;
 use blockdb::cluster::Member;
-use blockdb::cluster::peer::PeerService;
+use blockdb::cluster::peer::Services;
+use blockdb::limits::MESSAGE_BYTES_MAX;
 use blockdb::{Code, Error, Result};
+use blockdb_proto::cluster::calls_server::CallsServer;
 use blockdb_proto::cluster::peer_server::PeerServer;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -21,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
 use crate::access::Access;
+use crate::groups::Answering;
 use crate::socket::Socket;
 use crate::tls::{Peer, Port, Tls, check_node};
 
@@ -36,6 +39,8 @@ const HANDSHAKES_MAX: usize = 64;
 
 /// The call of a new node.
 const JOIN: &str = "/blockdb.cluster.v1.Peer/Join";
+/// The call between groups.
+const CALL: &str = "/blockdb.cluster.v1.Calls/Call";
 
 /// Refuses an address of a node that other machines can reach, unless nodes authenticate each other.
 pub fn check_address(address: &str, is_safe: bool) -> Result<()> {
@@ -87,14 +92,21 @@ pub async fn listen(own: &Member, is_safe: bool) -> Result<TcpListener> {
     })
 }
 
-/// Answers other nodes with `service` until the future is dropped. That closes the port and all connections, so that no
+/// Answers other nodes with the services until the future is dropped. That closes the port and all connections, so that no
 /// node reaches this one after it has stopped. New nodes are admitted by `access`.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<Tls>,
-    service: PeerServer<PeerService>,
+    (services, answering): (Services, Answering),
     access: Arc<Access>,
 ) {
+    let peer = PeerServer::new(services)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let calls = CallsServer::new(answering)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let service = Arc::new((peer, calls));
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let mut connections = JoinSet::new();
     loop {
@@ -131,7 +143,10 @@ pub async fn serve(
                             return Ok(status_of(&error).into_http());
                         }
                     }
-                    service.oneshot(request).await
+                    match request.uri().path() == CALL {
+                        true => service.1.clone().oneshot(request).await,
+                        false => service.0.clone().oneshot(request).await,
+                    }
                 }
             });
             let mut builder = http2::Builder::new(TokioExecutor::new());

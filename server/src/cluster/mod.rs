@@ -23,59 +23,56 @@ mod raft_thread;
 mod reading;
 mod signing;
 mod standing;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::cluster::consensus::{self, Node, Start, Timing};
-use blockdb::cluster::ended::Ended;
-use blockdb::cluster::founding;
+use blockdb::cluster::consensus::Node;
 use blockdb::cluster::members::{self, WITHOUT_MAJORITY};
-use blockdb::cluster::peer::{Notes, PeerService, Peers, Wanted};
-use blockdb::cluster::returning::Returning;
+use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
 use blockdb::cluster::rounds::Rounds;
-use blockdb::cluster::{Announced, GroupLog, MissingEntries, TypeConfig};
+use blockdb::cluster::{GroupLog, TypeConfig};
 use blockdb::database::Database;
-use blockdb::limits::{MESSAGE_BYTES_MAX, PROPOSAL_MS_MAX};
+use blockdb::groups::{Lead, RaftLead};
 use blockdb::shard::epoch::Permit;
 use blockdb::shard::member::Identity;
 use blockdb::shard::operations::EffortStats;
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::JoinRequest;
 use blockdb_proto::cluster::StatusResponse;
-use blockdb_proto::cluster::peer_server::PeerServer;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::access::Access;
-use crate::config::{ClusterSettings, Config};
+use crate::groups::Answering;
 use crate::tls::Tls;
 use comparing::Differing;
 use conditions::{Condition, Conditions};
 pub use contact::Contact;
 use joiners::Joiners;
 use leading::Way;
-use raft_thread::RaftThread;
 use standing::Standing;
+use starting::Common;
 
 pub use admin::{Admin, status_to_json};
 pub use agreed::{Written, noted};
 pub use asking::{Others, Question, ask, ask_as, full_status, running_cluster};
-pub use forward::{Forwarding, serve};
+pub use forward::Forwarding;
+pub(crate) use forward::{by_leader, by_root, forward_once, serve};
+pub(crate) use joining::try_copy;
 pub use joining::{copy, join};
 pub use listening::{check_address, check_announced};
 pub use origin::Forwarded;
 pub use reading::Forwardable;
+pub(crate) use reading::{Wish, serve as read};
 
 /// Default address on which nodes listen for each other.
 pub const PEER_ADDRESS_DEFAULT: &str = "127.0.0.1:7421";
-/// Interval of the log message while a starting node waits for a quorum.
-const TELL: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(10);
 /// Time limit for transferring the lead when the node stops.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
@@ -90,7 +87,7 @@ pub enum Leader {
     Other(String),
 }
 
-/// A running node.
+/// A running node in one group.
 pub struct Cluster {
     identity: Identity,
     node: Node<TypeConfig>,
@@ -98,13 +95,13 @@ pub struct Cluster {
     database: Arc<Database>,
     /// Confirms the lead for reads of all nodes.
     rounds: Arc<Rounds>,
-    is_drained: Arc<AtomicBool>,
+    common: Common,
+    /// The problems of further groups, while this node leads group 0.
+    problems_of_groups: ArcSwap<Vec<String>>,
     notes: Arc<Notes>,
     latest: reading::Latest,
     wanted: Mutex<mpsc::Receiver<Wanted>>,
     tls: Arc<Tls>,
-    /// Connections to the leader, and the certificates that they use.
-    forwarding: ArcSwap<(Arc<ClientConfig>, Forwarding)>,
     differing: Differing,
     conditions: Conditions,
     contact: Contact,
@@ -127,167 +124,6 @@ fn forwarding_with(tls: Arc<ClientConfig>) -> (Arc<ClientConfig>, Forwarding) {
 }
 
 impl Cluster {
-    /// Starts the node of `database`. Without certificates in `tls` it listens on loopback addresses only, unless the
-    /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the other
-    /// nodes have deleted some of them, or if the node has lost some that it has acknowledged, it must copy all data, and the
-    /// inner result is the missing entries. New nodes are admitted by `access`.
-    pub async fn start(
-        database: Arc<Database>,
-        tls: Arc<Tls>,
-        access: Arc<Access>,
-        config: &Config,
-    ) -> Result<Result<Cluster, MissingEntries>> {
-        let (identity, own) = members::own(&database)?;
-        let env = &database.shard.env;
-        if let Some(ended) = Ended::load(&*env.host.vfs, &env.dir)? {
-            return Err(ended.error(identity.node, &env.dir));
-        }
-        let is_safe = config.insecure || tls.nodes.load().is_some();
-        let ClusterSettings { heartbeat_ms, election_ms, prefers_lead, log_mb } = config.cluster;
-        let timing = Timing { heartbeat_ms: heartbeat_ms.into(), election_ms: election_ms.into() };
-        let raft = RaftThread::start()?;
-        let listener = raft.run(async move || listening::listen(&own, is_safe).await).await?;
-        let shard = database.shard.clone();
-        let (give, wanted) = mpsc::channel(1);
-        let log = founding::open_log(&database)?;
-        // Start Raft on the log of the database.
-        let announced = Announced::default();
-        let network = || Peers::new(identity, tls.node.clone()).of_group(log.group());
-        let start = Start {
-            number: identity.node,
-            config: consensus::config(&timing)?,
-            network: network(),
-            announced: announced.clone(),
-            log: log.clone(),
-            log_bytes_max: shard.env.tuning.log_bytes_max,
-            behind_bytes_max: u64::from(log_mb) << 20,
-            waiting: raft.clone(),
-            patience: Duration::from_millis(PROPOSAL_MS_MAX),
-        };
-        let starting = async move || consensus::start::<TypeConfig, _, _>(&shard, start).await;
-        let node = raft.run(starting).await?;
-        // The node asks the others what it has promised to them, before it takes part in their decisions.
-        let returning = Returning::begin(node.clone(), log.clone()).await?;
-        let shard = database.shard.clone();
-        let rounds = Rounds::new(node.clone(), log.clone(), shard, announced, network());
-        let rounds = Arc::new(rounds);
-        let is_drained = Arc::<AtomicBool>::default();
-        let service = PeerService::new(
-            identity,
-            node.clone(),
-            rounds.clone(),
-            database.clone(),
-            (log.clone(), returning.probation().clone()),
-            give.clone(),
-            prefers_lead,
-        );
-        let notes = Arc::<Notes>::default();
-        let service = service.with_drained(is_drained.clone()).with_notes(notes.clone());
-        let service = PeerServer::new(service)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let way = Way::new(identity, node.clone(), tls.clone());
-        database.set_leader(Arc::new(way.clone()));
-        // Start the background tasks, which run until the node stops.
-        let (differing, conditions) = (Differing::default(), Conditions::default());
-        let contact = Contact::begin();
-        let standing =
-            Standing::new(identity, node.clone(), database.clone(), tls.clone(), contact.clone());
-        let mut tasks = JoinSet::new();
-        raft.spawn(&mut tasks, listening::serve(listener, tls.clone(), service, access));
-        tasks.spawn(standing.clone().keep());
-        let asking = standing.clone();
-        tasks.spawn(async move {
-            let report = |lost: MissingEntries| {
-                tracing::error!(
-                    entry = lost.last.index,
-                    "the folder of this node is an older copy: it lacks log entries that the node has acknowledged. The node \
-                     does not vote, and copies all data of another one"
-                );
-                // The channel is full if the node is about to copy the data.
-                let _ = give.try_send(Wanted::Copy(lost));
-            };
-            returning.run(|member| asking.ask(member), report).await;
-        });
-        tasks.spawn(comparing::compare(
-            database.clone(),
-            identity,
-            node.clone(),
-            tls.clone(),
-            differing.clone(),
-            conditions.clone(),
-        ));
-        tasks.spawn(members::promote(node.clone(), database.clone()));
-        let joiners = Joiners::new(notes.clone());
-        tasks.spawn(changes::tell(node.clone(), identity, contact.clone(), joiners.clone()));
-        tasks.spawn(contact.clone().keep(way.clone(), node.clone(), database.clone()));
-        tasks.spawn(leading::stay_drained(node.clone(), is_drained.clone(), contact.clone()));
-        if prefers_lead {
-            let is_drained = is_drained.clone();
-            let may_lead = move || !is_drained.load(Ordering::Relaxed);
-            tasks.spawn(way.clone().prefer_lead(may_lead));
-        }
-        let cluster = Cluster {
-            identity,
-            node,
-            log,
-            database,
-            rounds,
-            is_drained,
-            notes,
-            latest: reading::Latest::default(),
-            wanted: Mutex::new(wanted),
-            forwarding: ArcSwap::from_pointee(forwarding_with(tls.forwarding.load_full())),
-            tls,
-            differing,
-            conditions,
-            contact,
-            standing,
-            joiners,
-            way,
-            tasks: Mutex::new(tasks),
-        };
-        let missing = cluster.catch_up().await;
-        if !matches!(missing, Ok(None)) {
-            cluster.stop().await;
-        }
-        Ok(missing?.map_or(Ok(cluster), Err))
-    }
-
-    /// Waits until this node has applied all entries that it had seen before its restart. Returns the entries that it
-    /// lacks if the other nodes have deleted them.
-    async fn catch_up(&self) -> Result<Option<MissingEntries>> {
-        // A node that was removed must not offer its old data.
-        self.standing.ask_all().await;
-        let shard = &self.database.shard;
-        let seen = shard.restart_member().map_or(0, |(_, member)| member.seen);
-        let mut told = Instant::now();
-        loop {
-            if let Ok(Wanted::Copy(missing)) = timeout(LOOK, self.wanted()).await {
-                return Ok(Some(missing));
-            }
-            if let Some(ended) = self.contact.ended() {
-                return Err(ended);
-            }
-            // The folder may be an older copy, from before the other nodes have joined.
-            shard.env.check_healthy()?;
-            if shard.snapshot().applied >= seen {
-                break;
-            }
-            if told.elapsed() > TELL {
-                told = Instant::now();
-                let applied = shard.snapshot().applied;
-                tracing::warn!(applied, seen, "waiting for the other nodes: {WITHOUT_MAJORITY}");
-            }
-        }
-        let database = self.database.clone();
-        let opened = spawn_blocking(move || database.finish_opening()).await;
-        let report = opened
-            .map_err(|_| Error::new(Code::Internal, "the opening of the database panicked"))??;
-        report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        Ok(None)
-    }
-
     /// The cluster and number of this node.
     pub fn identity(&self) -> Identity {
         self.identity
@@ -317,6 +153,7 @@ impl Cluster {
         }
         status.problems.extend(self.differing.problems());
         status.problems.extend(self.standing.problems());
+        status.problems.extend(self.problems_of_groups.load().iter().cloned());
         let lost = self.contact.lost();
         if !lost.is_zero() {
             status.problems.push(format!(
@@ -329,8 +166,7 @@ impl Cluster {
             true => BTreeMap::clone(&self.conditions.load()),
             false => BTreeMap::new(),
         };
-        let is_drained = self.is_drained.load(Ordering::Relaxed);
-        let own = Condition::own(is_drained, self.notes.problems());
+        let own = Condition::own(self.is_drained(), self.notes.problems());
         conditions.insert(self.identity.node, own);
         status.problems.extend(conditions::problems(&conditions, status.leader));
         status
@@ -370,21 +206,68 @@ impl Cluster {
 
     /// The connections to the leader, with the newest certificates.
     fn forwarding(&self) -> Arc<(Arc<ClientConfig>, Forwarding)> {
-        let (used, newest) = (self.forwarding.load_full(), self.tls.forwarding.load_full());
+        let (used, newest) = (self.common.forwarding.load_full(), self.tls.forwarding.load_full());
         if Arc::ptr_eq(&used.0, &newest) {
             return used;
         }
         let forwarding = Arc::new(forwarding_with(newest));
-        self.forwarding.store(forwarding.clone());
+        self.common.forwarding.store(forwarding.clone());
         forwarding
     }
 
     /// Prepares this node for maintenance: it hands over the lead, and does not take it again until it restarts.
     pub async fn drain(&self) -> Result<()> {
-        members::drain(&self.node).await?;
-        self.is_drained.store(true, Ordering::Relaxed);
+        self.hand_over().await?;
+        self.common.is_drained.store(true, Ordering::Relaxed);
         tracing::warn!("this node is drained: it does not lead again until it restarts");
         Ok(())
+    }
+
+    /// Hands over the lead of this group, and takes no part in its elections any more.
+    pub(crate) async fn hand_over(&self) -> Result<()> {
+        members::drain(&self.node).await
+    }
+
+    /// Whether this node was prepared for maintenance.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.common.is_drained.load(Ordering::Relaxed)
+    }
+
+    /// The certificate with which this node connects to others.
+    pub(crate) fn certificate(&self) -> Option<Arc<NodeCertificate>> {
+        self.tls.node.load_full()
+    }
+
+    /// The nodes of the cluster, each with whether it has joined to vote.
+    pub(crate) fn roles(&self) -> Result<BTreeMap<u64, bool>> {
+        members::roles(&self.node, &self.database)
+    }
+
+    /// Answers the calls between groups.
+    pub(crate) fn answering(&self) -> &Answering {
+        &self.common.answering
+    }
+
+    /// The Raft group of this replica. `root` is the same node in group 0.
+    pub(crate) fn lead(&self, root: &Cluster) -> Arc<dyn Lead> {
+        let (node, rounds, waiting) =
+            (self.node.clone(), self.rounds.clone(), self.common.raft.clone());
+        Arc::new(RaftLead { node, rounds, root: root.node.clone(), waiting })
+    }
+
+    /// Notes that the thread of Raft runs several groups.
+    pub(crate) fn share_raft_thread(&self) {
+        self.common.raft.share();
+    }
+
+    /// A message about each node whose ledgers of this group differ from those of this node.
+    pub(crate) fn differences(&self) -> Vec<String> {
+        self.differing.problems()
+    }
+
+    /// Replaces the problems of further groups in the status.
+    pub(crate) fn set_problems_of_groups(&self, problems: Vec<String>) {
+        self.problems_of_groups.store(Arc::new(problems));
     }
 
     /// The leader. Waits for an election; `unavailable` if none succeeds in time.
@@ -399,7 +282,13 @@ impl Cluster {
                     return Ok(Leader::Other(member.client_address().to_owned()));
                 }
                 _ if Instant::now() > deadline => {
-                    let detail = "no node leads the cluster: more than half of its voters must run";
+                    let detail = match self.log.group() {
+                        0 => "no node leads the cluster: more than half of its voters must run"
+                            .to_owned(),
+                        group => format!(
+                            "no node leads group {group} of the cluster: more than half of its replicas must run"
+                        ),
+                    };
                     return Err(Error::new(Code::Unavailable, detail));
                 }
                 _ => sleep(LOOK).await,
@@ -430,6 +319,7 @@ impl Cluster {
                 _ => tracing::warn!("the lead was not transferred; the other nodes elect a leader"),
             }
         }
+        self.common.services.remove(self.log.group());
         self.tasks.lock().await.shutdown().await;
         if self.node.shutdown().await.is_err() {
             tracing::warn!("the Raft tasks ended early");

@@ -6,10 +6,10 @@
 //!
 //! A follower also syncs its log on this thread, because it has nothing else to do until then. If the disk is slow or
 //! the entries are large, another thread syncs, so that the node still answers heartbeats and votes. Syncs of the
-//! leader and long requests use other threads, too.
+//! leader, of a node with several groups, and long requests use other threads, too.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::Waiting;
@@ -32,6 +32,8 @@ pub struct RaftThread {
     _in_use: Arc<oneshot::Sender<()>>,
     /// Number of syncs that another thread still has to make, because the disk was slow.
     syncs_elsewhere: Arc<AtomicU32>,
+    /// Whether the thread runs several groups. A sync of one would delay the others.
+    is_shared: Arc<AtomicBool>,
 }
 
 impl RaftThread {
@@ -53,7 +55,17 @@ impl RaftThread {
                 runtime.shutdown_background();
             })
             .map_err(failed)?;
-        Ok(RaftThread { handle, _in_use: Arc::new(in_use), syncs_elsewhere: Arc::default() })
+        Ok(RaftThread {
+            handle,
+            _in_use: Arc::new(in_use),
+            syncs_elsewhere: Arc::default(),
+            is_shared: Arc::default(),
+        })
+    }
+
+    /// Lets other threads make all syncs from now on.
+    pub fn share(&self) {
+        self.is_shared.store(true, Ordering::Relaxed);
     }
 
     /// Runs `act` to its end. The connections that it opens and the tasks that it starts belong to this thread.
@@ -90,6 +102,9 @@ impl Waiting for RaftThread {
     }
 
     fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
+        if self.is_shared.load(Ordering::Relaxed) {
+            return self.block_later(sync);
+        }
         // No other thread changes the counter.
         let elsewhere = self.syncs_elsewhere.load(Ordering::Relaxed);
         if elsewhere > 0 {

@@ -38,6 +38,16 @@ pub struct Wish {
 }
 
 impl Wish {
+    /// Replaces `session` by `linearizable`. A client knows one position, and each group has a log of its own.
+    pub fn without_session(self) -> Wish {
+        match self.reads {
+            Reads::Session => {
+                Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) }
+            }
+            _ => self,
+        }
+    }
+
     /// Reads the requirements from the headers of a request. `has_tokens` means that requests need tokens. `None` if
     /// the leader must answer the request.
     pub fn of(request: &Request<Body>, has_tokens: bool) -> Result<Option<Wish>> {
@@ -113,7 +123,9 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
     if cluster.has_for(&wish).await.is_ok() {
         let mut own = request();
-        own.extensions_mut().insert(Forwardable);
+        if !cluster.leads() {
+            own.extensions_mut().insert(Forwardable);
+        }
         let shard = &cluster.database.shard;
         let (permit, reads_before) = (shard.permit(), shard.reads_as_leader());
         let response = answer(own).await;
@@ -138,8 +150,15 @@ impl Cluster {
         self.database.shard.snapshot().applied
     }
 
-    fn leads(&self) -> bool {
+    /// Whether this node leads.
+    pub fn leads(&self) -> bool {
         self.database.shard.leads()
+    }
+
+    /// Waits until this node has everything that was acknowledged before this call.
+    pub async fn catch_up_with_leader(&self) -> Result<()> {
+        self.has_for(&Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) })
+            .await
     }
 
     /// Waits until this node has the data that `wish` needs.

@@ -73,7 +73,9 @@ impl Standing {
     }
 
     fn peer(&self, number: NodeId, member: &Member) -> Peer {
-        Peers::new(self.identity, self.tls.node.clone()).peer(number, member)
+        Peers::new(self.identity, self.tls.node.clone())
+            .of_group(self.database.shard.env.group)
+            .peer(number, member)
     }
 
     async fn ask_at(&self, number: NodeId, address: &str, peer: &Peer) -> Option<Known> {

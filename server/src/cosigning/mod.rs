@@ -28,8 +28,9 @@ use blockdb::{Code, Collection, Db, Error, Result};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
+use crate::attesting::Attesting;
 use crate::config::WitnessSettings;
-use crate::running::{Running, ms};
+use crate::running::ms;
 pub use once::{ask_now, ask_once};
 use sender::Sender;
 use settings::Address;
@@ -63,14 +64,14 @@ impl Witnesses {
 }
 
 /// Asks the configured witnesses about each new checkpoint, until the future is dropped.
-pub async fn run(running: Arc<Running>) {
+pub async fn run(group: Arc<Attesting>) {
     let mut settings = WitnessSettings::default();
     let (mut witnesses, mut targets) = (None, Targets::default());
     // Dropping it ends all requests.
     let mut requests = JoinSet::new();
     loop {
         sleep(LOOK).await;
-        let now = running.config.load().witness.clone();
+        let now = group.config.load().witness.clone();
         if now != settings {
             witnesses = match Witnesses::new(&now) {
                 Ok(witnesses) => Some(Arc::new(witnesses)),
@@ -80,7 +81,7 @@ pub async fn run(running: Arc<Running>) {
                 }
             };
             let all = witnesses.as_ref().map(|witnesses| witnesses.all.clone());
-            running.witnesses.store(Arc::new(all.unwrap_or_default()));
+            group.witnesses.store(Arc::new(all.unwrap_or_default()));
             (settings, targets, requests) = (now, Targets::default(), JoinSet::new());
         }
         // Remove the requests that have ended.
@@ -89,9 +90,9 @@ pub async fn run(running: Arc<Running>) {
         else {
             continue;
         };
-        if running.database().shard.leads() {
-            targets = refreshed(witnesses, &running.app.db, targets).await;
-            ask_all(witnesses, &running.app.db, &mut targets, &mut requests);
+        if group.leads() {
+            targets = refreshed(witnesses, &group.db, targets).await;
+            ask_all(witnesses, &group.db, &mut targets, &mut requests);
         } else {
             // The new leader asks, and reports failures.
             witnesses.all.iter().for_each(|witness| witness.retain(|_| false));

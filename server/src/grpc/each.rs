@@ -10,6 +10,7 @@ use blockdb::api::each::{Each, Insert};
 use blockdb::api::remote::status::{encode_error, status_of};
 use blockdb::api::remote::wire;
 use blockdb::limits::ANSWER_BYTES_MAX;
+use blockdb::shard::state::is_elsewhere;
 use blockdb::{Error, RequestId, Result};
 use blockdb_proto::v1::insert_each_result;
 use blockdb_proto::{Message, v1};
@@ -136,6 +137,8 @@ fn result_of(each: Each, form: Form, sent: Option<Bytes>) -> v1::InsertEachResul
             }
             Some(insert_each_result::Result::Record(record))
         }
+        // The client sends it again, and the node passes that call to the right group.
+        Each::Done(Err(error)) if is_elsewhere(&error) => None,
         Each::Done(Err(error)) => Some(insert_each_result::Result::Status(encode_error(&error))),
         Each::Alone(_) => None,
     };

@@ -8,7 +8,7 @@ use blockdb::api::remote::wire;
 use blockdb::{Code, Error, Event, LogBound, Place, Result, Watch};
 use blockdb_proto::v1;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt;
 use tonic::{Response, Status};
 
@@ -37,8 +37,8 @@ pub async fn feed(
         return past(app, told, request).await;
     }
     let place = app.place_for_feed().map_err(|error| status_of(&error))?;
-    let begins = begin(app, &mut request);
     let refused = |error: Error| status_of(&error);
+    let begins = begin(app, &mut request).await.map_err(refused)?;
     let news = app.commits.listen().map_err(refused)?;
     let watch = app.call(move |app| open(app, request)).await.map_err(refused)?;
     let source = Source::new(app, watch, told);
@@ -61,40 +61,45 @@ async fn follow(
 ) -> Result<()> {
     // The first message confirms that no later change will be missed. It has no events.
     pieces.send(v1::Events { begins_us, ..Default::default() }).await?;
+    let mut sign_at = Instant::now() + SIGN_OF_LIFE;
     loop {
         news.borrow_and_update();
         let (rest, events) = source.read().await?;
         source = rest;
         if !events.is_empty() {
             pieces.send(v1::Events { events, begins_us: None }).await?;
+            sign_at = Instant::now() + SIGN_OF_LIFE;
             continue;
         }
         // Commits that this feed does not show send no message, so they cannot reveal that the client has gone.
         if pieces.is_closed() {
             return Ok(());
         }
-        match timeout(SIGN_OF_LIFE, news.changed()).await {
+        match timeout_at(sign_at, news.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Error::new(Code::Unavailable, "the server is stopping")),
             Err(_) => {
                 source.app.check_feed(accepts_old)?;
                 pieces.send(v1::Events::default()).await?;
+                sign_at = Instant::now() + SIGN_OF_LIFE;
             }
         }
     }
 }
 
 /// If `request` has no start position, sets it to the present and returns that time in microseconds.
-fn begin(app: &App, request: &mut v1::FeedRequest) -> Option<i64> {
+async fn begin(app: &App, request: &mut v1::FeedRequest) -> Result<Option<i64>> {
     if request.after.is_some() || request.cursor.is_some() {
-        return None;
+        return Ok(None);
     }
-    let now = app.now();
-    match &request.scope {
-        Some(v1::feed_request::Scope::Prefix(_)) => request.cursor = Some(now.to_string()),
-        _ => request.after = wire::place(LogBound::Place(Place::Time(now))),
-    }
-    Some(now.micros())
+    let Some(v1::feed_request::Scope::Prefix(prefix)) = &request.scope else {
+        let now = app.now();
+        request.after = wire::place(LogBound::Place(Place::Time(now)));
+        return Ok(Some(now.micros()));
+    };
+    let now = app.present(prefix).await?;
+    request.cursor = Some(now.to_string());
+    Ok(Some(now.micros()))
 }
 
 fn open(app: &App, request: v1::FeedRequest) -> Result<Watch> {

@@ -1,9 +1,8 @@
 //! Transactions, as a list of operations or over several calls. Each function answers the call of the same name.
 
-use blockdb::api::parts::complete;
 use blockdb::api::remote::wire;
 use blockdb::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
-use blockdb::{Code, Error, OperationList, OperationResult, Result};
+use blockdb::{Code, CommitInfo, Error, OperationList, OperationResult, Result};
 use blockdb_proto::{Message, v1};
 
 use crate::app::App;
@@ -48,10 +47,10 @@ fn run(
         Some(id) => app.db.run_once(&list, options, &id),
         None => app.db.run(&list, options),
     }?;
-    let engine = app.engine.clone();
+    let app = app.clone();
     let results = done.results.into_iter().map(move |result| -> Result<v1::OperationResult> {
         use v1::operation_result::Result as Told;
-        let told = match complete(&engine, result)? {
+        let told = match app.complete(result)? {
             OperationResult::Written(written) => Told::Written(wire::written(written)),
             OperationResult::Read(found) => {
                 Told::Read(v1::GetResponse { record: found.map(|record| form.record(record)) })
@@ -122,11 +121,14 @@ pub async fn commit_in_parts(
 }
 
 fn commit_now(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitResponse> {
-    let committed = app.transactions.commit(&request.transaction)?;
-    let records = match request.without_records {
-        true => Vec::new(),
-        false => committed.records.into_iter().map(wire::written).collect(),
+    let committed = match request.without_records {
+        true => CommitInfo {
+            records: Vec::new(),
+            ..app.transactions.commit_briefly(&request.transaction)?
+        },
+        false => app.transactions.commit(&request.transaction)?,
     };
+    let records = committed.records.into_iter().map(wire::written).collect();
     Ok(v1::CommitResponse { timestamp: committed.timestamp, records })
 }
 

@@ -197,8 +197,9 @@ async fn all_changes(call: Call) -> Answer {
     let (prefix, cursor) = (call.query("prefix").unwrap_or_default(), call.query("cursor"));
     if call.accepts(EVENTS) {
         call.refuse(&["limit"], NOT_OF_EVENTS)?;
+        let scope = Scope::Prefix(prefix.clone());
         let open = move |app: &App, begins: &str| app.db.watch(&prefix, Some(begins));
-        return feed::follow(call, Scope::Prefix, cursor, open).await;
+        return feed::follow(call, scope, cursor, open).await;
     }
     call.refuse(&["receipt"], OF_EVENTS)?;
     if call.accepts(NDJSON) {

@@ -51,17 +51,17 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 pub enum Scope {
     /// One collection.
     Collection(String),
-    /// All collections with a prefix.
-    Prefix,
+    /// All collections with this prefix.
+    Prefix(String),
 }
 
 impl Scope {
-    /// A number that changes when there are new events.
-    fn state(&self, app: &App) -> u64 {
+    /// A number that changes when there are new events. `None` if this node cannot know it.
+    fn state(&self, app: &App) -> Option<u64> {
         let state = app.engine.shard.snapshot();
         match self {
-            Scope::Collection(name) => state.by_name(name).map_or(0, |view| view.end_seq),
-            Scope::Prefix => state.applied,
+            Scope::Collection(name) => state.by_name(name).ok().map(|view| view.end_seq),
+            Scope::Prefix(_) => (!app.is_whole()).then_some(state.applied),
         }
     }
 }
@@ -84,9 +84,10 @@ pub async fn follow(
     let accepts_old = call.header(HeaderName::from_static(READS))? == Some(LOCAL);
     let place = call.app.place_for_feed()?;
     let news = call.app.commits.listen()?;
-    let begins = match last_event(&call)?.or(named) {
-        Some(place) => place,
-        None => call.app.now().to_string(),
+    let begins = match (last_event(&call)?.or(named), &scope) {
+        (Some(place), _) => place,
+        (None, Scope::Prefix(prefix)) => call.app.present(prefix).await?.to_string(),
+        (None, Scope::Collection(_)) => call.app.now().to_string(),
     };
     let (pieces, unread) = Pieces::channel(PIECES_WAITING);
     // An id without data is not an event. But a client that loses the connection before the first event sends this id when
@@ -142,7 +143,7 @@ impl Feed {
         loop {
             news.borrow_and_update();
             let state = self.scope.state(app);
-            if looked_at != Some(state) {
+            if state.is_none() || looked_at != state {
                 let look = match self.look().await {
                     Err(error) if error.code() == Code::RateLimited => {
                         sleep(WHEN_BUSY).await;
@@ -160,7 +161,7 @@ impl Feed {
                 if look.is_full {
                     continue;
                 }
-                looked_at = Some(state);
+                looked_at = state;
                 sleep(BETWEEN_LOOKS).await;
             }
             match timeout_at(beat_at, news.changed()).await {

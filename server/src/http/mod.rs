@@ -61,7 +61,7 @@ pub use self::answer::EVENTS;
 use self::answer::OCTETS;
 use self::call::Call;
 pub use self::feed::error_event;
-pub use self::problem::Problem;
+pub use self::problem::{Problem, Refusal};
 use self::route::Route;
 use self::shared::Shared;
 

@@ -1,6 +1,8 @@
 //! Converts errors to problem documents (RFC 9457). The status follows from the engine's error code, except for errors
 //! of HTTP itself.
 
+use std::sync::Arc;
+
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -74,11 +76,20 @@ pub fn title(code: Code) -> String {
     first.to_uppercase() + rest
 }
 
+/// In the extensions of a response with the error `not_leader`, so that a node of a cluster can try another one.
+#[derive(Clone, Debug)]
+pub struct Refusal(pub Arc<Error>);
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let media = HeaderValue::from_static(PROBLEM);
         let body = self.to_json().to_string();
         let mut response = (self.status, [(CONTENT_TYPE, media)], body).into_response();
+        if self.error.code() == Code::NotLeader {
+            response
+                .extensions_mut()
+                .insert(Refusal(Arc::new(Error::new(Code::NotLeader, self.error.detail()))));
+        }
         if self.error.retryable() {
             // After a conflict with another transaction, the client can try again at once.
             let seconds = if self.status == StatusCode::CONFLICT { "0" } else { "1" };

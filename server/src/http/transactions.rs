@@ -3,7 +3,6 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::api::parts::complete;
 use blockdb::limits::{ANSWER_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
@@ -224,9 +223,9 @@ async fn transact(mut call: Call) -> Answer {
         let (transaction, timestamp) = (json!(done.transaction), json!(done.timestamp));
         let begin =
             format!("{{\"transaction\":{transaction},\"timestamp\":{timestamp},\"results\":");
-        let engine = app.engine.clone();
+        let app = app.clone();
         let results = done.results.into_iter().map(move |result| -> Result<Item> {
-            Ok(Item { text: complete(&engine, result)?.to_json(), ..Item::default() })
+            Ok(Item { text: app.complete(result)?.to_json(), ..Item::default() })
         });
         Ok(Part::WHOLE.texts(begin, results))
     })

@@ -234,12 +234,8 @@ impl Figures {
             disk: complaint("disk_space"),
             is_insecure: running.config.load().insecure,
             certificate: running.tls.warning(now_s.unsigned_abs(), days_min),
-            witnesses: {
-                let (witnesses, now) = (running.witnesses.load(), Instant::now());
-                let complaints = witnesses.iter().filter_map(|witness| witness.complaint(now));
-                complaints.chain(running.timestamping.complaint(now)).collect()
-            },
-            unpublished: running.published.complaint(Instant::now()),
+            witnesses: running.attesting.complaints(),
+            unpublished: running.attesting.published.complaint(Instant::now()),
             backup: running
                 .app
                 .backups

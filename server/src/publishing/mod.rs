@@ -19,8 +19,9 @@ use futures_util::{StreamExt, stream};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::attesting::Attesting;
 use crate::config::PublishSettings;
-use crate::running::{Running, ms};
+use crate::running::ms;
 pub use standing::Standing;
 
 /// How often the settings are read.
@@ -49,44 +50,44 @@ pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
 }
 
 /// Publishes new checkpoints at each interval, until the future is dropped.
-pub async fn run(running: Arc<Running>) {
+pub async fn run(group: Arc<Attesting>) {
     let mut settings = PublishSettings::default();
     let (mut place, mut sent, mut began) = (None, Sent::new(), None::<Instant>);
     loop {
         sleep(LOOK.min(ms(settings.interval_ms))).await;
-        let now = running.config.load().publish.clone();
+        let now = group.config.load().publish.clone();
         if now != settings {
             place = open(&now).unwrap_or_else(|error| {
                 tracing::error!(%error, "no checkpoint is published");
                 None
             });
-            running.published.begin(place.as_ref().map(Place::to_string));
+            group.published.begin(place.as_ref().map(Place::to_string));
             (settings, sent, began) = (now, Sent::new(), None);
         }
         let Some(place) = &place else { continue };
-        if !running.database().shard.leads() {
-            running.published.note_complete();
+        if !group.leads() {
+            group.published.note_complete();
             continue;
         }
         if began.is_none_or(|began| began.elapsed() >= ms(settings.interval_ms)) {
             began = Some(Instant::now());
-            round(&running, place, &mut sent).await;
+            round(&group, place, &mut sent).await;
         }
     }
 }
 
 /// Signs the logs with new blocks, and publishes the newest checkpoint of each collection that has a new one.
-async fn round(running: &Running, place: &Place, sent: &mut Sent) {
-    let db = &running.app.db;
+async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
+    let db = &group.db;
     if let Err(error) = sign(db.clone()).await {
         // Checkpoints that were signed before are still copied.
         tracing::warn!(%error, "new blocks cannot be signed for publishing");
     }
     let due = changed(db, sent);
     if due.is_empty() {
-        return running.published.note_complete();
+        return group.published.note_complete();
     }
-    running.published.note_waiting(Instant::now());
+    group.published.note_waiting(Instant::now());
     let mut sending = stream::iter(due)
         .map(|(id, signed, name)| async move {
             let outcome = send(db.clone(), place, &name, signed).await;
@@ -98,20 +99,20 @@ async fn round(running: &Running, place: &Place, sent: &mut Sent) {
         match outcome {
             Ok(true) => {
                 sent.insert(id, signed);
-                let clock = &running.database().shard.env.host.clock;
-                running.published.note_stored(clock.wall_us());
+                let clock = &group.db.database().shard.env.host.clock;
+                group.published.note_stored(clock.wall_us());
             }
             // It is being signed.
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(name, %error, "a checkpoint was not published");
-                running.published.note_failure(&name, &error);
+                group.published.note_failure(&name, &error);
                 is_complete = false;
             }
         }
     }
     if is_complete {
-        running.published.note_complete();
+        group.published.note_complete();
     }
 }
 

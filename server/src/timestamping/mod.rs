@@ -24,10 +24,11 @@ use blockdb::{Code, Db, Error, Result};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::attesting::Attesting;
 use crate::config::{Config, TimestampSettings, read_file};
 use crate::cosigning;
 use crate::cosigning::sender::Sender;
-use crate::running::{Running, ms};
+use crate::running::ms;
 use token::{Authority, Request};
 
 /// How often new checkpoints are looked for.
@@ -148,12 +149,12 @@ struct Stamped {
 }
 
 /// Requests time stamps for new checkpoints, until the future is dropped.
-pub async fn run(running: Arc<Running>) {
+pub async fn run(group: Arc<Attesting>) {
     let mut settings = TimestampSettings::default();
     let (mut asked, mut stamped) = (None, HashMap::new());
     loop {
         sleep(LOOK).await;
-        let config = running.config.load_full();
+        let config = group.config.load_full();
         if config.timestamp != settings {
             settings = config.timestamp.clone();
             asked = Asked::new(&settings).unwrap_or_else(|error| {
@@ -161,33 +162,33 @@ pub async fn run(running: Arc<Running>) {
                 None
             });
             stamped.clear();
-            running.timestamping.note(&Ok(()), Instant::now());
+            group.timestamping.note(&Ok(()), Instant::now());
         }
         let Some(asked) = &asked else { continue };
         let is_paused = || {
-            let failure = running.timestamping.failure();
+            let failure = group.timestamping.failure();
             failure.is_some_and(|failure| Instant::now() < failure.until)
         };
-        if !running.database().shard.leads() {
+        if !group.leads() {
             // The new leader asks, and reports failures.
-            running.timestamping.note(&Ok(()), Instant::now());
+            group.timestamping.note(&Ok(()), Instant::now());
             continue;
         }
         if is_paused() {
             continue;
         }
-        let (db, known) = (running.app.db.clone(), stamped.clone());
+        let (db, known) = (group.db.clone(), stamped.clone());
         let found = spawn_blocking(move || due(&db, &config, known)).await;
         // After a panic, which is logged, the next round looks again.
         let Ok((known, due)) = found else { continue };
         stamped = known;
         if due.is_empty() {
             // The collection of an earlier failure may have been dropped.
-            running.timestamping.note(&Ok(()), Instant::now());
+            group.timestamping.note(&Ok(()), Instant::now());
         }
         for target in due {
-            let stamp = add_stamp(&running, asked, &target).await;
-            running.timestamping.note(&stamp, Instant::now());
+            let stamp = add_stamp(&group, asked, &target).await;
+            group.timestamping.note(&stamp, Instant::now());
             if let Err(error) = stamp {
                 tracing::debug!(collection = target.name, %error, "a checkpoint has no time stamp");
                 break;
@@ -255,12 +256,12 @@ fn newest(db: &Db, name: &str) -> Result<Option<(u64, String, Note)>> {
 }
 
 /// Gets a time stamp for a checkpoint, and stores it.
-async fn add_stamp(running: &Running, asked: &Asked, target: &Target) -> Result<()> {
+async fn add_stamp(group: &Attesting, asked: &Asked, target: &Target) -> Result<()> {
     let mut note = target.note.clone();
     let token = asked.stamp(note.text()).await?;
     note.put(timestamp_line(&asked.name, token)?)?;
-    let collection = running.app.db.collection(&target.name);
-    let (_, witnesses_min) = cosigning::settings::read(&running.config.load().witness)?;
+    let collection = group.db.collection(&target.name);
+    let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
     let stored =
         spawn_blocking(move || store(&collection, &note.to_string(), &[], witnesses_min)).await;
     let panicked = |_| Err(Error::new(Code::Internal, "storing a time stamp panicked"));

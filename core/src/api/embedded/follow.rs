@@ -31,9 +31,9 @@ use crate::collection::name::is_reserved;
 use crate::collection::query::{Encoded, Filter};
 use crate::database::Database;
 use crate::document::Object;
-use crate::error::Result;
+use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, repeatable};
-use crate::shard::state::{ShardState, View, collection_not_found};
+use crate::shard::state::{ShardState, View};
 
 /// Interval at which a feed reopens a folder that another process writes, in microseconds.
 const RENEWAL_US: u64 = 500_000;
@@ -88,6 +88,25 @@ pub fn watch(
     let from_seq = first_after(target.database, &view, after, view.end_seq)?;
     feed.positions.insert(view.core.id, from_seq);
     Ok(Box::new(feed))
+}
+
+/// Returns the changes in `state` after `mark` of the collections whose names begin with `prefix`, in the order of their marks.
+#[cfg(all(feature = "cluster", feature = "client"))]
+pub fn events_after(
+    state: &ShardState,
+    prefix: &str,
+    mark: Mark,
+) -> Result<impl Iterator<Item = Result<(Mark, Record)>> + use<>> {
+    let mut streams = Vec::new();
+    for view in matching(state, prefix, None) {
+        // Most collections have no new records, which needs no search.
+        let end = view.core.ledger.position();
+        if end.end_seq < view.end_seq || end.last_time_us >= mark.time_us {
+            streams.push((view.core.id, Changes::new(view, mark.first_behind(view)?)));
+        }
+    }
+    let mut batch = Batch::of(streams)?;
+    Ok(std::iter::from_fn(move || batch.pop()))
 }
 
 impl Mark {
@@ -171,10 +190,15 @@ impl Feed {
 
     fn views<'a>(&'a self, state: &'a ShardState) -> Result<Vec<&'a View>> {
         match &self.scope {
+            Scope::Prefix(_) if state.groups().is_some() => {
+                let detail =
+                    "the cluster has several groups now; continue the feed after its last event";
+                Err(Error::new(Code::NotLeader, detail))
+            }
             Scope::Prefix(prefix) => Ok(matching(state, prefix, None).collect()),
             Scope::One { id, name } => match state.live(*id) {
                 Some(view) => Ok(vec![view]),
-                None => Err(collection_not_found(name)),
+                None => Err(state.missing(name)),
             },
         }
     }
@@ -303,11 +327,17 @@ impl Iterator for Batch {
     type Item = Result<Event>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        Some(self.pop()?.map(|(mark, record)| Event { record, cursor: mark.encode() }))
+    }
+}
+
+impl Batch {
+    fn pop(&mut self) -> Option<Result<(Mark, Record)>> {
         let (mark, (record, index)) = self.heads.pop_first()?;
         if let Err(error) = self.advance(index) {
             self.heads.clear();
             return Some(Err(error));
         }
-        Some(Ok(Event { record, cursor: mark.encode() }))
+        Some(Ok((mark, record)))
     }
 }

@@ -3,19 +3,19 @@
 mod bulk;
 pub mod each;
 mod ended;
-mod follow;
+pub(crate) mod follow;
 mod horizon;
 mod listing;
-mod named;
+pub(crate) mod named;
 pub mod parts;
-mod places;
+pub(crate) mod places;
 pub mod proofs;
 mod query;
 pub mod target;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
-mod transaction;
+pub(crate) mod transaction;
 mod verified;
 pub mod version;
 
@@ -27,6 +27,7 @@ use crate::api::engine::{
     CollectionInfos, Committed, Engine, Events, Follow, Records, Session, Visit,
 };
 use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
 use crate::api::operation::Execution;
 use crate::api::operations::{OperationList, OperationResults};
@@ -70,13 +71,14 @@ impl Embedded {
         Embedded { database, actor }
     }
 
-    /// Executes an operation with the rights of `guard`, which has checked them.
-    pub fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
-        execution.run(&self.database, &self.actor, guard)
-    }
-
     fn on<'a>(&'a self, name: &'a str) -> Target<'a> {
         Target { database: &self.database, name, actor: &self.actor }
+    }
+}
+
+impl Guardable for Embedded {
+    fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
+        execution.run(&self.database, &self.actor, guard)
     }
 }
 
@@ -247,5 +249,9 @@ impl Engine for Embedded {
 
     fn embedded(&self) -> Option<&Arc<Database>> {
         Some(&self.database)
+    }
+
+    fn acting_for(&self, actor: Actor) -> Option<Box<dyn Guardable>> {
+        Some(Box::new(Embedded::by(self.database.clone(), actor)))
     }
 }

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::api::db::Db;
 use crate::api::embedded::places::first_behind;
 use crate::api::embedded::target::Target;
 use crate::api::mark::Mark;
@@ -168,11 +169,29 @@ impl Iterator for Revisions {
 /// Reads the document of a result again if [`OperationList::holding_at_most`](crate::OperationList::holding_at_most)
 /// has released it. Stored records never change. Errors: `collection_not_found` if the collection was dropped since.
 pub fn complete(database: &Arc<Database>, result: OperationResult) -> Result<OperationResult> {
+    complete_with(result, |released| read_again(database, released))
+}
+
+/// Like [`complete`], for a database with several groups.
+pub fn complete_in(db: &Db, result: OperationResult) -> Result<OperationResult> {
+    complete_with(result, |released| {
+        let stored = db.engine.get(&released.collection, &released.key, Some(released.revision))?;
+        // Another log can have the name now.
+        stored
+            .filter(|stored| stored.timestamp == released.timestamp)
+            .ok_or_else(|| collection_not_found(&released.collection))
+    })
+}
+
+fn complete_with(
+    result: OperationResult,
+    read: impl FnOnce(&Record) -> Result<Record>,
+) -> Result<OperationResult> {
     let released = match result {
         OperationResult::Read(Some(record)) if record.document.len_bytes() == 0 => record,
         result => return Ok(result),
     };
-    let stored = read_again(database, &released).map_err(|error| {
+    let stored = read(&released).map_err(|error| {
         error.note("the operations were carried out, but this result cannot be read again")
     })?;
     Ok(OperationResult::Read(Some(stored)))

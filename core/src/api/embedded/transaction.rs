@@ -26,9 +26,9 @@ use crate::transaction::{Expect, Merged, Session, TransactionOptions, Transactio
 
 /// An open transaction, with the options that it was begun with.
 #[derive(Debug)]
-struct Embedded {
+pub struct EmbeddedSession {
     database: Arc<Database>,
-    session: Arc<Session>,
+    pub session: Arc<Session>,
     options: TransactionOptions,
     actor: Actor,
 }
@@ -46,10 +46,35 @@ pub fn begin(
     }
     let (shard, locks) = (&database.shard, &database.locks);
     let session = Session::begin(shard, locks, options, actor.clone(), owner)?;
-    Ok(Box::new(Embedded { database: database.clone(), session, options, actor: actor.clone() }))
+    Ok(Box::new(EmbeddedSession {
+        database: database.clone(),
+        session,
+        options,
+        actor: actor.clone(),
+    }))
 }
 
-impl Embedded {
+impl EmbeddedSession {
+    /// Begins the part that the transaction `id` has in one group of a cluster.
+    #[cfg(all(feature = "cluster", feature = "client"))]
+    pub fn branch(
+        database: &Arc<Database>,
+        id: [u8; 16],
+        options: TransactionOptions,
+        actor: Actor,
+    ) -> Result<Self> {
+        database.check_open()?;
+        let session = Session::begin_as(
+            Some(id),
+            &database.shard,
+            &database.locks,
+            options,
+            actor.clone(),
+            None,
+        )?;
+        Ok(EmbeddedSession { database: database.clone(), session, options, actor })
+    }
+
     fn on<'a>(&'a self, name: &'a str) -> Target<'a> {
         Target { database: &self.database, name, actor: &self.actor }
     }
@@ -86,7 +111,7 @@ impl Embedded {
     }
 }
 
-impl engine::Session for Embedded {
+impl engine::Session for EmbeddedSession {
     fn id(&self) -> String {
         self.session.id().to_string()
     }

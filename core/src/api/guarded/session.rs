@@ -48,6 +48,27 @@ macro_rules! check {
 }
 
 impl GuardedSession {
+    /// Runs `commit` if the caller still has the same rights, and its tenant has room for the writes.
+    fn checked<T>(&self, commit: impl FnOnce() -> Result<T>) -> Result<T> {
+        let now = self.guard.now().inspect_err(|_| self.session.rollback())?;
+        if now.rights != self.guard.principal.rights {
+            self.session.rollback();
+            let detail =
+                "the rights of the caller have changed during the transaction; it was rolled back";
+            return Err(Error::new(Code::PermissionDenied, detail));
+        }
+        let staged = self.staged.lock();
+        if staged.records > 0 {
+            // Other calls of the tenant may have written since.
+            let checked = self.check_room(staged.records, staged.bytes);
+            checked.inspect_err(|_| self.session.rollback())?;
+        }
+        let names = &staged.collections;
+        commit().map_err(|error| {
+            names.iter().fold(error, |error, name| self.guard.without_data(name, error))
+        })
+    }
+
     /// Adds the checks of `guard` to `session`.
     pub fn new(
         session: Box<dyn Session>,
@@ -161,23 +182,11 @@ impl Session for GuardedSession {
     }
 
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
-        let now = self.guard.now().inspect_err(|_| self.session.rollback())?;
-        if now.rights != self.guard.principal.rights {
-            self.session.rollback();
-            let detail =
-                "the rights of the caller have changed during the transaction; it was rolled back";
-            return Err(Error::new(Code::PermissionDenied, detail));
-        }
-        let staged = self.staged.lock();
-        if staged.records > 0 {
-            // Other calls of the tenant may have written since.
-            let checked = self.check_room(staged.records, staged.bytes);
-            checked.inspect_err(|_| self.session.rollback())?;
-        }
-        let names = &staged.collections;
-        self.session.commit(told, request).map_err(|error| {
-            names.iter().fold(error, |error, name| self.guard.without_data(name, error))
-        })
+        self.checked(|| self.session.commit(told, request))
+    }
+
+    fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
+        self.checked(|| self.session.commit_briefly(request))
     }
 
     fn rollback(&self) {

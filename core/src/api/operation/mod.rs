@@ -159,6 +159,8 @@ pub trait Execution {
     fn arguments(&self) -> Result<Document>;
     /// Keeps the answer of a server.
     fn answered(&self, json: &str) -> Result<()>;
+    /// Applies [`Answer::hide`] to the answer that was kept.
+    fn hide(&self, guard: &Guard);
 }
 
 /// An execution of `operation`.
@@ -199,12 +201,15 @@ impl<O: Operation> Execution for Typed<'_, O> {
 
     fn run(&self, database: &Arc<Database>, actor: &Actor, guard: Option<&Guard>) -> Result<()> {
         let on = Context { database, actor, guard, control: self.control };
-        let mut answer = self.operation.run(&on)?;
-        if let Some(guard) = guard {
+        self.answer.replace(Some(self.operation.run(&on)?));
+        guard.into_iter().for_each(|guard| self.hide(guard));
+        Ok(())
+    }
+
+    fn hide(&self, guard: &Guard) {
+        if let Some(answer) = &mut *self.answer.borrow_mut() {
             answer.hide(guard, self.operation.collection());
         }
-        self.answer.replace(Some(answer));
-        Ok(())
     }
 
     fn arguments(&self) -> Result<Document> {

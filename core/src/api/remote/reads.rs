@@ -21,6 +21,10 @@ pub const LOCAL: &str = "local";
 pub const SEEN: &str = "blockdb-seen";
 /// The header with the address of the leader, in answers that another node forwarded from it.
 pub const LEADER: &str = "blockdb-leader";
+/// The header of a response with the group of its collection, if the cluster has several groups.
+pub const GROUP: &str = "blockdb-group";
+/// Replaces [`LEADER`] in such a response: the address of the leader of this group.
+pub const GROUP_LEADER: &str = "blockdb-group-leader";
 /// After a failure, a node gets no reads for this time.
 const AVOIDED: Duration = Duration::from_secs(5);
 

@@ -59,6 +59,14 @@ impl fmt::Debug for NodeCertificate {
 /// Creates a client for the node at `address`. It connects with the first call. The connection uses TLS if there is a
 /// `certificate`.
 pub fn line(address: &str, certificate: Option<&NodeCertificate>) -> Result<PeerClient<Channel>> {
+    let client = PeerClient::new(channel(address, certificate)?);
+    Ok(client
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX))
+}
+
+/// Creates the connection of such a client.
+pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<Channel> {
     let scheme = if certificate.is_some() { "https" } else { "http" };
     let invalid = |error: tonic::transport::Error| {
         Error::invalid(format!("invalid node address {address:?}: {error}"))
@@ -76,10 +84,7 @@ pub fn line(address: &str, certificate: Option<&NodeCertificate>) -> Result<Peer
         .http2_keep_alive_interval(ALIVE / 2)
         .keep_alive_timeout(ALIVE)
         .tcp_nodelay(true);
-    let client = PeerClient::new(endpoint.connect_lazy());
-    Ok(client
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    Ok(endpoint.connect_lazy())
 }
 
 /// Creates the connections to other nodes.

@@ -10,9 +10,11 @@ mod questions;
 mod recalling;
 mod sending;
 mod service;
+mod services;
 
-pub use client::{NODE_NAME, NodeCertificate, Peer, Peers, line};
+pub use client::{NODE_NAME, NodeCertificate, Peer, Peers, channel, line};
 pub use convert::{Recipient, target as identity_target};
 pub use notes::Notes;
 pub use recalling::read_known;
 pub use service::{ENCRYPTED, PeerService, Wanted};
+pub use services::Services;

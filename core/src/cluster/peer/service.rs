@@ -61,7 +61,7 @@ pub struct PeerService {
     rounds: Arc<Rounds>,
     database: Arc<Database>,
     log: GroupLog,
-    follower: Follower,
+    pub(super) follower: Follower,
     probation: Arc<Probation>,
     wanted: mpsc::Sender<Wanted>,
     prefers_lead: bool,
@@ -133,6 +133,11 @@ impl PeerService {
         done.await.map_err(status)?.map_err(|error| status(error.detail()))
     }
 
+    /// The number of the group.
+    pub(super) fn group(&self) -> u32 {
+        self.log.group()
+    }
+
     fn check(&self, target: Option<&wire::Target>) -> Result<(), Status> {
         check(Recipient { node: self.identity, group: self.log.group() }, target)
     }
@@ -172,7 +177,7 @@ pub(super) fn malformed(error: Error) -> Status {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Peer for PeerService {

@@ -48,6 +48,7 @@ use crate::host::sync::{ArcSwap, Mutex, RwLock};
 /// Whether this layer encrypts a file of an encrypted folder. `path` is relative to the folder. Signing keys and the token of
 /// the administrator are left out, because people copy them to other places.
 fn holds_data(path: &Path) -> bool {
+    let path = within_group(path);
     let is_for_people =
         path.starts_with("global_metadata/keys") || path.ends_with("global_metadata/admin.token");
     DATA.iter().any(|name| path.starts_with(name)) && !is_for_people
@@ -60,10 +61,18 @@ const DATA: [&str; 7] =
 /// The folders of logs, which encrypt themselves.
 const LOGS: [&str; 2] = ["log", "raft"];
 
+/// Removes `groups/<number>` from the beginning of a path. Such a folder has the layout of the database, and uses its keys.
+fn within_group(path: &Path) -> &Path {
+    let Ok(rest) = path.strip_prefix("groups") else { return path };
+    let mut parts = rest.components();
+    let number = parts.next().and_then(|part| part.as_os_str().to_str()?.parse::<u32>().ok());
+    if number.is_some() { parts.as_path() } else { path }
+}
+
 /// Whether the keys in the folder `dir` apply to `path`: to the folder itself, its data and its logs. Another database in a
 /// folder below has its own keys.
 fn applies_to(dir: &Path, path: &Path) -> bool {
-    path.strip_prefix(dir).is_ok_and(|rest| {
+    path.strip_prefix(dir).map(within_group).is_ok_and(|rest| {
         rest.as_os_str().is_empty() || DATA.iter().chain(&LOGS).any(|name| rest.starts_with(name))
     })
 }

@@ -7,7 +7,7 @@ use super::proposal::Proposal;
 use super::record::{NewRecord, RECORD_HEAD_BYTES};
 use super::{TAG_BATCH, TAG_ERASING};
 use crate::collection::CollectionId;
-use crate::proof::LeafKind;
+use crate::proof::{Hash, LeafKind};
 use crate::shard::core::Core;
 use crate::shard::epoch::Permit;
 use crate::shard::index::RecordKeys;
@@ -76,6 +76,18 @@ impl BatchBuilder {
             self.payload[0] = TAG_ERASING;
         }
         let slot = record.encode(self.actor.as_deref(), self.has_personal_keys, &mut self.payload);
+        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+    }
+
+    /// Adds a record whose body contains its key, whatever the part says.
+    pub(in crate::shard) fn record_with_key_in_body(&mut self, record: &NewRecord<'_>) {
+        let slot = record.encode(self.actor.as_deref(), true, &mut self.payload);
+        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+    }
+
+    /// Adds a record of which only the commitment is left. Its body must have the length of the erased one.
+    pub(in crate::shard) fn erased_record(&mut self, record: &NewRecord<'_>, commitment: &Hash) {
+        let slot = record.encode_erased(commitment, &mut self.payload);
         self.parts.last_mut().expect("a part was begun").slots.push(slot);
     }
 

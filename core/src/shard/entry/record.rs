@@ -6,7 +6,9 @@
 //! In a collection with personal keys, the body of a leaf contains the key (`proof/keyed.rs`). Then the flag 16 is set, and
 //! the bytes that precede the key in such a body precede it here too. So the body is in one piece.
 //!
-//! The commitment of a record is not logged. It is computed from salt and body when the record's block is written.
+//! The commitment of a record is not logged. It is computed from salt and body when the record's block is written. The
+//! exception is an erased record that arrives from another group. It has the flag 32, zeros as salt and document, and its
+//! commitment (32 bytes) after the document.
 
 use std::ops::Range;
 
@@ -23,6 +25,7 @@ const FLAG_PREV_SEQ: u8 = 2;
 const FLAG_SCHEMA: u8 = 4;
 const FLAG_ACTOR: u8 = 8;
 const FLAG_KEY_IN_BODY: u8 = 16;
+const FLAG_ERASED: u8 = 32;
 /// Flags and sizes of the optional fields that have a fixed size, in the order in which they are stored. The actor
 /// follows them.
 const FIELDS: [(u8, usize); 3] = [(FLAG_REVISION, 8), (FLAG_PREV_SEQ, 8), (FLAG_SCHEMA, 4)];
@@ -112,6 +115,17 @@ impl<'a> NewRecord<'a> {
     }
 }
 
+impl NewRecord<'_> {
+    /// Like [`NewRecord::encode`], for a record of which only the commitment is left.
+    pub(super) fn encode_erased(&self, commitment: &Hash, out: &mut Vec<u8>) -> Slot {
+        let flags_at = out.len() + 1;
+        let slot = self.encode(None, false, out);
+        out[flags_at] |= FLAG_ERASED;
+        out.extend_from_slice(commitment);
+        Slot { flags: slot.flags | FLAG_ERASED, ..slot }
+    }
+}
+
 /// Flag for `prev_seq`: the previous revision is in the same batch. Real sequence numbers are smaller.
 const OWN_SEQ: u64 = 1 << 63;
 
@@ -171,6 +185,22 @@ impl Slot {
     #[inline]
     pub fn is_key_in_body(&self) -> bool {
         self.flags & FLAG_KEY_IN_BODY != 0
+    }
+
+    /// Whether the record was erased before it was logged here.
+    #[inline]
+    pub fn is_erased(&self) -> bool {
+        self.flags & FLAG_ERASED != 0
+    }
+
+    /// Returns the commitment of an erased record.
+    #[inline]
+    pub fn erased_commitment(&self, payload: &[u8]) -> Option<Hash> {
+        if self.is_erased() {
+            payload[self.document_range().end..].first_chunk().copied()
+        } else {
+            None
+        }
     }
 
     /// Returns the number of bytes between the optional fields and the key.
@@ -302,6 +332,9 @@ pub(super) fn decode_slot(reader: &mut Reader<'_>) -> Result<Slot> {
     let key = reader.at as u32;
     reader.take(key_len as usize)?;
     reader.take(body_len as usize)?;
+    if flags & FLAG_ERASED != 0 {
+        reader.take(size_of::<Hash>())?;
+    }
     Ok(Slot { kind, flags, key_len, body_len, salt, key })
 }
 

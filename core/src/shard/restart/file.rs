@@ -12,12 +12,13 @@
 //!   run of lost erasures `first u64, last u64`;
 //! - feature 64, the database has several groups: `count u32`, then the number of each other group as `u32`;
 //! - feature 128, the folder is one of these groups: `database id 16, group u32`;
+//! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::collection::CollectionId;
+use crate::collection::{CollectionId, Descriptor};
 use crate::disk::Vfs;
 use crate::disk::fields::{Field, fields};
 use crate::disk::found::read_found;
@@ -49,6 +50,8 @@ const FEATURE_ERASED: u32 = 32;
 const FEATURE_GROUPS: u32 = 64;
 /// The folder belongs to a group of another database.
 const FEATURE_PART: u32 = 128;
+/// The folder is a backup of several groups, or was restored from one.
+const FEATURE_DESCRIBED: u32 = 256;
 
 /// The place of a folder with one group of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,12 +141,24 @@ pub struct RestartPoint {
     pub groups: Vec<u32>,
     /// The place of this group. `None` for group 0.
     pub part_of: Option<PartOf>,
+    /// In a backup: the collections that were in other groups than 0. The first opening after a restore records them in the
+    /// system collection.
+    pub described: Vec<Descriptor>,
 }
 
 impl RestartPoint {
     /// Returns the path of a shard's file. `dir` is the folder of the database.
     pub fn path(dir: &Path, shard: u32) -> PathBuf {
         dir.join("shard").join(shard.to_string()).join("restart")
+    }
+
+    /// Replaces the descriptors of collections that have left group 0 by those in their other groups.
+    pub fn describe(&self, descriptors: &mut BTreeMap<CollectionId, Descriptor>) {
+        for other in &self.described {
+            if descriptors.get(&other.id).is_none_or(|own| !own.status.is_own()) {
+                descriptors.insert(other.id, other.clone());
+            }
+        }
     }
 
     /// Encodes the file.
@@ -166,6 +181,11 @@ impl RestartPoint {
             | put(FEATURE_ERASED, Some(&removed).filter(|all| !all.is_empty()), &mut body)
             | put(FEATURE_GROUPS, Some(&self.groups).filter(|all| !all.is_empty()), &mut body)
             | put(FEATURE_PART, self.part_of.as_ref(), &mut body)
+            | put(
+                FEATURE_DESCRIBED,
+                Some(&self.described).filter(|all| !all.is_empty()),
+                &mut body,
+            )
             | put(FEATURE_TWO_PHASE, two_phase, &mut body);
         let header =
             FileHeader { kind: FileKind::RestartPoint, owner: database_id.0, number: shard };
@@ -184,7 +204,8 @@ impl RestartPoint {
             | FEATURE_MEMBER
             | FEATURE_ERASED
             | FEATURE_GROUPS
-            | FEATURE_PART;
+            | FEATURE_PART
+            | FEATURE_DESCRIBED;
         let features = identity.check_with(known, header, path)?;
         let mut rest = body_of(bytes, path)?;
         let point = decode_body(features, &mut rest).filter(|_| rest.is_empty());
@@ -263,6 +284,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
     }
     point.groups = take(has(FEATURE_GROUPS), rest)?.unwrap_or_default();
     point.part_of = take(has(FEATURE_PART), rest)?;
+    point.described = take(has(FEATURE_DESCRIBED), rest)?.unwrap_or_default();
     point.two_phase = take(has(FEATURE_TWO_PHASE), rest)?.unwrap_or_default();
     let is_possible = point.collections.values().all(LedgerPosition::is_possible);
     is_possible.then_some(point)

@@ -116,8 +116,8 @@ impl Shard {
     /// caller must have evaluated the records under these locks, and must hold the locks of the collections shared
     /// until this call returns. Returns the digest that a COMMIT must contain.
     ///
-    /// If this is the home and `proposal` has a request id, the decision to commit executes the request. Other
-    /// participants ignore the id.
+    /// If `proposal` has a request id, the home's decision to commit executes the request. Each participant stores its part of
+    /// the result.
     ///
     /// After an error, this call has prepared nothing, and the locks of `holder` are released. Errors:
     /// - `conflict` if the transaction is decided, has ended, or is prepared with other records;
@@ -194,6 +194,20 @@ impl Shard {
     /// for late requests. Fails with `conflict` if the home itself has not resolved it.
     pub fn acknowledge(&self, txn: TxnId) -> Result<()> {
         self.commit(Work::TwoPhase(Request::Acknowledge(txn))).map(drop)
+    }
+
+    /// [`Shard::acknowledge`] for many transactions, with few log entries. Returns the first error.
+    pub fn acknowledge_each(&self, txns: &[TxnId]) -> Result<()> {
+        let works = txns.iter().map(|txn| Work::TwoPhase(Request::Acknowledge(*txn)));
+        self.commit_each(works.collect()).into_iter().try_for_each(|done| done.map(drop))
+    }
+
+    /// [`Shard::resolve`] for many transactions, with few log entries. Returns a result for each.
+    pub fn resolve_each(&self, decided: &[(TxnId, Verdict, i64)]) -> Vec<Result<Committed>> {
+        let works = decided.iter().map(|&(txn, verdict, decided_us)| {
+            Work::TwoPhase(Request::Resolve { txn, verdict, decided_us })
+        });
+        self.commit_each(works.collect())
     }
 
     /// Returns the prepared transactions, oldest first. If one is old, its home should be asked for the decision.
@@ -279,6 +293,12 @@ impl Shard {
             Err(refusal) => Ok(Err(refusal)),
             Ok(false) => Ok(Ok(Committed::default())),
             Ok(true) => {
+                // The home checks this when it decides. But it may have been another one when the request was executed.
+                if let Some(request) = draft.request.filter(|_| draft.terms.home != draft.terms.own)
+                    && let Err(refusal) = stage.check_request(lane, &request)
+                {
+                    return Ok(Err(refusal));
+                }
                 let prepared = Arc::new(draft.at(stage.time_us));
                 self.stage_step(lane, stage, Step::Prepare(prepared), Some(holder)).map(Ok)
             }

@@ -139,6 +139,15 @@ impl Shard {
         })
     }
 
+    /// Waits until no transaction is prepared in a collection. Fails with `lock_timeout` after `deadline_us`.
+    pub(in crate::shard) fn settled_collection(
+        &self,
+        id: CollectionId,
+        deadline_us: u64,
+    ) -> Result<()> {
+        self.settled(deadline_us, |state| Ok(state.two_phase.prepared_in(id).map_or(Ok(()), Err)))
+    }
+
     /// Returns the newest state after the end of all transactions that are prepared in `state` and write to a range of
     /// keys. Returns `state` itself if there are none. For a reader that has registered a predicate and taken `state`
     /// afterwards: the predicate keeps later transactions from changing the range, so the reader need not wait for them.

@@ -72,7 +72,7 @@ pub struct Prepared {
     pub time_us: i64,
     /// Its exclusive locks.
     pub locks: Vec<u64>,
-    /// Id of the client's request. Only the home has it, because the home remembers the result.
+    /// Id of the client's request. Each participant stores its own part of the result.
     pub request: Option<Mark>,
     /// Digest of its records, see [`staged_digest`].
     pub digest: Hash,
@@ -92,7 +92,7 @@ impl PartialEq for Prepared {
 impl Prepared {
     /// Encodes the log entry. Its time is filled in later.
     pub(super) fn draft(terms: PrepareTerms, locks: Vec<u64>, proposal: Proposal) -> Draft {
-        let request = proposal.request().filter(|_| terms.home == terms.own);
+        let request = proposal.request();
         let (staged, parts) = proposal.stage();
         let digest = staged_digest(terms.txn, &staged);
         let head_bytes = 128 + terms.participants.len() * 4 + locks.len() * 8;

@@ -35,13 +35,14 @@ use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::supervision;
 use crate::host::suspension::{self, Resumable};
+use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
-use crate::limits::{TRANSACTION_LOCKS_MAX, TRANSACTION_MS_MAX};
+use crate::limits::TRANSACTION_LOCKS_MAX;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
 use crate::shard::epoch::Permit;
 use crate::shard::sessions::{Ending, Expire, SessionKey};
-use crate::shard::state::{ShardState, View, collection_not_found};
+use crate::shard::state::{ShardState, View};
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, OwnerId, Scanned, lock_of};
 use crate::transaction::staged::Parts;
 use crate::transaction::write::is_refusal;
@@ -67,10 +68,10 @@ pub struct Session {
     pub(super) permit: Permit,
     /// The principal that is recorded as the author of the records.
     pub(super) actor: Actor,
-    locks: LockManager,
+    pub(super) locks: LockManager,
     /// The id under which the locks are held.
     owner: OwnerId,
-    lock_timeout_ms: u64,
+    lock_timeout_ms: AtomicU64,
     begun_us: i64,
     deadline: Deadline,
     timeout_ms: u64,
@@ -89,6 +90,8 @@ pub(super) struct Inner {
     pub owner: Owner,
     pub parts: Parts,
     readings: Vec<(CollectionId, Arc<Scanned>)>,
+    /// The collections that it has read, if they can move to another group.
+    movable: Vec<View>,
     records: u64,
     bytes: usize,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
@@ -115,14 +118,19 @@ impl Session {
         actor: Actor,
         owner: Option<Owner>,
     ) -> Result<Arc<Session>> {
-        if options.timeout_ms == 0 {
-            return Err(Error::invalid("invalid timeout_ms 0: use at least 1"));
-        }
-        check_limit(
-            "the timeout of a transaction in milliseconds",
-            options.timeout_ms,
-            TRANSACTION_MS_MAX,
-        )?;
+        Session::begin_as(None, shard, locks, options, actor, owner)
+    }
+
+    /// [`Session::begin`] with the id `id`, which the parts of a transaction over several groups share.
+    pub fn begin_as(
+        id: Option<[u8; 16]>,
+        shard: &Arc<Shard>,
+        locks: &LockManager,
+        options: TransactionOptions,
+        actor: Actor,
+        owner: Option<Owner>,
+    ) -> Result<Arc<Session>> {
+        options.check()?;
         let host = &shard.env.host;
         let deadline_us = host.clock.monotonic_us() + options.timeout_ms * 1000;
         let begun_us = host.clock.wall_us();
@@ -132,16 +140,17 @@ impl Session {
             true => (Some(shard.settled_snapshot(deadline_us)?), Permit::to_read()),
             false => (None, shard.permit()?),
         };
-        let id = uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();
+        let new = || uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();
+        let id = id.unwrap_or_else(|| new().into_bytes());
         let owner = owner.unwrap_or_else(|| locks.begin());
         Ok(Arc::new_cyclic(|session: &Weak<Session>| Session {
-            id: id.into_bytes(),
+            id,
             shard: shard.clone(),
             permit,
             actor,
             locks: locks.clone(),
             owner: owner.id(),
-            lock_timeout_ms: options.lock_timeout_ms,
+            lock_timeout_ms: AtomicU64::new(options.lock_timeout_ms),
             begun_us,
             deadline: Deadline::at_us(deadline_us),
             timeout_ms: options.timeout_ms,
@@ -153,6 +162,7 @@ impl Session {
                 owner,
                 parts: Parts::default(),
                 readings: Vec::new(),
+                movable: Vec::new(),
                 records: 0,
                 bytes: 0,
                 suspended: None,
@@ -333,6 +343,31 @@ impl Session {
         }
     }
 
+    /// Notes that the transaction reads a collection under locks.
+    fn note_read(&self, inner: &mut Inner, view: &View) {
+        let is_known = |known: &View| Arc::ptr_eq(&known.core, &view.core);
+        if self.shard.is_replica() && !inner.movable.iter().any(is_known) {
+            inner.movable.push(view.clone());
+        }
+    }
+
+    /// Fails with `conflict` if a collection that the transaction has read has left the group. Its new group does not know the
+    /// locks of the transaction.
+    pub(super) fn check_places(&self, inner: &Inner, state: &ShardState) -> Result<()> {
+        let has_left = |view: &&View| {
+            let now = state.collections.get(&view.core.id);
+            view.core.has_moved() || now.is_none_or(|now| !now.descriptor.status.is_own())
+        };
+        let Some(view) = inner.movable.iter().find(has_left) else { return Ok(()) };
+        let name = &view.descriptor.name;
+        Err(Error::new(Code::Conflict, format!("collection {name:?} has moved to another group")))
+    }
+
+    /// Changes how long the next calls wait for a lock.
+    pub fn set_lock_timeout(&self, lock_timeout_ms: u64) {
+        self.lock_timeout_ms.store(lock_timeout_ms, Ordering::Relaxed);
+    }
+
     fn is_over(&self) -> bool {
         self.deadline.left_us(self.shard.env.host.clock.monotonic_us()) == Some(0)
     }
@@ -350,6 +385,7 @@ impl Session {
         inner.owner.restart();
         inner.parts = Parts::default();
         inner.readings.clear();
+        inner.movable.clear();
         if let Some((call, _)) = inner.suspended.take() {
             inner.behind.push(call);
         }
@@ -358,10 +394,11 @@ impl Session {
     }
 
     pub(super) fn wait_until(&self) -> Deadline {
-        self.deadline.min(self.locks.deadline_in_ms(self.lock_timeout_ms))
+        self.deadline.min(self.locks.deadline_in_ms(self.lock_timeout_ms.load(Ordering::Relaxed)))
     }
 
     fn lock(&self, inner: &mut Inner, view: &View, key: &[u8], mode: Mode) -> Result<()> {
+        self.note_read(inner, view);
         let lock = lock_of(view.core.id, key);
         self.lock_all(inner, vec![lock], mode).map_err(|error| {
             let key = String::from_utf8_lossy(key);
@@ -383,8 +420,7 @@ impl Session {
 
 /// Returns the collection of `view` as of `state`.
 fn view_in(state: &ShardState, view: &View) -> Result<View> {
-    let found = state.live(view.core.id);
-    found.cloned().ok_or_else(|| collection_not_found(&view.descriptor.name))
+    state.view_of(&view.core, &view.descriptor.name).cloned()
 }
 
 impl Expire for Session {

@@ -1,6 +1,7 @@
 //! The options of a transaction: whether it is read-only, and its time limits.
 
-use crate::limits::LOCK_WAIT_MS_MAX;
+use crate::error::{Error, Result, check_limit};
+use crate::limits::{LOCK_WAIT_MS_MAX, TRANSACTION_MS_MAX};
 
 /// Options of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +27,18 @@ impl Default for TransactionOptions {
 }
 
 impl TransactionOptions {
+    /// Fails if the timeout is 0 or too long.
+    pub(crate) fn check(&self) -> Result<()> {
+        if self.timeout_ms == 0 {
+            return Err(Error::invalid("invalid timeout_ms 0: use at least 1"));
+        }
+        check_limit(
+            "the timeout of a transaction in milliseconds",
+            self.timeout_ms,
+            TRANSACTION_MS_MAX,
+        )
+    }
+
     /// Options of a read-only transaction.
     pub fn read_only() -> Self {
         TransactionOptions { read_only: true, ..TransactionOptions::default() }

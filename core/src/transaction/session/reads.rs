@@ -106,6 +106,7 @@ impl Session {
         if self.snapshot.is_some() || bug!("scan_without_predicate") {
             return self.now(view);
         }
+        self.note_read(inner, view);
         let (core, reading) = (&view.core, Arc::new(reading()));
         let known = |(id, known): &(CollectionId, Arc<Scanned>)| {
             *id == core.id && (known.is_everything() || *known == reading)

@@ -1,0 +1,53 @@
+//! What a node of a cluster needs from groups of which it may have no replica.
+
+use std::fmt::Debug;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::database::Database;
+use crate::database::backup::BackupReport;
+use crate::database::keep::Keep;
+use crate::error::Result;
+
+/// The amount of data of a tenant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Number of collections.
+    pub collections: u64,
+    /// Number of records, counting all revisions.
+    pub records: u64,
+    /// Size of all documents, and of the audit events that its users have caused, in bytes.
+    pub bytes: u64,
+}
+
+impl Usage {
+    /// Returns the sum of both.
+    pub fn and(self, other: Usage) -> Usage {
+        Usage {
+            collections: self.collections + other.collections,
+            records: self.records + other.records,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+/// The connection to all groups of a cluster.
+pub trait OtherGroups: Debug + Send + Sync {
+    /// Writes a backup of all groups.
+    fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport>;
+
+    /// Returns the data of a tenant in all groups except one, as it was a moment ago.
+    fn usage(&self, tenant: &str, except: u32) -> Usage;
+}
+
+impl Database {
+    /// Sets the connection to the other groups. Must be called on group 0.
+    pub fn set_other_groups(&self, others: Arc<dyn OtherGroups>) {
+        *self.groups.others.lock() = Some(others);
+    }
+
+    /// The connection to the other groups, if this is a node of a cluster.
+    pub(crate) fn other_groups(&self) -> Option<Arc<dyn OtherGroups>> {
+        self.all_groups().ok()?.others.lock().clone()
+    }
+}

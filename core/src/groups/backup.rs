@@ -1,0 +1,114 @@
+//! A backup of all groups. It has the form of the backup of one group, so it is restored as one database.
+//!
+//! All groups end their blocks in one cut. The node that writes the backup then fetches the leaves that its folder lacks, and hashes
+//! them again (`database/mirror.rs`).
+
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use super::calls::{At, Call, messages};
+use super::hub::Hub;
+use super::mover::Leaves;
+use crate::collection::{Descriptor, Status};
+use crate::database::backup::BackupReport;
+use crate::database::keep::Keep;
+use crate::database::mirror::{Mirror, Original};
+use crate::database::others::{OtherGroups, Usage};
+use crate::disk::fields::fields;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::shard::two_phase::TxnId;
+
+messages! {
+    /// Takes step 2 of a cut: ends all blocks. Returns the time, and the collections that belong into a backup.
+    struct EndBlocks { cut: TxnId, }
+}
+
+fields!(Original { descriptor, end_seq, head, last_note });
+
+impl Call for EndBlocks {
+    type Reply = (i64, Vec<Original>);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        let shard = at.shard();
+        let cut = at.take_held(self.cut, || shard.cut_everywhere())?;
+        let mut originals = Vec::new();
+        for (id, end_seq) in cut.ends {
+            let view = &cut.state.collections[&id];
+            // The system collections of other groups only describe their collections.
+            if !view.descriptor.status.is_own() || (cut.state.is_part && id == cut.state.system) {
+                continue;
+            }
+            let head = view.core.ledger.chained_head(end_seq)?;
+            // The log of a dropped collection does not grow, so its last checkpoint stays valid.
+            let note = match view.descriptor.status {
+                Status::Live => None,
+                _ => shard.signing.note_of(shard, view)?,
+            };
+            let last_note = note.map(|note| (note.signed, note.text.clone()));
+            originals.push(Original {
+                descriptor: Descriptor::clone(&view.descriptor),
+                end_seq,
+                head,
+                last_note,
+            });
+        }
+        Ok((cut.time_us, originals))
+    }
+}
+
+impl Hub {
+    fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+        let mut mirror = Mirror::of_database(&self.root, dir)?;
+        let cut = self.cut(|cut| EndBlocks { cut })?;
+        let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
+        let (mut originals, mut described) = (Vec::new(), Vec::new());
+        for (group, (_, of_group)) in cut.leaders.into_keys().zip(cut.taken) {
+            for original in of_group {
+                self.fetch(&mut mirror, group, &original)?;
+                described.extend((group != 0).then(|| original.descriptor.clone()));
+                originals.push(original);
+            }
+        }
+        mirror.finish_backup(&originals, described, time_us, keep)
+    }
+
+    /// Adds the leaves of a collection that the backup lacks.
+    fn fetch(self: &Arc<Self>, mirror: &mut Mirror, group: u32, original: &Original) -> Result<()> {
+        let Descriptor { id, name, .. } = &original.descriptor;
+        while mirror.size(*id) < original.end_seq {
+            supervision::check_rights()?;
+            let call = Leaves { id: *id, first_seq: mirror.size(*id) };
+            let leaves = match self.call(group, &call) {
+                // It has moved since the cut. Its leaves are the same in every group.
+                Err(error) if error.code() == Code::CollectionNotFound => {
+                    self.in_group_of(name, |group| self.call(group, &call))?
+                }
+                leaves => leaves?,
+            };
+            if leaves.is_empty() {
+                let detail =
+                    format!("the leader of its group lacks leaf {} of {name:?}", call.first_seq);
+                return Err(Error::new(Code::Unavailable, detail));
+            }
+            for carried in leaves.into_iter().take((original.end_seq - call.first_seq) as usize) {
+                mirror
+                    .put(&carried.decode()?, carried.opening)
+                    .map_err(|error| error.note(format!("in collection {name:?}")))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl OtherGroups for Weak<Hub> {
+    fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+        self.upgrade()
+            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
+            .backup(dir, keep)
+    }
+
+    fn usage(&self, tenant: &str, except: u32) -> Usage {
+        self.upgrade().map(|hub| hub.counted.of(tenant, except)).unwrap_or_default()
+    }
+}

@@ -1,0 +1,251 @@
+//! Operations on the whole database: each group answers for its own collections, and the answers are combined.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::calls::{At, Call, LONG, PART_BYTES, messages};
+use super::feed::groups_of;
+use super::hub::Hub;
+use super::wire::{from_json, to_json};
+use crate::api::Db;
+use crate::api::embedded::Embedded;
+use crate::api::engine::{CollectionInfos, Engine};
+use crate::api::info::CollectionInfo;
+use crate::api::operation::database::Verify;
+use crate::api::operation::{self, Control};
+use crate::api::record::Record;
+use crate::database::subjects::SubjectReport;
+use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::document::Document;
+use crate::error::Result;
+
+/// The figures of the statistics that each group has for itself. The others belong to a node.
+const OF_GROUPS: [&str; 12] = [
+    "collections",
+    "applied",
+    "log_bytes",
+    "memtable_bytes",
+    "pending_bytes",
+    "level0_tables_max",
+    "log_syncs",
+    "flushes",
+    "compactions",
+    "stalls",
+    "slowdowns",
+    "transactions",
+];
+
+messages! {
+    /// Executes an operation whose rights were checked. Returns its answer as JSON.
+    struct Perform { path: String, arguments: Document, actor: Option<String>, can_repeat: bool, }
+    /// Describes the first collections after the name `last`, as JSON. Also returns whether there are more.
+    struct List { prefix: String, last: Option<String>, }
+    /// Whether a collection of the group has a log with this name, or has had one.
+    struct HasLog { log_name: String, }
+    /// Reads one revision of a record, or the newest one.
+    struct Get { collection: String, key: String, revision: Option<u64>, }
+}
+
+impl Call for Perform {
+    type Reply = String;
+    const WITHIN: Duration = LONG;
+
+    fn can_repeat(&self) -> bool {
+        self.can_repeat
+    }
+
+    fn answer(&self, at: &At<'_>) -> Result<String> {
+        let db = Db::of_database(at.database().clone())?;
+        let engine = Embedded::by(at.database().clone(), self.actor.as_deref().map(Arc::from));
+        let db = Db { engine: Arc::new(engine), ..db };
+        let perform =
+            || operation::find(&self.path)?.perform(&db, &self.arguments, &Control::default());
+        // `not_leader` would promise that a write had no effect.
+        if self.can_repeat { at.newest(perform) } else { perform() }
+    }
+}
+
+impl Call for List {
+    type Reply = (Vec<String>, bool);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        at.newest(|| {
+            let (mut infos, mut bytes) = (Vec::new(), 0);
+            for info in Embedded::new(at.database().clone())
+                .collections(&self.prefix, self.last.as_deref())?
+            {
+                if bytes >= PART_BYTES {
+                    return Ok((infos, true));
+                }
+                let json = to_json(&info?)?;
+                bytes += json.len();
+                infos.push(json);
+            }
+            Ok((infos, false))
+        })
+    }
+}
+
+impl Call for HasLog {
+    type Reply = bool;
+
+    fn answer(&self, at: &At<'_>) -> Result<bool> {
+        at.newest(|| {
+            let state = at.shard().snapshot();
+            let mut descriptors = state.collections.values().map(|view| &view.descriptor);
+            Ok(descriptors.any(|it| it.status.is_own() && it.log_name() == self.log_name))
+        })
+    }
+}
+
+impl Call for Get {
+    type Reply = Option<Record>;
+
+    fn answer(&self, at: &At<'_>) -> Result<Option<Record>> {
+        at.newest(|| {
+            Embedded::new(at.database().clone()).get(&self.collection, &self.key, self.revision)
+        })
+    }
+}
+
+impl Hub {
+    /// Reads a record.
+    pub(super) fn get(
+        self: &Arc<Self>,
+        name: &str,
+        key: &str,
+        revision: Option<u64>,
+    ) -> Result<Option<Record>> {
+        let get = Get { collection: name.to_owned(), key: key.to_owned(), revision };
+        self.in_group_of(name, |group| self.call(group, &get))
+    }
+
+    /// Lists the collections of all groups by name.
+    pub(super) fn collections(
+        self: &Arc<Self>,
+        prefix: &str,
+        last: Option<&str>,
+    ) -> Result<CollectionInfos> {
+        let hub = self.clone();
+        let (first, mut next) =
+            hub.list_part(List { prefix: prefix.to_owned(), last: last.map(str::to_owned) })?;
+        let mut ready = first.into_iter();
+        Ok(Box::new(std::iter::from_fn(move || {
+            if ready.len() == 0 {
+                match hub.list_part(next.take()?) {
+                    Ok((infos, rest)) => (ready, next) = (infos.into_iter(), rest),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            ready.next().map(Ok)
+        })))
+    }
+
+    /// Returns the first collections of a list, and the call for the rest.
+    fn list_part(self: &Arc<Self>, list: List) -> Result<(Vec<CollectionInfo>, Option<List>)> {
+        let parts = self.without_switches(|directory| {
+            self.call_all(&groups_of(directory, &list.prefix), &list)
+        })?;
+        let (mut infos, mut ends) = (Vec::<CollectionInfo>::new(), Vec::new());
+        for (part, has_more) in parts {
+            infos.extend(
+                part.iter().map(|json| from_json(json)).collect::<Result<Vec<CollectionInfo>>>()?,
+            );
+            ends.extend(infos.last().filter(|_| has_more).map(|last| last.name.clone()));
+        }
+        let end = ends.into_iter().min();
+        infos.retain(|info| end.as_ref().is_none_or(|end| info.name <= *end));
+        infos.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok((infos, end.map(|end| List { last: Some(end), ..list })))
+    }
+
+    /// Returns the statistics of the leader of group 0, with the sums of all groups where these have their own figures.
+    pub(super) fn stats(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let mut parts = parts.iter().map(|json| from_json::<Value>(json));
+        let mut whole = parts.next().expect("group 0 was asked")?;
+        for part in parts {
+            let part = part?;
+            OF_GROUPS.iter().for_each(|name| add(name, &mut whole[name], &part[name]));
+        }
+        to_json(&whole)
+    }
+
+    /// Erases the records about a person in all groups.
+    pub(super) fn erase_subject(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let mut whole = SubjectReport::default();
+        for json in parts {
+            let part: SubjectReport = from_json(&json)?;
+            whole.collections.extend(part.collections);
+            whole.not_searched.extend(part.not_searched);
+            (whole.reason, whole.made_at) = (part.reason, whole.made_at.max(part.made_at));
+        }
+        whole.collections.sort_by(|a, b| a.collection.cmp(&b.collection));
+        whole.not_searched.sort();
+        to_json(&whole)
+    }
+
+    /// Verifies all groups, one after the other, or the log that a checkpoint or a receipt names.
+    pub(super) fn verify(
+        self: &Arc<Self>,
+        perform: &Perform,
+        control: &Control<'_>,
+    ) -> Result<String> {
+        let Verify { against, expect, .. } = perform.arguments.deserialize()?;
+        let claims = VerifyOptions {
+            against,
+            expect: expect.map(|receipt| receipt.0),
+            ..VerifyOptions::default()
+        };
+        if let Some(log_name) = claims.claimed_log()? {
+            return self.without_switches(|directory| {
+                let groups = directory.founded();
+                let has_log = self.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
+                let found = groups.into_iter().zip(has_log).find(|(_, has_log)| *has_log);
+                // After a restore, a collection continues logs with other numbers.
+                let name = log_name.split('~').next().unwrap_or_default();
+                self.call(found.map_or(directory.group_of(name), |(group, _)| group), perform)
+            });
+        }
+        let (whole, is_complete) = self.try_without_switches(|directory| {
+            let (groups, mut whole) = (directory.founded(), VerifyReport::default());
+            for (done, group) in groups.iter().enumerate() {
+                if control.is_stopped() {
+                    whole
+                        .not_checked
+                        .push(format!("group {group}: the run was interrupted before it"));
+                    continue;
+                }
+                whole.add(from_json(&self.call(*group, perform)?)?);
+                (control.progress)(done as u64 + 1, groups.len() as u64);
+            }
+            Ok(whole)
+        })?;
+        let mut whole = whole?;
+        if !is_complete {
+            whole
+                .not_checked
+                .push("collections that have moved between groups during the run".to_owned());
+        }
+        whole.collections.sort_by(|a, b| a.name.cmp(&b.name));
+        to_json(&whole)
+    }
+}
+
+/// Adds the figure `name` of a group to that of the others.
+fn add(name: &str, sum: &mut Value, part: &Value) {
+    if let Some(figures) = sum.as_object_mut() {
+        return figures.iter_mut().for_each(|(name, sum)| add(name, sum, &part[name]));
+    }
+    let is_max = name.split('_').any(|word| ["max", "longest", "oldest"].contains(&word));
+    match (sum.as_u64().zip(part.as_u64()), sum.as_f64().zip(part.as_f64())) {
+        (Some((a, b)), _) => *sum = if is_max { a.max(b) } else { a + b }.into(),
+        (None, Some((a, b))) => *sum = if is_max { a.max(b) } else { a + b }.into(),
+        (None, None) => {}
+    }
+}

@@ -1,0 +1,131 @@
+//! Deletes the files of collections that have moved to another group. The move is decided once, in the log. Each replica then
+//! takes these steps on its own:
+//! 1. Make a restart point that covers the decision. No replay needs the collection afterwards.
+//! 2. Delete its tables, when no worker uses them.
+//! 3. Remove it from the restart point and from the published state.
+//! 4. Delete its folder, and remove its documents from the log.
+//!
+//! After a crash, the next opening finds the status `moved`. It continues with step 1 if the restart point names the collection,
+//! and with step 4 otherwise.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::collection::CollectionId;
+use crate::disk::found::list_found;
+use crate::error::{Result, Storage};
+use crate::host::sync::Mutex;
+use crate::shard::Shard;
+use crate::shard::environment::Environment;
+use crate::shard::state::ShardState;
+
+/// Delay before the next attempt if other work has to end first.
+const LOOK_AGAIN_US: u64 = 100_000;
+
+/// The collections that have moved and still have files, each with the index of an entry that comes after all its own.
+#[derive(Debug, Default)]
+pub(super) struct Departed(Mutex<BTreeMap<CollectionId, u64>>);
+
+impl Shard {
+    /// Notes that a collection has moved, as of the entry `index`. Without an index, it has not, or it comes back.
+    pub(super) fn note_departed(&self, id: CollectionId, index: Option<u64>) {
+        match index {
+            Some(index) => self.departed.0.lock().insert(id, index),
+            None => self.departed.0.lock().remove(&id),
+        };
+    }
+
+    /// Whether this replica has neither the collection `id` nor any of its files.
+    pub fn has_no_trace_of(&self, id: CollectionId) -> bool {
+        self.current().collections.get(&id).is_none() && !self.departed.0.lock().contains_key(&id)
+    }
+
+    /// Moves the entries of all departed collections to the end of the log. When the database is opened, their descriptors can be
+    /// from a ledger that is ahead of the restart point.
+    pub fn postpone_departed(&self) {
+        let applied = self.current().applied;
+        self.departed.0.lock().values_mut().for_each(|index| *index = applied);
+    }
+
+    /// Deletes what can be deleted now. Returns when to call this again, in monotonic microseconds.
+    pub fn delete_departed(&self) -> Result<Option<u64>> {
+        let departed = self.departed.0.lock().clone();
+        let mut is_left = false;
+        for (id, index) in departed {
+            if !self.remove_departed(id, index)? {
+                is_left = true;
+                continue;
+            }
+            // If the collection comes back meanwhile, no block of it is written before this has ended.
+            let _sealer = self.sealer.lock();
+            if self.core(id).is_err() {
+                remove_folder(&self.env, &self.env.collection_dir(id))?;
+                self.departed.0.lock().remove(&id);
+            }
+        }
+        Ok(is_left.then(|| self.env.host.clock.monotonic_us() + LOOK_AGAIN_US))
+    }
+
+    /// Takes the steps 1 to 3. Returns false if this has to wait for other work.
+    fn remove_departed(&self, id: CollectionId, index: u64) -> Result<bool> {
+        let Ok(core) = self.core(id) else { return Ok(true) };
+        if !core.has_moved() {
+            return Ok(false);
+        }
+        if self.sealer.lock().applied < index {
+            if self.leads() {
+                self.seal_all()?;
+            }
+            self.write_blocks()?;
+            if self.snapshot().covered() < index {
+                return Ok(false);
+            }
+            self.make_restart_point()?;
+        }
+        let Some(_no_erasure_runs) = core.removal_turn.try_lock() else { return Ok(false) };
+        self.purges.purge_tables(self, &core)?;
+        if core.flushing.lock().running || !core.table_work.lock().busy.is_empty() {
+            return Ok(false);
+        }
+
+        let mut restart = self.sealer.lock();
+        if restart.applied < index {
+            return Ok(false);
+        }
+        let mut next = restart.clone();
+        next.collections.remove(&id);
+        next.signed.remove(&id);
+        next.removed.remove(&id);
+        let env = &self.env;
+        next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+        *restart = next;
+        let mut lane = self.committer.lane();
+        let mut state = ShardState::clone(&lane.state);
+        state.collections.remove(&id);
+        self.publish(&mut lane, state);
+        self.rendering.note_stale(env, id);
+        self.erasure.note_due();
+        Ok(true)
+    }
+}
+
+/// Deletes a folder with all its contents, if it exists.
+fn remove_folder(env: &Environment, dir: &Path) -> Result<()> {
+    let vfs = &*env.host.vfs;
+    for entry in list_found(vfs, dir)? {
+        let path = dir.join(&entry.name);
+        if entry.is_dir {
+            remove_folder(env, &path)?;
+        } else {
+            env.pool.forget(&path);
+            vfs.unlink(&path).during("remove", &path)?;
+        }
+    }
+    if crate::disk::found::found(vfs.remove_dir(dir)).during("remove", dir)?.is_some() {
+        env.pool.damages().repaired(|file| file.starts_with(dir));
+        // If the collection comes back, a power loss must not mix its old and new files.
+        let parent = dir.parent().unwrap_or(dir);
+        vfs.sync_dir(parent).during("sync folder", parent)?;
+    }
+    Ok(())
+}

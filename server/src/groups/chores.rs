@@ -1,0 +1,199 @@
+//! The background tasks of a node with further groups. Each repeats one function of `blockdb::groups`. They are separate, so that a group
+//! which does not answer delays only the tasks that need it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::Result;
+use blockdb::groups::Mover;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Groups, locked, replica};
+
+/// Interval of tasks that have work, or that other nodes wait for.
+const OFTEN: Duration = Duration::from_millis(100);
+/// Interval of the tasks for transactions, and of tasks without work.
+const REGULARLY: Duration = Duration::from_millis(500);
+/// Interval at which the leader of group 0 asks all nodes, and at which the data of tenants is counted.
+const SELDOM: Duration = Duration::from_secs(2);
+
+/// Runs the replicas and all tasks of the node until it stops.
+pub async fn run(groups: Arc<Groups>) {
+    let chores = async {
+        while !groups.exist() {
+            // An operator waits for the first groups.
+            let _ = timeout(OFTEN * 2, groups.ordered.notified()).await;
+        }
+        groups.root.share_raft_thread();
+        let groups = &groups;
+        tokio::join!(
+            keep_branches(groups),
+            expire(groups),
+            settle(groups, 0),
+            arrange(groups),
+            move_collections(groups),
+            count_tenants(groups),
+            follow_tokens(groups)
+        );
+    };
+    let chores = async {
+        tokio::select! {
+            () = chores => {}
+            () = groups.stopping() => {}
+        }
+    };
+    tokio::join!(chores, supervise(&groups));
+}
+
+/// Starts the replicas that the directory lists for this node, and deletes the folders of the others.
+async fn supervise(groups: &Arc<Groups>) {
+    let mut running = BTreeMap::<u32, JoinHandle<()>>::new();
+    // The groups without a replica on this node whose folders are gone.
+    let mut absent = std::collections::BTreeSet::new();
+    while !*groups.is_stopping.borrow() && groups.root.contact().ended().is_none() {
+        running.retain(|_, task| !task.is_finished());
+        let (directory, wanted) = (groups.hub.directory(), groups.hub.wanted_replicas());
+        for &group in directory.groups.keys() {
+            match wanted.get(&group) {
+                _ if running.contains_key(&group) => {}
+                Some(&id) => {
+                    absent.remove(&group);
+                    running.insert(group, tokio::spawn(replica::run(groups.clone(), group, id)));
+                }
+                None if absent.contains(&group) => {}
+                None => match groups.blocking(move |hub| hub.delete_replica(group)).await {
+                    Ok(is_gone) => absent.extend(is_gone.then_some(group)),
+                    Err(error) => {
+                        tracing::error!(group, %error, "the folder of a former replica was not deleted");
+                        absent.insert(group);
+                    }
+                },
+            }
+        }
+        let pause = if directory.groups.is_empty() { OFTEN * 2 } else { OFTEN };
+        let _ = timeout(pause, groups.stopping()).await;
+    }
+    for (group, task) in running {
+        if task.await.is_err() {
+            tracing::error!(group, "a replica panicked");
+        }
+    }
+}
+
+/// Notes the failure of a round. The next round tries again, and lasting causes are reported as problems of the cluster.
+fn passing<T>(task: &str, round: Result<T>) -> Option<T> {
+    round.inspect_err(|error| tracing::debug!(task, %error, "a task of the groups has failed")).ok()
+}
+
+async fn keep_branches(groups: &Groups) {
+    loop {
+        groups.hub.keep_branches();
+        sleep(REGULARLY).await;
+    }
+}
+
+async fn expire(groups: &Groups) {
+    loop {
+        let transactions = groups.whole.transactions.clone();
+        let round = groups.blocking(move |hub| {
+            hub.expire_branches();
+            transactions.end_abandoned();
+            Ok(())
+        });
+        passing("expire", round.await);
+        sleep(REGULARLY).await;
+    }
+}
+
+/// Ends the transactions that coordinators have left in a group.
+pub async fn settle(groups: &Groups, group: u32) {
+    let mut seen = BTreeMap::new();
+    loop {
+        sleep(REGULARLY).await;
+        if groups.hub.has_unsettled(group) {
+            let hub = groups.hub.clone();
+            let round = spawn_blocking(move || {
+                passing("settle", hub.settle(group, &mut seen));
+                seen
+            });
+            seen = round.await.unwrap_or_default();
+        }
+    }
+}
+
+/// Changes the members of a group while this node leads it.
+pub async fn keep_members(groups: &Groups, group: u32) {
+    loop {
+        let is_changing = groups.hub.lacks_members(group);
+        let has_changed = is_changing
+            && passing("members", groups.blocking(move |hub| hub.keep_members(group)).await)
+                == Some(true);
+        if !has_changed {
+            sleep(if is_changing { OFTEN } else { REGULARLY }).await;
+        }
+    }
+}
+
+/// Decides where replicas and leaders are, while this node leads group 0.
+async fn arrange(groups: &Groups) {
+    loop {
+        let ordered = groups.ordered.notified();
+        let (mut is_busy, mut problems) = (false, Vec::new());
+        if groups.root.leads() {
+            let round = groups.blocking(|hub| {
+                let survey = hub.survey()?;
+                Ok((passing("arrange", hub.arrange(&survey)).unwrap_or(true), survey.problems()))
+            });
+            (is_busy, problems) = passing("survey", round.await).unwrap_or_default();
+        }
+        let obstacles = locked(&groups.obstacles).clone().into_iter();
+        problems.extend(
+            obstacles.map(|(name, obstacle)| {
+                format!("the move of collection {name:?} waits: {obstacle}")
+            }),
+        );
+        groups.root.set_problems_of_groups(problems);
+        let _ = timeout(if is_busy { OFTEN * 2 } else { SELDOM }, ordered).await;
+    }
+}
+
+/// Moves collections, while this node leads group 0.
+async fn move_collections(groups: &Groups) {
+    let mut mover = Mover::default();
+    loop {
+        let ordered = groups.ordered.notified();
+        let mut pause = REGULARLY;
+        if !groups.hub.directory().moving.is_empty() || !mover.obstacles.is_empty() {
+            let hub = groups.hub.clone();
+            let is_busy;
+            (is_busy, mover) =
+                spawn_blocking(move || (mover.advance(&hub), mover)).await.unwrap_or_default();
+            locked(&groups.obstacles).clone_from(&mover.obstacles);
+            pause = if is_busy { Duration::ZERO } else { OFTEN };
+        }
+        if !pause.is_zero() {
+            let _ = timeout(pause, ordered).await;
+        }
+    }
+}
+
+async fn count_tenants(groups: &Groups) {
+    loop {
+        let access = groups.app.access.clone();
+        passing("tenants", groups.blocking(move |hub| hub.count_tenants(access.registry())).await);
+        sleep(SELDOM).await;
+    }
+}
+
+/// Notes when this node has had all changes of tokens.
+async fn follow_tokens(groups: &Groups) {
+    loop {
+        let begun = Instant::now();
+        if groups.root.catch_up_with_leader().await.is_ok() {
+            *locked(&groups.tokens_at) = Some(begun);
+        }
+        sleep(REGULARLY * 2).await;
+    }
+}
