@@ -1,4 +1,4 @@
-//! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery and backups.
+//! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery, backups and groups.
 //! `BLOCKDB_FULL=1` repeats more reads, kills and drains.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
@@ -21,6 +21,8 @@ mod conformance;
 mod copying;
 #[path = "cluster/dev.rs"]
 mod dev;
+#[path = "cluster/groups/mod.rs"]
+mod groups;
 #[path = "cluster/leader.rs"]
 mod leader;
 #[path = "cluster/members.rs"]

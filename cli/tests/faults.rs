@@ -1,6 +1,6 @@
 //! Tests a cluster of three real processes while processes, links and disks fail and clients write. Afterwards every
 //! acknowledged write must exist, the recorded history must be strictly serializable, and all nodes must hold the same
-//! data.
+//! data. A second test does the same with three groups.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -41,10 +41,10 @@ use blockdb::cluster::comparing::ends;
 use blockdb::cluster::{Member, founding};
 use blockdb::host::simulated::Dice;
 use blockdb::{Db, Options};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::cluster::{Order, Question, ask, order};
 use machines::{MACHINES, Machines};
 use rustix::process::{Pid, Signal, kill_process};
-use work::Work;
+use work::{SHELVES, Work};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -305,7 +305,33 @@ fn fail(nodes: &mut Nodes, dice: &mut Dice, replaces: bool) -> &'static str {
 
 #[test]
 fn no_acknowledged_write_is_lost_while_processes_links_and_disks_fail() {
-    let test = "no_acknowledged_write_is_lost_while_processes_links_and_disks_fail";
+    run("no_acknowledged_write_is_lost_while_processes_links_and_disks_fail", false);
+}
+
+#[test]
+fn transactions_over_groups_are_serializable_while_nodes_fail_and_collections_move() {
+    run("transactions_over_groups_are_serializable_while_nodes_fail_and_collections_move", true);
+}
+
+/// Runs a command of `blockdb cluster`. Returns whether it has succeeded.
+fn ordered(urls: &str, arguments: &[&str]) -> bool {
+    let mut command = std::process::Command::new(program());
+    command.args(["--db", urls, "cluster"]).args(arguments);
+    command.output().unwrap().status.success()
+}
+
+/// Moves two collections from group to group. An order can fail, because nodes do.
+fn keep_moving(work: &Work) -> u64 {
+    let mut moved = 0;
+    for turn in (0..).take_while(|_| work.goes_on()) {
+        let (name, to) = (["events", SHELVES[0]][turn % 2], (turn / 2 + 1) % 3);
+        moved += u64::from(ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]));
+        pause(1500);
+    }
+    moved
+}
+
+fn run(test: &str, has_groups: bool) {
     if machines::ran_inside(test) {
         return;
     }
@@ -315,6 +341,11 @@ fn no_acknowledged_write_is_lost_while_processes_links_and_disks_fail() {
     let (mut nodes, work) =
         found(folder.path(), |urls, key| Work::new(urls.to_owned(), key.to_owned()));
     (0..MACHINES).for_each(|machine| nodes.start(machine));
+    if has_groups {
+        nodes.recover();
+        let orders: [&[&str]; 3] = [&["add-groups", "2"], &["move", SHELVES[1], "--to", "1"], &["move", SHELVES[2], "--to", "2"]];
+        assert!(orders.iter().all(|order| ordered(&work.urls, order)), "{}", nodes.logs());
+    }
     let begun = Instant::now();
     let mut counts = BTreeMap::<_, u64>::new();
     std::thread::scope(|scope| {
@@ -324,6 +355,10 @@ fn no_acknowledged_write_is_lost_while_processes_links_and_disks_fail() {
             scope.spawn(move || work.insert(client));
             scope.spawn(move || work.transact(client));
             scope.spawn(move || work.read(10 + client));
+        }
+        scope.spawn(move || work.survey(20));
+        if has_groups {
+            scope.spawn(move || assert!(keep_moving(work) > 0));
         }
         // A guard, because the client threads must end even if this thread panics.
         let ending = Ending(work);
@@ -347,6 +382,12 @@ fn no_acknowledged_write_is_lost_while_processes_links_and_disks_fail() {
     );
     assert!(writes > 0 && receipts > 0);
     nodes.recover();
+    if has_groups {
+        // Running nodes compare the replicas of further groups on their own.
+        let status = order(&nodes.urls(), &Order::Show(None), &Default::default()).unwrap();
+        assert!(!status.problems.iter().any(|problem| problem.contains("differ")), "{status:?}");
+        return;
+    }
     // An orderly shutdown seals all records.
     for machine in 0..MACHINES {
         nodes.end(machine, Signal::TERM);

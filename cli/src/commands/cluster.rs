@@ -4,14 +4,15 @@ use std::path::Path;
 
 use blockdb::cluster::recovering::{self, Newest, continues};
 use blockdb::cluster::{Member, founding};
-use blockdb::{Code, Error, Options, Result};
+use blockdb::{Code, ConnectOptions, Error, Options, Result};
 use blockdb_server::cluster::{
-    Others, PEER_ADDRESS_DEFAULT, Question, ask_as, check_address, check_announced, full_status,
+    Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced, full_status,
     running_cluster, status_to_json,
 };
 use blockdb_server::config::Config;
 use clap::{Args, Subcommand};
 
+use super::groups;
 use crate::args::{Cli, DB_DEFAULT};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -54,6 +55,8 @@ enum Action {
     },
     /// Remove the node at --db permanently, so that its machine can be reused
     Leave,
+    #[command(flatten)]
+    OfGroups(groups::Action),
     /// Continue with one stopped node after more than half of the voters are permanently lost
     #[command(after_help = "\
 Example:
@@ -87,6 +90,7 @@ impl Cluster {
             Action::TransferLeader { node } => Question::TransferLead(*node),
             Action::Drain => Question::Drain,
             Action::Remove { node } => Question::Remove(*node),
+            Action::OfGroups(action) => return action.run(cli, output),
             Action::Leave => return leave(cli, output),
             Action::Recover { yes } => return recover(*yes, cli, output),
         };
@@ -97,6 +101,7 @@ impl Cluster {
         }
         let status = match question {
             Question::Status => full_status(&urls, &options)?,
+            Question::Remove(node) => remove(&urls, node, &options, output)?,
             change => ask_as(&urls, change, &options)?,
         };
         if output.is_json() {
@@ -122,7 +127,7 @@ impl Cluster {
 
 /// Returns the URLs in `--db`, or that of the node whose folder it names. If no folder is named, returns the default address
 /// of a server.
-fn urls_of(cli: &Cli) -> Result<String> {
+pub(super) fn urls_of(cli: &Cli) -> Result<String> {
     if let Some(urls) = cli.url() {
         return Ok(urls.to_owned());
     }
@@ -153,6 +158,17 @@ fn url_of(cli: &Cli, address: &str) -> String {
     format!("{}://{address}", if has_tls { "https" } else { "http" })
 }
 
+/// Removes a node, after its replicas of further groups have moved to other nodes.
+fn remove(urls: &str, node: u64, options: &ConnectOptions, output: &Output) -> Result<StatusResponse> {
+    let mut waiting = groups::Waiting::new(output.format());
+    loop {
+        match ask_as(urls, Question::Remove(node), options) {
+            Err(error) if error.code() == Code::Conflict => waiting.pause(error.detail()),
+            answer => return answer,
+        }
+    }
+}
+
 /// Removes the node at `--db` from the cluster.
 fn leave(cli: &Cli, output: &mut Output) -> Outcome {
     let url = cli.url().filter(|url| !url.contains(',')).ok_or_else(|| {
@@ -162,7 +178,7 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
     })?;
     let options = cli.connect_options()?;
     let node = ask_as(url, Question::Drain, &options)?.node;
-    ask_as(url, Question::Remove(node), &options)?;
+    remove(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     note(output.format(), &text);
     Ok(())

@@ -46,6 +46,10 @@ pub struct Create {
     /// [default: blockdb.local]
     #[arg(long, value_name = "NAME")]
     log_name: Option<String>,
+    /// Group of a cluster that keeps the collection (see cluster groups)
+    #[cfg(feature = "server")]
+    #[arg(long, value_name = "N")]
+    group: Option<u32>,
 }
 
 impl Create {
@@ -79,9 +83,15 @@ impl Create {
         validate_name(&self.name)?;
         let options = self.options()?;
         options.settings()?;
+        #[cfg(feature = "server")]
+        self.group.map(|group| super::groups::check_exists(cli, group)).transpose()?;
         let info = cli.write_or_name(self.log_name.as_deref(), |db| {
             Ok(db.create_collection(&self.name, options)?.describe()?)
         })?;
+        #[cfg(feature = "server")]
+        if let Some(group) = self.group {
+            super::groups::move_collection(cli, &self.name, group, output.format())?;
+        }
         Ok(output.object(&info)?)
     }
 }

@@ -26,6 +26,8 @@ pub mod export_tlog;
 mod extended_json;
 pub mod find;
 #[cfg(feature = "server")]
+mod groups;
+#[cfg(feature = "server")]
 pub mod health;
 pub mod hold;
 pub mod import;

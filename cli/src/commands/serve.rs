@@ -71,6 +71,10 @@ pub struct Serve {
     /// Join as a learner, which has a copy of the data but no vote
     #[arg(long, requires = "join")]
     learner: bool,
+
+    /// Region of the node; the replicas of a group are spread over the regions
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
 }
 
 impl Serve {
@@ -89,6 +93,9 @@ impl Serve {
             insecure: self.insecure,
         };
         let mut config = sources.load()?;
+        if let Some(region) = &self.region {
+            config.cluster.region.clone_from(region);
+        }
         if self.print_config {
             return Ok(output.raw(config.to_documented_toml().as_bytes())?);
         }

@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 8;
 /// elections.
 const CLUSTERS: usize = 1;
 
-fn scenarios() -> Vec<Scenario> {
+pub fn scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance");
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> =
@@ -33,7 +33,7 @@ fn scenarios() -> Vec<Scenario> {
 }
 
 /// Sets the flag when it is dropped.
-struct Ending<'a>(&'a AtomicBool);
+pub struct Ending<'a>(pub &'a AtomicBool);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {

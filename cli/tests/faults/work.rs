@@ -12,6 +12,8 @@ use blockdb::{Code, ConnectOptions, Db, Document, Record, TransactionOptions, Va
 use super::history::Recorder;
 
 const REGISTERS: u64 = 8;
+/// The registers are spread over these collections, which can be in different groups.
+pub const SHELVES: [&str; 3] = ["registers-0", "registers-1", "registers-2"];
 const BATCH: u64 = 50;
 /// Pause between calls. It leaves the processor to the nodes, so that they respond in time.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,6 +34,11 @@ pub struct Work {
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The collection and the key of a register.
+fn register(number: u64) -> (&'static str, String) {
+    (SHELVES[number as usize % SHELVES.len()], format!("r{number}"))
 }
 
 fn token_of(document: &Document) -> i64 {
@@ -75,12 +82,14 @@ impl Work {
     pub fn prepare(&self, db: &Db) {
         db.create_collection("events", Default::default()).unwrap();
         let options = blockdb::CollectionOptions::new().revisions(true);
-        let registers = db.create_collection("registers", options).unwrap();
+        for shelf in SHELVES {
+            db.create_collection(shelf, options.clone()).unwrap();
+        }
         for number in 0..REGISTERS {
             let (mut seen, token) = (self.recorder.begin(0), self.recorder.token());
-            let key = format!("r{number}");
-            seen.write("registers", &key, token, ());
-            registers.put(&key, doc! { "token": token }, None).unwrap();
+            let (shelf, key) = register(number);
+            seen.write(shelf, &key, token, ());
+            db.collection(shelf).put(&key, doc! { "token": token }, None).unwrap();
             seen.committed(&[1]);
         }
     }
@@ -104,7 +113,7 @@ impl Work {
         }
     }
 
-    fn goes_on(&self) -> bool {
+    pub fn goes_on(&self) -> bool {
         !self.is_over.load(Ordering::Relaxed)
     }
 
@@ -136,22 +145,21 @@ impl Work {
         while self.goes_on() {
             let first = dice.below(REGISTERS);
             let second = (first + 1 + dice.below(REGISTERS - 1)) % REGISTERS;
-            let keys = [first, second].map(|number| format!("r{number}"));
+            let keys = [first, second].map(register);
             std::thread::sleep(PAUSE / 10);
             let mut seen = self.recorder.begin(process);
             let Ok(transaction) = db.begin(TransactionOptions::default()) else {
                 seen.aborted();
                 continue;
             };
-            let registers = transaction.collection("registers");
             let mut change = || {
-                for key in &keys {
-                    seen.read("registers", key, found(registers.get(key)?.as_ref()));
+                for (shelf, key) in &keys {
+                    seen.read(shelf, key, found(transaction.collection(shelf).get(key)?.as_ref()));
                 }
-                for key in &keys {
+                for (shelf, key) in &keys {
                     let token = self.recorder.token();
-                    seen.write("registers", key, token, ());
-                    registers.put(key, doc! { "token": token }, None)?;
+                    seen.write(shelf, key, token, ());
+ transaction.collection(shelf).put(key, doc! { "token": token }, None)?;
                 }
                 Ok::<_, blockdb::Error>(())
             };
@@ -176,14 +184,15 @@ impl Work {
 
     /// Reads registers with linearizable reads, which any node may answer.
     pub fn read(&self, process: u64) {
-        let registers = self.connect("linearizable").collection("registers");
+        let db = self.connect("linearizable");
         let mut dice = Dice::new(process);
         while self.goes_on() {
-            let key = format!("r{}", dice.below(REGISTERS));
+            let (shelf, key) = register(dice.below(REGISTERS));
+let registers = db.collection(shelf);
             let mut seen = self.recorder.begin(process);
             match registers.get(&key) {
                 Ok(record) => {
-                    seen.read("registers", &key, found(record.as_ref()));
+                    seen.read(shelf, &key, found(record.as_ref()));
                     seen.committed(&[]);
                 }
                 Err(_) => seen.aborted(),
@@ -192,13 +201,33 @@ impl Work {
         }
     }
 
+    /// Reads all registers in read-only transactions.
+    pub fn survey(&self, process: u64) {
+        let db = self.connect("");
+        while self.goes_on() {
+            let mut seen = self.recorder.begin(process);
+            let read = db.begin(TransactionOptions::read_only()).and_then(|transaction| {
+                (0..REGISTERS).map(register).try_for_each(|(shelf, key)| {
+                    let record = transaction.collection(shelf).get(&key)?;
+                    seen.read(shelf, &key, found(record.as_ref()));
+                    Ok(())
+                })
+            });
+            match read {
+                Ok(()) => seen.committed(&[]),
+                Err(_) => seen.aborted(),
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
     /// Collects receipts. The client stores the state of the log, and would reject a different history.
     pub fn prove(&self, state: &std::path::Path) {
         let db = self.connect_with(ConnectOptions::new().state(state));
-        let registers = db.collection("registers");
         let mut dice = Dice::new(99);
         while self.goes_on() {
-            let key = format!("r{}", dice.below(REGISTERS));
+            let (shelf, key) = register(dice.below(REGISTERS));
+let registers = db.collection(shelf);
             let proven = registers.get_verified(&key).and_then(|_| registers.prove(&key));
             match proven {
                 Ok(receipt) => lock(&self.receipts).push(receipt),

@@ -93,8 +93,34 @@ impl Cluster {
 
     /// Starts a stopped node.
     pub fn start_node(&mut self, node: u64) {
+        self.start_node_with(node, &[]);
+    }
+
+    /// Lets a new node join, with these further arguments. Returns its number.
+    pub fn join(&mut self, more: &[&str]) -> u64 {
+        let status = ask_as(&self.urls(), Question::Status, &self.options).unwrap();
+        let seeds: Vec<&str> = status.nodes.iter().map(|node| node.peer_address.as_str()).collect();
+        let [own, peer] = <[String; 2]>::try_from(free_ports(2)).unwrap();
+        let node = self.addresses.len() as u64 + 1;
+        self.addresses.insert(node, own);
+        std::fs::create_dir(self.folder.join(format!("node-{node}"))).unwrap();
+        self.start_node_with(node, &[&["--join", &seeds.join(","), "--peer-listen", &peer], more].concat());
+        node
+    }
+
+    /// The end of the log of each running node.
+    pub fn logs(&self) -> String {
+        let end = |node: &u64| {
+            let log = self.log(*node);
+            let lines: Vec<&str> = log.lines().collect();
+            format!("node {node}:\n{}\n", lines[lines.len().saturating_sub(25)..].join("\n"))
+        };
+        self.running.keys().map(end).collect()
+    }
+
+    fn start_node_with(&mut self, node: u64, more: &[&str]) {
         let folder = self.folder.join(format!("node-{node}"));
-        let mut arguments = vec!["--listen", &self.addresses[&node]];
+        let mut arguments = [&["--listen", &self.addresses[&node]], more].concat();
         if let Some(certs) = &self.certs {
             arguments.extend(["--auth", "--certs", certs.to_str().unwrap()]);
         }

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use blockdb::api::remote::status::explain;
-use blockdb::api::remote::{Security, addresses};
+use blockdb::api::remote::{Credentials, Security, addresses};
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_proto::cluster::cluster_client::ClusterClient;
-use blockdb_proto::cluster::{Empty, NodeRequest, NodeStatus, StatusResponse};
+use blockdb_proto::cluster::{AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest, NodeStatus, StatusResponse, SwitchRequest};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// A request to the operator interface.
@@ -22,6 +24,23 @@ pub enum Question {
     Remove(u64),
 }
 
+/// A request to the operator interface that concerns groups.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Order {
+    /// List the groups, with the place of this collection.
+    Show(Option<String>),
+    /// Add groups.
+    Add(AddGroupsRequest),
+    /// Move a collection to this group, or cancel its move.
+    Move(String, Option<u32>),
+    /// Begin or end the balancing of replicas.
+    Balance(bool),
+    /// Set whether new collections are spread over the groups.
+    Spread(bool),
+}
+
+type Client = ClusterClient<InterceptedService<Channel, Credentials>>;
+
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// A node without an answer for this long is not counted for a majority.
 const SILENT_MS: u64 = 3_000;
@@ -35,11 +54,41 @@ pub fn ask(urls: &str, question: Question) -> Result<StatusResponse> {
 
 /// [`ask`] with the token and the authority of `options`.
 pub fn ask_as(urls: &str, question: Question, options: &ConnectOptions) -> Result<StatusResponse> {
+    let within = if question == Question::Status { STATUS_WITHIN } else { ANSWER_WITHIN };
+    ask_first(urls, options, within, async |mut client| match question {
+        Question::Status => client.status(Empty {}).await,
+        Question::TransferLead(node) => {
+            client.transfer_lead(NodeRequest { node: node.unwrap_or(0) }).await
+        }
+        Question::Drain => client.drain(Empty {}).await,
+        Question::Remove(node) => client.remove(NodeRequest { node }).await,
+    })
+}
+
+/// Sends `order` to the first of `urls` that can be reached. Returns the state of the groups after it.
+pub fn order(urls: &str, order: &Order, options: &ConnectOptions) -> Result<GroupsResponse> {
+    ask_first(urls, options, ANSWER_WITHIN, async |mut client| match order.clone() {
+        Order::Show(collection) => client.groups(GroupsRequest { collection }).await,
+        Order::Add(request) => client.add_groups(request).await,
+        Order::Move(collection, group) => {
+            client.move_collection(MoveRequest { collection, group }).await
+        }
+        Order::Balance(on) => client.balance(SwitchRequest { on }).await,
+        Order::Spread(on) => client.spread(SwitchRequest { on }).await,
+    })
+}
+
+fn ask_first<T>(
+    urls: &str,
+    options: &ConnectOptions,
+    within: Duration,
+    call: impl AsyncFn(Client) -> Result<Response<T>, Status>,
+) -> Result<T> {
     let security = options.security()?;
     let mut refusal = Error::invalid("no address of a server was given");
     let mut has_answer = false;
     for url in addresses(urls) {
-        let status = match ask_one(&url, question, &security)? {
+        let status = match ask_one(&url, &security, within, &call)? {
             Ok(answer) => return Ok(answer),
             Err(status) => status,
         };
@@ -133,26 +182,17 @@ fn has_majority(status: &StatusResponse) -> bool {
     status.leader > 0 && voters().filter(is_heard).count() > voters().count() / 2
 }
 
-fn ask_one(
+fn ask_one<T>(
     url: &str,
-    question: Question,
     security: &Security,
-) -> Result<Result<StatusResponse, Status>> {
+    within: Duration,
+    call: &impl AsyncFn(Client) -> Result<Response<T>, Status>,
+) -> Result<Result<T, Status>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
-    let within = if question == Question::Status { STATUS_WITHIN } else { ANSWER_WITHIN };
     let endpoint = security.endpoint(url)?.connect_timeout(Duration::from_secs(5)).timeout(within);
     let answer = runtime.block_on(async {
-        let mut client =
-            ClusterClient::with_interceptor(endpoint.connect_lazy(), security.credentials());
-        match question {
-            Question::Status => client.status(Empty {}).await,
-            Question::TransferLead(node) => {
-                client.transfer_lead(NodeRequest { node: node.unwrap_or(0) }).await
-            }
-            Question::Drain => client.drain(Empty {}).await,
-            Question::Remove(node) => client.remove(NodeRequest { node }).await,
-        }
+        call(ClusterClient::with_interceptor(endpoint.connect_lazy(), security.credentials())).await
     });
     Ok(answer.map(Response::into_inner))
 }

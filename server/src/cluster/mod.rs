@@ -42,8 +42,7 @@ use blockdb::shard::epoch::Permit;
 use blockdb::shard::member::Identity;
 use blockdb::shard::operations::EffortStats;
 use blockdb::{Code, Error, Result};
-pub use blockdb_proto::cluster::JoinRequest;
-use blockdb_proto::cluster::StatusResponse;
+pub use blockdb_proto::cluster::{AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse};
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -61,7 +60,7 @@ use starting::Common;
 
 pub use admin::{Admin, status_to_json};
 pub use agreed::{Written, noted};
-pub use asking::{Others, Question, ask, ask_as, full_status, running_cluster};
+pub use asking::{Order, Others, Question, ask, ask_as, full_status, order, running_cluster};
 pub use forward::Forwarding;
 pub(crate) use forward::{by_leader, by_root, forward_once, serve};
 pub(crate) use joining::try_copy;

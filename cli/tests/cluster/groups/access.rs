@@ -1,0 +1,80 @@
+//! Tests that tokens and the limits of tenants, which group 0 keeps, hold in all groups.
+
+use std::time::{Duration, Instant};
+
+use blockdb::access::{Act, Answer, NewToken};
+use blockdb::{Code, ConnectOptions, Db, doc};
+
+use crate::shell::Shell;
+use crate::shell::cluster::Cluster;
+
+#[test]
+fn tokens_and_tenants_hold_in_all_groups() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs");
+    let certs = shell.path("certs");
+    let ca = certs.join("ca.crt").to_str().unwrap().to_owned();
+    let mut admin = String::new();
+    let cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
+        let new = NewToken { name: "boss".to_owned(), roles: vec!["admin".to_owned()], ..NewToken::default() };
+        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else { panic!("no token") };
+        admin.clone_from(&issued.token);
+        ConnectOptions::new().token(&issued.token).ca(&ca)
+    });
+    cluster.leader();
+    let line = |token: &str, arguments: &str| {
+        let mut command = shell.blockdb(&format!("--db {} --ca certs/ca.crt {arguments}", cluster.urls()));
+        command.env("BLOCKDB_TOKEN", token).output().unwrap()
+    };
+    let ok = |arguments: &str| {
+        let ran = line(&admin, arguments);
+        assert!(ran.status.success(), "{arguments}: {ran:?}\n{}", cluster.logs());
+        String::from_utf8(ran.stdout).unwrap().trim().to_owned()
+    };
+    ok("cluster add-groups 2");
+    for (name, group) in [("acme.a", 1), ("acme.b", 2), ("other", 1)] {
+        ok(&format!("create {name} --group {group}"));
+    }
+    ok("tenant set acme --records 20");
+    let token = ok("--output table token create app --role writer --tenant acme");
+    assert!(!line(&token, "cluster move acme.a --to 2").status.success());
+    let connect = |node: u64| ConnectOptions::new().token(&token).ca(&ca).connect(&cluster.url(node)).unwrap();
+    let clients: Vec<Db> = (1..=3).map(connect).collect();
+    for db in &clients {
+        assert_eq!(db.collection("acme.a").insert(doc! {}).unwrap().actor.as_deref(), Some("app"));
+        assert_eq!(db.collection("other").insert(doc! {}).unwrap_err().code(), Code::PermissionDenied);
+        let both = |second: &'static str| {
+            db.transaction(|tx| {
+                tx.collection("acme.b").insert(doc! {})?;
+                tx.collection(second).insert(doc! {})
+            })
+        };
+        let key = both("acme.a").unwrap();
+        assert_eq!(db.collection("acme.a").get(&key).unwrap().unwrap().actor.as_deref(), Some("app"));
+        assert_eq!(both("other").unwrap_err().code(), Code::PermissionDenied);
+        let names: Vec<String> = db.collections("").unwrap().into_iter().map(|info| info.name).collect();
+        assert_eq!(names, ["acme.a", "acme.b"]);
+    }
+
+    // The groups learn within seconds what the others have.
+    clients[0].collection("acme.a").insert_many((0..11).map(|_| doc! {})).unwrap();
+    let (begun, mut accepted) = (Instant::now(), 0);
+    let refusal = loop {
+        std::thread::sleep(Duration::from_secs(2));
+        match clients[0].collection("acme.b").insert(doc! {}) {
+            Ok(_) => accepted += 1,
+            Err(error) => break error,
+        }
+        assert!(begun.elapsed() < Duration::from_secs(30), "{accepted} records above the limit");
+    };
+    assert_eq!(refusal.code(), Code::QuotaExceeded);
+
+    ok("token revoke app");
+    for db in &clients {
+        for name in ["acme.a", "acme.b"] {
+            assert_eq!(db.collection(name).count().unwrap_err().code(), Code::Unauthenticated);
+        }
+    }
+    let audit = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
+    assert_eq!(audit.find(doc! { "operation": "add_groups" }).unwrap().count().unwrap(), 1);
+}

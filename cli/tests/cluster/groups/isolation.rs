@@ -1,0 +1,183 @@
+//! The anomalies of `tests/tests/isolation.rs`, with the records in two groups. Which call waits or fails depends on time here, and on the
+//! loss of leaders. So each script passes if some serial order of the committed transactions explains all that they have read.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use blockdb::{Db, Record, RequestId, Result, Transaction, TransactionOptions, Value, doc};
+
+use super::Stage;
+use crate::conformance::Ending;
+
+/// Each step is a transaction and its call. Transaction 0 is read-only. A record is a collection and a digit. At first `a1` is 10 and
+/// `b1` is 20. `find` returns the values of a collection from 30 on.
+const SCRIPTS: [(&str, &str); 12] = [
+    ("G0", "1 put a1 11, 2 put a1 12, 1 put b1 21, 1 commit, 2 put b1 22, 2 commit"),
+    ("G0 crosswise", "1 put a1 11, 2 put b1 22, 1 put b1 21, 2 put a1 12, 1 commit, 2 commit"),
+    ("G1a", "1 put a1 101, 1 put b1 102, 0 get a1, 2 get b1, 1 rollback, 2 get a1, 2 commit, 0 get b1, 0 commit"),
+    ("G1b", "1 put a1 101, 1 put b1 21, 2 get a1, 1 put a1 11, 1 commit, 2 get b1, 2 commit"),
+    ("G1c", "1 put a1 11, 2 put b1 22, 1 get b1, 2 get a1, 1 commit, 2 commit"),
+    ("OTV", "1 put a1 11, 1 put b1 19, 2 put a1 12, 1 commit, 3 get a1, 2 put b1 18, 2 commit, 3 get b1, 3 commit"),
+    ("PMP", "1 find a, 2 put a2 30, 2 put b2 31, 2 commit, 1 find b, 1 commit"),
+    ("P4", "1 get a1, 2 get a1, 1 put b1 21, 1 put a1 11, 2 put a1 12, 1 commit, 2 commit"),
+    ("G-single", "1 get a1, 0 get a1, 2 put b1 18, 2 put a1 12, 2 commit, 1 get b1, 1 commit, 0 get b1, 0 commit"),
+    ("G2-item", "1 get a1, 1 get b1, 2 get a1, 2 get b1, 1 put a1 11, 2 put b1 21, 1 commit, 2 commit"),
+    ("G2", "1 find a, 2 find b, 1 put b2 30, 2 put a2 42, 1 commit, 2 commit"),
+    ("G2 with two edges", "1 get a1, 1 get b1, 2 put b1 25, 2 commit, 3 get a1, 3 get b1, 3 commit, 1 put a1 0, 1 commit"),
+];
+/// A script continues with its next step if a call takes longer than this.
+const STEP: Duration = Duration::from_millis(80);
+
+type State = BTreeMap<String, i64>;
+/// The calls of a transaction, each with the values that it has returned.
+type Calls = Vec<(Vec<&'static str>, Vec<i64>)>;
+
+fn value(record: &Record) -> i64 {
+    match record.document.get("value").unwrap() {
+        Some(Value::Int(value)) => value,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// One run of a script. Its number keeps its records apart from those of other runs.
+#[derive(Clone, Copy)]
+struct Run<'a>(&'a Db, i64);
+
+impl Run<'_> {
+    fn key(self, record: &str) -> String {
+        format!("{}/{record}", self.1)
+    }
+
+    fn call(self, tx: &Transaction, call: &[&str]) -> Result<Vec<i64>> {
+        let (collection, key) = (tx.collection(&call[1][..1]), self.key(call[1]));
+        Ok(match call[0] {
+            "get" => collection.get(&key)?.iter().map(value).collect(),
+            "find" => {
+                let filter = doc! { "run": self.1, "value": { "$gte": 30 } };
+                collection.find(filter)?.sort("$key")?.all()?.iter().map(value).collect()
+            }
+            _ => {
+                let document = doc! { "run": self.1, "value": call[2].parse::<i64>().unwrap() };
+                collection.put(&key, document, None).map(|_| Vec::new())?
+            }
+        })
+    }
+
+    /// Runs one transaction. Returns its calls if it has committed.
+    fn transact(self, number: &str, steps: mpsc::Receiver<(Vec<&'static str>, mpsc::Sender<()>)>) -> Option<Calls> {
+        let is_read_only = number == "0";
+        let options = if is_read_only { TransactionOptions::read_only() } else { TransactionOptions::default() };
+        let (mut open, mut calls) = (None, Calls::new());
+        // The script continues when `_is_done` is dropped.
+        for (call, _is_done) in steps {
+            let tx = match &open {
+                Some(tx) => tx,
+                None => open.insert(self.0.begin(options).ok()?),
+            };
+            match call[0] {
+                "rollback" => return None,
+                "commit" => {
+                    let request = RequestId::named("test", &self.key(number));
+                    let is_committed = tx.commit_once(&request).is_ok()
+                        || (!is_read_only && patiently(|| self.0.committed(&request)).is_some());
+                    return is_committed.then_some(calls);
+                }
+                _ => calls.push((call.clone(), self.call(tx, &call).ok()?)),
+            }
+        }
+        unreachable!("each transaction of a script ends")
+    }
+
+    /// Plays a script, and returns the number of committed transactions.
+    fn play(self, name: &str, script: &'static str) -> usize {
+        let start = State::from([("a1".to_owned(), 10), ("b1".to_owned(), 20)]);
+        for (record, value) in &start {
+            let document = || doc! { "run": self.1, "value": *value };
+            patiently(|| self.0.collection(&record[..1]).put(&self.key(record), document(), None));
+        }
+        let committed: Vec<Calls> = std::thread::scope(|scope| {
+            let mut players = BTreeMap::new();
+            for step in script.split(", ") {
+                let (number, call) = step.split_once(' ').unwrap();
+                let (queue, _) = players.entry(number).or_insert_with(|| {
+                    let (queue, steps) = mpsc::channel();
+                    (queue, scope.spawn(move || self.transact(number, steps)))
+                });
+                let (is_done, done) = mpsc::channel();
+                // A transaction that has failed takes no more steps.
+                if queue.send((call.split(' ').collect(), is_done)).is_ok() {
+                    done.recv_timeout(STEP).unwrap_err();
+                }
+            }
+            players.into_values().filter_map(|(_, player)| player.join().unwrap()).collect()
+        });
+        let stored = |record: &str| {
+            let found = patiently(|| self.0.collection(&record[..1]).get(&self.key(record)))?;
+            Some((record.to_owned(), value(&found)))
+        };
+        let end: State = ["a1", "a2", "b1", "b2"].into_iter().filter_map(stored).collect();
+        let all: Vec<&Calls> = committed.iter().collect();
+        assert!(is_serial(&start, &all, &end), "{name}: no order explains {committed:?} with the result {end:?}");
+        committed.len()
+    }
+}
+
+fn patiently<T>(call: impl Fn() -> Result<T>) -> T {
+    let mut attempts = (0..20).map(|_| call());
+    attempts.find(|done| !done.as_ref().is_err_and(|error| error.retryable())).unwrap().unwrap()
+}
+
+/// Whether the transactions, in some order, read what they have read and lead from `state` to `end`.
+fn is_serial(state: &State, transactions: &[&Calls], end: &State) -> bool {
+    let can_begin_with = |first: usize| {
+        let (mut state, mut others) = (state.clone(), transactions.to_vec());
+        let is_explained = others.remove(first).iter().all(|(call, found)| {
+            if call[0] == "put" {
+                state.insert(call[1].to_owned(), call[2].parse().unwrap());
+                return true;
+            }
+            let selected = state.iter().filter(|(record, value)| record.starts_with(call[1]) && (call[0] == "get" || **value >= 30));
+            selected.map(|(_, value)| value).eq(found)
+        });
+        is_explained && is_serial(&state, &others, end)
+    };
+    if transactions.is_empty() { state == end } else { (0..transactions.len()).any(can_begin_with) }
+}
+
+#[test]
+fn the_judge_of_the_scripts_finds_write_skew() {
+    let state = |a, b| State::from([("a1".to_owned(), a), ("b1".to_owned(), b)]);
+    let first: Calls = vec![(vec!["get", "b1"], vec![20]), (vec!["put", "a1", "11"], vec![])];
+    let second = |read| vec![(vec!["get", "a1"], vec![read]), (vec!["put", "b1", "21"], vec![])];
+    assert!(is_serial(&state(10, 20), &[&second(11), &first], &state(11, 21)));
+    assert!(!is_serial(&state(10, 20), &[&second(10), &first], &state(11, 21)));
+}
+
+#[test]
+fn no_anomaly_occurs_over_two_groups_even_if_leaders_are_killed() {
+    let mut stage = Stage::start(&["unused", "a", "b"]);
+    let (db, mut runs) = (stage.db.clone(), 0..);
+    let mut play_all = || {
+        for (name, script) in SCRIPTS {
+            // Both sides of a deadlock can give way, and a kill can end all transactions.
+            let has_committed = runs.by_ref().take(10).any(|number| Run(&db, number).play(name, script) > 0);
+            assert!(has_committed, "{name} never commits");
+        }
+    };
+    play_all();
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for kill in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                std::thread::sleep(Duration::from_millis(400));
+                stage.kill_leader_of(1 + kill % 2);
+                stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
+                std::thread::sleep(Duration::from_millis(1500));
+            }
+        });
+        let _ending = Ending(&is_over);
+        play_all();
+    });
+}

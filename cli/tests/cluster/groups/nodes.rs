@@ -1,0 +1,85 @@
+//! Tests where replicas and leaders are, while nodes join, leave and fail.
+
+use std::collections::BTreeSet;
+
+use blockdb::{Code, ConnectOptions, Db, doc};
+use blockdb_server::cluster::GroupsResponse;
+
+use super::Stage;
+
+/// The groups other than 0 of which `node` has a voting replica.
+fn groups_of(status: &GroupsResponse, node: u64) -> Vec<u32> {
+    status.groups[1..].iter().filter(|group| group.voters.contains(&node)).map(|group| group.group).collect()
+}
+
+fn is_complete(status: &GroupsResponse) -> bool {
+    status.plan.is_empty() && status.groups.iter().all(|group| group.is_complete)
+}
+
+#[test]
+fn six_nodes_share_the_replicas_and_one_leaves() {
+    let names = ["a", "b", "c"];
+    let mut stage = Stage::start(&names);
+    let leaders = |status: &GroupsResponse| status.groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len();
+    stage.await_groups(|status| leaders(status) == 3);
+    let mut written = 0;
+    let mut write = |db: &Db| {
+        written += 1;
+        for name in names {
+            db.collection(name).insert(doc! {}).unwrap();
+            assert_eq!(db.collection(name).count().unwrap(), written);
+        }
+    };
+    write(&stage.db);
+    for region in ["east", "east", "west"] {
+        stage.cluster.join(&["--region", region]);
+    }
+    stage.await_groups(|status| status.regions.len() == 3);
+    assert!(stage.ok("--output table cluster plan").contains("with cluster balance"));
+    stage.ok("cluster balance --no-wait");
+    (0..20).for_each(|_| write(&stage.db));
+    stage.ok("cluster balance");
+    let status = stage.await_groups(is_complete);
+    assert!((1..=6).all(|node| groups_of(&status, node).len() == 1), "{status:?}");
+    assert!(stage.ok("--output table cluster plan").contains("nothing is left"));
+    for node in 1..=6 {
+        write(&Db::connect(&stage.cluster.url(node)).unwrap());
+        let other = 3 - groups_of(&status, node)[0];
+        let folder = stage.shell.path(&format!("node-{node}/data/groups/{other}"));
+        stage.await_groups(|_| !folder.exists());
+    }
+
+    stage.ok("cluster add-groups 1 --lead-in west");
+    stage.await_groups(|status| status.groups[3].leader == 6);
+    stage.shell.ok(&format!("blockdb --db {} cluster leave", stage.cluster.url(1)));
+    stage.cluster.kill(1);
+    // A node that is lost is replaced too.
+    stage.cluster.kill(4);
+    write(&stage.db);
+    stage.leader_of(0);
+    stage.ok("cluster remove 4");
+    let is_replaced = |status: &GroupsResponse| [1, 4].iter().all(|node| groups_of(status, *node).is_empty());
+    let status = stage.await_groups(|status| is_complete(status) && is_replaced(status));
+    assert!(status.groups[1..].iter().all(|group| group.voters.len() == 3), "{status:?}");
+    write(&stage.db);
+    stage.verify();
+}
+
+#[test]
+fn a_group_works_while_group_0_has_no_majority() {
+    let mut stage = Stage::start(&["a"]);
+    stage.ok("cluster add-groups 1 --replicas 1");
+    stage.ok("create b --group 3");
+    let keeper = stage.leader_of(3);
+    let db = ConnectOptions::new().timeout_ms(3000).connect(&stage.cluster.url(keeper)).unwrap();
+    db.collection("b").insert(("before", doc! {})).unwrap();
+    let others: Vec<u64> = (1..=3).filter(|node| *node != keeper).collect();
+    others.iter().for_each(|node| stage.cluster.kill(*node));
+    let refusal = db.collection("a").insert(("refused", doc! {})).unwrap_err();
+    assert!(refusal.retryable() || refusal.code() == Code::Timeout, "{refusal}");
+    db.collection("b").insert(("during", doc! {})).unwrap();
+    db.transaction(|tx| tx.collection("b").insert(("within", doc! {}))).unwrap();
+    assert_eq!(db.collection("b").count().unwrap(), 3);
+    others.iter().for_each(|node| stage.cluster.start_node(*node));
+    assert_eq!(stage.db.collections("").unwrap().len(), 2);
+}

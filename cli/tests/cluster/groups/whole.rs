@@ -1,0 +1,120 @@
+//! Tests operations on all groups: feeds, statistics, backups and recovery.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use blockdb::{Db, Document, RequestId, TransactionOptions, Value, doc};
+
+use super::Stage;
+use crate::conformance::Ending;
+
+const BANKS: [&str; 3] = ["bank.a", "bank.b", "bank.c"];
+
+fn amount(document: &Document) -> i64 {
+    match document.get("amount").unwrap() {
+        Some(Value::Int(amount)) => amount,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Starts a cluster with one account in each group. Their sum is 0.
+fn open_accounts() -> Stage {
+    let stage = Stage::start(&BANKS);
+    for bank in BANKS {
+        stage.db.collection(bank).put("account", doc! { "amount": 0 }, None).unwrap();
+    }
+    stage
+}
+
+fn transfer(db: &Db, from: usize) {
+    let moved = db.transaction(|tx| {
+        [(from, -1), (from + 1, 1)].into_iter().try_for_each(|(bank, change)| {
+            let bank = tx.collection(BANKS[bank % 3]);
+            let before = amount(&bank.get_for_update("account")?.unwrap().document);
+            bank.put("account", doc! { "amount": before + change }, None).map(drop)
+        })
+    });
+    moved.unwrap();
+}
+
+fn sum(db: &Db) -> i64 {
+    let tx = db.begin(TransactionOptions::read_only()).unwrap();
+    BANKS.iter().map(|bank| amount(&tx.collection(bank).get("account").unwrap().unwrap().document)).sum()
+}
+
+#[test]
+fn snapshots_and_backups_have_whole_transactions() {
+    let mut stage = open_accounts();
+    let place = stage.shell.path("backup");
+    stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
+    stage.cluster.terminate();
+    (1..=3).for_each(|node| stage.cluster.start_node(node));
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let (db, is_over) = (&stage.db, &is_over);
+        for first in 0..2 {
+            scope.spawn(move || {
+                (first..).take_while(|_| !is_over.load(Ordering::Relaxed)).for_each(|from| transfer(db, from));
+            });
+        }
+        let _ending = Ending(is_over);
+        for round in 0..3 {
+            (0..20).for_each(|_| assert_eq!(sum(db), 0));
+            stage.ok("backup --now");
+            stage.shell.ok(&format!("blockdb --db again-{round} restore backup; blockdb --db again-{round} verify"));
+            let again = Db::open(stage.shell.path(&format!("again-{round}"))).unwrap();
+            assert_eq!(sum(&again), 0);
+            transfer(&again, 0);
+            stage.ok(&format!("cluster move bank.b --to {}", (round + 2) % 3));
+        }
+    });
+    assert!(stage.db.collection("bank.c").history("account").unwrap().len() > 1);
+    stage.verify();
+}
+
+#[test]
+fn feeds_lists_and_results_of_commits_cover_all_groups() {
+    let stage = open_accounts();
+    let db = &stage.db;
+    let mut watch = db.watch("bank.", None).unwrap();
+    let (tx, request) = (db.begin(TransactionOptions::default()).unwrap(), RequestId::named("test", "all"));
+    for bank in [2, 0, 1, 2] {
+        tx.collection(BANKS[bank]).insert(doc! { "amount": 0 }).unwrap();
+    }
+    let done = tx.commit_once(&request).unwrap();
+    assert_eq!(db.committed(&request).unwrap().as_ref(), Some(&done));
+    assert_eq!(db.committed(&RequestId::named("test", "other")).unwrap(), None);
+    for (written, bank) in done.records.iter().zip([2, 0, 1, 2]) {
+        let record = db.collection(BANKS[bank]).get(&written.key).unwrap().unwrap();
+        assert_eq!((record.seq, record.transaction.as_ref()), (written.seq, Some(&done.transaction)));
+    }
+    (0..6).for_each(|from| transfer(db, from));
+
+    let events: Vec<_> = db.changes("bank.", None).unwrap().map(Result::unwrap).collect();
+    assert_eq!(events.len(), 3 + 4 + 12);
+    assert!(events.is_sorted_by_key(|event| event.record.timestamp));
+    for (at, event) in events.iter().enumerate() {
+        assert_eq!(watch.next_within(Duration::from_secs(30)).unwrap().unwrap().record, event.record);
+        let rest = db.changes("bank.", Some(&event.cursor)).unwrap().map(|event| event.unwrap().record);
+        assert!(rest.eq(events[at + 1..].iter().map(|event| event.record.clone())), "after event {at}");
+    }
+    let names: Vec<String> = db.collections("bank.").unwrap().into_iter().map(|info| info.name).collect();
+    assert_eq!(names, BANKS);
+    assert_eq!(db.stats().unwrap().records, 19);
+}
+
+#[test]
+fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
+    let mut stage = open_accounts();
+    (0..2).for_each(|from| transfer(&stage.db, from));
+    stage.await_groups(|status| status.places.is_empty());
+    stage.cluster.terminate();
+    assert!(stage.shell.ok("blockdb --db node-2/data cluster recover --yes").contains("continues alone"));
+    stage.cluster.start_node(2);
+    let alone = Db::connect(&stage.cluster.url(2)).unwrap();
+    transfer(&alone, 2);
+    for bank in BANKS {
+        let account = alone.collection(bank).get("account").unwrap().unwrap();
+        assert_eq!((account.revision, amount(&account.document)), (3, 0));
+    }
+}
