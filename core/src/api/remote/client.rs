@@ -23,7 +23,7 @@ use crate::host::{Random, suspension};
 #[derive(Debug)]
 pub struct Remote {
     pub(super) line: Arc<Line>,
-    pub(super) shared: SharedCalls,
+    pub(super) shared: Arc<SharedCalls>,
     pub(super) lanes: Arc<Lanes>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,
@@ -62,7 +62,7 @@ impl Remote {
 
     fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
         let lanes = Arc::new(Lanes::new(random));
-        Remote { line, shared: SharedCalls::default(), lanes, reads_past: AtomicBool::new(false) }
+        Remote { line, shared: Arc::default(), lanes, reads_past: AtomicBool::new(false) }
     }
 
     /// Fails if the server is older than queries for an earlier moment. It would ignore `as_of` in a request for records,

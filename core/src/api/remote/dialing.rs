@@ -69,6 +69,7 @@ mod tests {
 
     use super::*;
     use crate::api::remote::line::{Line, Repeat, calling};
+    use crate::api::remote::routes::Destination;
 
     /// A folder whose owner does not answer, except that the third connection finds no database.
     #[derive(Debug)]
@@ -93,7 +94,7 @@ mod tests {
 
     fn count(line: &Arc<Line>, repeat: Repeat) -> Code {
         let count = calling!(count, v1::CountRequest::default());
-        line.ask(line.deadline(), repeat, false, count).unwrap_err().code()
+        line.ask(line.deadline(), repeat, Destination::CURRENT, count).unwrap_err().code()
     }
 
     #[test]

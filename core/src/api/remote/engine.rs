@@ -34,13 +34,17 @@ use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
 impl Remote {
-    /// Returns the records of a call that only reads.
-    fn records<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<Records>
+    /// Returns the records of a call that only reads the collection `name`.
+    fn records<F>(
+        &self,
+        name: &str,
+        ask: impl Fn(Client) -> F + Send + Sync + 'static,
+    ) -> Result<Records>
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
-        let is_spread = self.line.is_spread();
-        Ok(Box::new(RecordStream::begin(&self.line, Repeat::Safe, is_spread, ask)?))
+        let to = self.line.reader_of(name);
+        Ok(Box::new(RecordStream::begin(&self.line, Repeat::Safe, to, ask)?))
     }
 }
 
@@ -157,11 +161,12 @@ impl Engine for Remote {
                 transaction: None,
                 request: None,
             };
+            let to = line.leader_of(name);
             async move {
                 let deadline = Instant::now() + line.timeout();
                 let put = async |id| {
                     put.request = Some(id);
-                    line.call(deadline, Repeat::Safe, false, calling!(put, put)).await
+                    line.call(deadline, Repeat::Safe, &to, calling!(put, put)).await
                 };
                 lanes.request(id, put).await
             }
@@ -198,7 +203,7 @@ impl Engine for Remote {
             as_of: wire::place(as_of),
             ..Default::default()
         };
-        read!(self.line, get, request)?.record.map(wire::read_record).transpose()
+        read!(self.line, name, get, request)?.record.map(wire::read_record).transpose()
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
@@ -230,12 +235,12 @@ impl Engine for Remote {
             transaction: None,
             as_of: wire::place(as_of),
         };
-        self.records(calling!(scan, request))
+        self.records(name, calling!(scan, request))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         self.require_as_of(name, query.as_of)?;
-        self.records(calling!(find, wire::query(name, query, None)?))
+        self.records(name, calling!(find, wire::query(name, query, None)?))
     }
 
     fn page(
@@ -253,7 +258,7 @@ impl Engine for Remote {
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
         self.require_as_of(name, query.as_of)?;
         let request = wire::query(name, query, None)?;
-        wire::read_told(&read!(self.line, explain, request)?.json)
+        wire::read_told(&read!(self.line, name, explain, request)?.json)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
@@ -265,7 +270,7 @@ impl Engine for Remote {
             transaction: None,
             as_of: wire::place(as_of),
         };
-        Ok(read!(self.line, count, request)?.count)
+        Ok(read!(self.line, name, count, request)?.count)
     }
 
     fn changes(&self, name: &str, span: Span) -> Result<Records> {
@@ -274,7 +279,7 @@ impl Engine for Remote {
             after: wire::place(span.after),
             until: wire::place(span.until),
         };
-        self.records(calling!(changes, request))
+        self.records(name, calling!(changes, request))
     }
 
     fn watch(

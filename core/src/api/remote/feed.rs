@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 use crate::api::engine::Follow;
 use crate::api::place::{Event, LogBound, Place};
 use crate::api::remote::line::{Act, Line, Repeat, broken, calling, is_passing};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
 use crate::api::remote::waiting::{step, waker};
 use crate::api::remote::wire;
@@ -95,9 +96,9 @@ async fn open(
     request: v1::FeedRequest,
     deadline: Instant,
 ) -> Result<(Streaming<v1::Events>, Option<v1::Events>)> {
-    let is_spread = line.is_spread();
+    let to = Destination::any(line.is_spread());
     loop {
-        let feed = line.call(deadline, Repeat::Safe, is_spread, calling!(feed, request.clone()));
+        let feed = line.call(deadline, Repeat::Safe, &to, calling!(feed, request.clone()));
         let mut stream = feed.await?;
         if !request.follow {
             let first = stream.message().await.map_err(|status| error_of(&status))?;

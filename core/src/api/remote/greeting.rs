@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::api::remote::line::{Client, Line, is_passing};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_lasting, is_of_server, is_unknown_method};
 use crate::error::{Code, Error, Result};
 
@@ -78,13 +79,13 @@ fn ask(line: &Arc<Line>, deadline: Instant) -> Option<Result<(), Status>> {
             if !asked.is_spread() {
                 let list =
                     |mut client: Client| async move { client.list_collections(greeting()).await };
-                return asked.ask_once(false, list).await.map(drop);
+                return asked.ask_once(&Destination::CURRENT, list).await.map(drop);
             }
             // A read that any node may answer, also if the cluster has no leader. Earlier versions do not know it.
             let get = |mut client: Client| async move {
                 client.get_each(v1::GetEachRequest::default()).await
             };
-            match asked.ask_once(true, get).await {
+            match asked.ask_once(&Destination::any(true), get).await {
                 Err(status) if is_unknown_method(&status) => Ok(()),
                 got => got.map(drop),
             }

@@ -50,7 +50,8 @@ pub fn insert_many(
         let request = inside::request(ReceiverStream::new(take));
         async move { client.insert_many(request).await }
     };
-    let mut answers = remote.line.ask(remote.line.deadline(), Repeat::Safe, false, begin)?;
+    let to = remote.line.leader_of(name);
+    let mut answers = remote.line.ask(remote.line.deadline(), Repeat::Safe, to, begin)?;
     let give = opened.lock().take().expect("the call has begun");
     let (told, tell) = std::sync::mpsc::channel();
     remote.line.leave(async move {

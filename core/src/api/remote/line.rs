@@ -14,13 +14,15 @@ use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Response, Status};
 
 use crate::api::remote::connections::Connections;
 use crate::api::remote::dialing::Dial;
 use crate::api::remote::identity::Identity;
-use crate::api::remote::reads::{Reads, Spread};
+use crate::api::remote::reads::{GROUP, GROUP_LEADER, LEADER, Reads, Spread};
+use crate::api::remote::routes::{Destination, Routes};
 use crate::api::remote::security::{Credentials, Security};
 use crate::api::remote::status::{error_of, is_unsent};
 use crate::error::{Code, Error, Result};
@@ -48,17 +50,23 @@ pub(super) use calling;
 macro_rules! ask {
     ($line:expr, $repeat:expr, $method:ident, $request:expr) => {{
         use $crate::api::remote::line::calling;
-        $line.ask($line.deadline(), $repeat, false, calling!($method, $request))
+        use $crate::api::remote::routes::Destination;
+        $line.ask($line.deadline(), $repeat, Destination::CURRENT, calling!($method, $request))
     }};
 }
 pub(super) use ask;
 
-/// `read!(line, method, request)` makes a gRPC call that only reads, outside of transactions. Any node of a
-/// cluster may answer it if the client has set how new the data must be.
+/// `read!(line, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
+/// transactions. Any node of a cluster may answer it if the client has set how new the data must be.
 macro_rules! read {
-    ($line:expr, $method:ident, $request:expr) => {{
+    ($line:expr, $name:expr, $method:ident, $request:expr) => {{
         use $crate::api::remote::line::{Repeat, calling};
-        $line.ask($line.deadline(), Repeat::Safe, $line.is_spread(), calling!($method, $request))
+        $line.ask(
+            $line.deadline(),
+            Repeat::Safe,
+            $line.reader_of($name),
+            calling!($method, $request),
+        )
     }};
 }
 pub(super) use read;
@@ -99,7 +107,9 @@ pub struct Line {
     spread: Spread,
     /// Index of the address that calls go to: the last one that worked, or that of the leader if an answer
     /// named it.
-    current: Arc<AtomicUsize>,
+    current: AtomicUsize,
+    /// Calls on a collection go to the leader of its group instead, if it is known.
+    routes: Routes,
     timeout: Duration,
     /// True once the line is closed.
     closed: watch::Sender<bool>,
@@ -160,7 +170,8 @@ impl Line {
             clients,
             readers: readers.unwrap_or_default(),
             spread,
-            current: Arc::default(),
+            current: AtomicUsize::new(0),
+            routes: Routes::default(),
             timeout,
             closed: watch::Sender::new(false),
             server,
@@ -256,6 +267,21 @@ impl Line {
         !self.readers.is_empty()
     }
 
+    /// The destination of a call on `collection` that a leader has to answer.
+    pub fn leader_of(&self, collection: &str) -> Destination {
+        self.routes.destination(collection, false)
+    }
+
+    /// The destination of a call that only reads `collection`, outside of transactions.
+    pub fn reader_of(&self, collection: &str) -> Destination {
+        self.routes.destination(collection, self.is_spread())
+    }
+
+    /// The group of `collection`, if the cluster has several groups and an answer has named it.
+    pub fn group_of(&self, collection: &str) -> Option<u32> {
+        self.routes.group(collection)
+    }
+
     /// The number of addresses.
     pub fn addresses(&self) -> usize {
         self.clients.len()
@@ -315,24 +341,23 @@ impl Line {
         self: &Arc<Self>,
         deadline: Instant,
         repeat: Repeat,
-        is_spread: bool,
+        to: Destination,
         ask: impl Fn(Client) -> F + Send + Sync + 'static,
     ) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
-        self.complete(|line| async move { line.call(deadline, repeat, is_spread, ask).await })
+        self.complete(|line| async move { line.call(deadline, repeat, &to, ask).await })
     }
 
     /// Makes a call that has to end at `deadline`. After a temporary error, the call is repeated at the next address until
-    /// then, if `repeat` allows it. If it `is_spread`, the nodes of a cluster take turns in answering. This is only for
-    /// reads of clients that have set how new the data must be.
+    /// then, if `repeat` allows it.
     pub async fn call<T, F>(
         &self,
         deadline: Instant,
         repeat: Repeat,
-        is_spread: bool,
+        to: &Destination,
         ask: impl Fn(Client) -> F + Send + Sync,
     ) -> Result<T>
     where
@@ -340,38 +365,32 @@ impl Line {
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
         let answer = Arc::new(Mutex::new(None));
-        self.attempt(deadline, repeat, is_spread, &|client| {
-            let (asked, answer, note) =
-                (ask(client), answer.clone(), self.spread.noting(&self.current));
+        self.attempt(deadline, repeat, to, &|client| {
+            let (asked, answer) = (ask(client), answer.clone());
             Box::pin(async move {
-                let given = asked.await.inspect_err(|status| {
-                    // A refusal such as `duplicate_key` depends on data that later reads must see.
-                    if !is_passing(&error_of(status)) {
-                        note(status.metadata());
-                    }
-                })?;
-                note(given.metadata());
-                *answer.lock() = Some(given.into_inner());
-                Ok(())
+                let (headers, given, _) = asked.await?.into_parts();
+                *answer.lock() = Some(given);
+                Ok(headers)
             })
         })
         .await?;
         Ok(answer.lock().take().expect("it has succeeded"))
     }
 
-    /// [`Line::call`] without type parameters, so that it is compiled once. `ask` stores its answer itself.
+    /// [`Line::call`] without type parameters, so that it is compiled once. `ask` stores its answer itself, and
+    /// returns the headers.
     async fn attempt(
         &self,
         deadline: Instant,
         repeat: Repeat,
-        is_spread: bool,
-        ask: &(dyn Fn(Client) -> Act<Result<(), Status>> + Send + Sync),
+        to: &Destination,
+        ask: &(dyn Fn(Client) -> Act<Result<MetadataMap, Status>> + Send + Sync),
     ) -> Result<()> {
         self.check_open()?;
         let mut pause = PAUSE_MIN;
         let mut before: Option<Error> = None;
         loop {
-            let (at, client) = self.next(is_spread, Instant::now());
+            let (at, client) = self.next(to, Instant::now());
             let asked = ask(client.clone());
             let answered = match self.is_local() || repeat == Repeat::UntilSentWithoutLimit {
                 // Its call may take as long as with an embedded database. Pings notice a process that does not respond.
@@ -379,10 +398,21 @@ impl Line {
                 false => timeout_at(deadline, asked).await,
             };
             let (error, was_sent) = match answered {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(status)) => (error_of(&status), !is_unsent(&status)),
+                Ok(Ok(headers)) => {
+                    self.note(to, &headers);
+                    return Ok(());
+                }
+                Ok(Err(status)) => {
+                    let error = error_of(&status);
+                    if !is_passing(&error) {
+                        // A refusal such as `duplicate_key` depends on data that later reads must see.
+                        self.note(to, status.metadata());
+                        return Err(error);
+                    }
+                    (error, !is_unsent(&status))
+                }
                 Err(_) => {
-                    self.avoid(at, is_spread, Instant::now());
+                    self.avoid(at, to, Instant::now());
                     let error = self.too_late();
                     return Err(match before {
                         Some(before) => {
@@ -392,10 +422,7 @@ impl Line {
                     });
                 }
             };
-            if !is_passing(&error) {
-                return Err(error);
-            }
-            self.avoid(at, is_spread, Instant::now());
+            self.avoid(at, to, Instant::now());
             match repeat {
                 Repeat::Safe => {}
                 Repeat::UntilSent | Repeat::UntilSentWithoutLimit if !was_sent => {}
@@ -416,40 +443,54 @@ impl Line {
     /// Makes one attempt of a call. Only for tasks of this line's runtime.
     pub async fn ask_once<T, F>(
         &self,
-        is_spread: bool,
+        to: &Destination,
         ask: impl FnOnce(Client) -> F,
     ) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (at, client) = self.next(is_spread, Instant::now());
+        let (at, client) = self.next(to, Instant::now());
         let answer = ask(client.clone()).await;
-        let note = self.spread.noting(&self.current);
         let answer = answer.inspect_err(|status| match is_passing(&error_of(status)) {
-            true => self.avoid(at, is_spread, Instant::now()),
-            false => note(status.metadata()),
+            true => self.avoid(at, to, Instant::now()),
+            false => self.note(to, status.metadata()),
         })?;
-        note(answer.metadata());
+        self.note(to, answer.metadata());
         Ok(answer.into_inner())
     }
 
+    /// Stores the log position, the group and the leaders from the headers of an answer.
+    fn note(&self, to: &Destination, headers: &MetadataMap) {
+        self.spread.note_seen(headers);
+        if let Some(leader) = self.spread.node_in(headers, LEADER) {
+            self.current.store(leader, Ordering::Relaxed);
+        }
+        if let Some(group) = headers.get(GROUP).and_then(|it| it.to_str().ok()?.parse().ok()) {
+            self.routes.note(to, group, self.spread.node_in(headers, GROUP_LEADER));
+        }
+    }
+
     /// Returns the index and the client of the address for the next call.
-    fn next(&self, is_spread: bool, now: Instant) -> (usize, &Client) {
-        match is_spread {
+    fn next(&self, to: &Destination, now: Instant) -> (usize, &Client) {
+        match to.is_spread {
             true => {
                 let at = self.spread.next(now);
                 (at, &self.readers[at])
             }
             false => {
-                let at = self.at();
+                let at = self.routes.leader(to).unwrap_or_else(|| self.at());
                 (at, &self.clients[at])
             }
         }
     }
 
     /// Sends the next calls to another address, after a temporary error of the one with the index `at`.
-    fn avoid(&self, at: usize, is_spread: bool, now: Instant) {
-        if is_spread { self.spread.avoid(at, now) } else { self.move_on(at) }
+    fn avoid(&self, at: usize, to: &Destination, now: Instant) {
+        if to.is_spread {
+            return self.spread.avoid(at, now);
+        }
+        self.routes.forget(to, at);
+        self.move_on(at);
     }
 
     /// The error for a call without an answer at its deadline.

@@ -4,6 +4,7 @@
 //!   Db::connect ──▶ Remote ──▶ Line: one runtime, and connections to each address
 //!                     │          ├─ a call is repeated after a temporary error if that is safe,
 //!                     │          │  until the timeout
+//!                     │          ├─ routes: a call on a collection goes to the leader of its group
 //!                     │          ├─ waiting: a caller blocks its thread, or needs none
 //!                     │          ├─ connections, pool: calls never wait for long streams
 //!                     │          └─ dialing: the server is another process that has a shared folder open
@@ -31,6 +32,7 @@ mod parts;
 mod perform;
 pub mod pool;
 pub mod reads;
+mod routes;
 mod security;
 mod session;
 mod shared;

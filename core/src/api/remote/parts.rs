@@ -12,6 +12,7 @@ use crate::api::find::Page;
 use crate::api::info::CollectionInfo;
 use crate::api::record::Record;
 use crate::api::remote::line::{Client, Line, Repeat, calling};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::is_unknown_method;
 use crate::api::remote::{inside, wire};
 use crate::error::{Code, Error, Result};
@@ -32,14 +33,14 @@ impl Asking {
         Asking { line, attempts: 0 }
     }
 
-    /// Makes a call that only reads. Each has the timeout of a call.
-    async fn read<T, F>(&self, ask: impl Fn(Client) -> F + Send + Sync) -> Result<T>
+    /// Makes a call that only reads the collection `name`. Each has the timeout of a call.
+    async fn read<T, F>(&self, name: &str, ask: impl Fn(Client) -> F + Send + Sync) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
         let deadline = Instant::now() + self.line.timeout();
-        self.line.call(deadline, Repeat::Safe, self.line.is_spread(), ask).await
+        self.line.call(deadline, Repeat::Safe, &self.line.reader_of(name), ask).await
     }
 
     /// Whether to read the list again from its beginning, because the server has refused its cursor. This happens if the
@@ -77,7 +78,7 @@ async fn get_all(asking: &Asking, name: &str, keys: &[String]) -> Result<Vec<Opt
             in_parts: true,
             cursor: cursor.clone(),
         };
-        let part = asking.read(calling!(get_many, request)).await?;
+        let part = asking.read(name, calling!(get_many, request)).await?;
         let count = part.found.len();
         for one in part.found {
             found.push(one.record.map(wire::read_record).transpose()?);
@@ -112,7 +113,7 @@ async fn all_revisions(asking: &Asking, name: &str, key: &str) -> Result<Vec<Rec
     loop {
         let (collection, key) = (name.to_owned(), key.to_owned());
         let request = v1::HistoryRequest { collection, key, in_parts: true, cursor };
-        let part = asking.read(calling!(history, request)).await?;
+        let part = asking.read(name, calling!(history, request)).await?;
         for record in part.records {
             records.push(wire::read_record(record)?);
         }
@@ -136,7 +137,7 @@ pub async fn page(
     loop {
         let limit_left = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: limit_left, cursor };
-        let part = asking.read(calling!(find_page, request)).await?;
+        let part = asking.read(&query.collection, calling!(find_page, request)).await?;
         let count = part.records.len() as u64;
         for record in part.records {
             let record = wire::read_record(record)?;
@@ -158,7 +159,7 @@ pub async fn collections(line: Arc<Line>, prefix: String) -> Result<Vec<Collecti
         let request = v1::ListCollectionsRequest { prefix: prefix.clone(), in_parts: true, cursor };
         let deadline = Instant::now() + line.timeout();
         let list = calling!(list_collections, request);
-        let part = line.call(deadline, Repeat::Safe, false, list).await?;
+        let part = line.call(deadline, Repeat::Safe, &Destination::CURRENT, list).await?;
         for json in &part.json {
             infos.push(wire::read_told(json)?);
         }
@@ -176,13 +177,17 @@ macro_rules! in_parts {
         let (line, request) = ($line, $request);
         let deadline = Instant::now() + line.timeout();
         let asked = request.clone();
-        let whole = line.call(deadline, Repeat::Safe, false, move |mut client: Client| {
-            let request = inside::request(asked.clone());
-            async move { joined(client.$method_in_parts(request).await, $join).await }
-        });
+        let whole =
+            line.call(deadline, Repeat::Safe, &Destination::CURRENT, move |mut client: Client| {
+                let request = inside::request(asked.clone());
+                async move { joined(client.$method_in_parts(request).await, $join).await }
+            });
         match whole.await? {
             Some(whole) => Ok(whole),
-            None => line.call(deadline, Repeat::Safe, false, calling!($method, request)).await,
+            None => {
+                line.call(deadline, Repeat::Safe, &Destination::CURRENT, calling!($method, request))
+                    .await
+            }
         }
     }};
 }

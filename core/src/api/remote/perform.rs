@@ -9,6 +9,7 @@ use tonic::{Response, Streaming};
 use crate::api::operation::Execution;
 use crate::api::remote::inside;
 use crate::api::remote::line::{Client, Line, Repeat, broken};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unknown_method};
 use crate::api::remote::wire;
 use crate::error::{Code, Error, Result};
@@ -24,7 +25,9 @@ pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
     // The deadline applies to the whole answer, unless the operation reports its progress.
     let is_whole = !facts.reports_progress;
     let is_of_node = facts.is_of_node;
-    let begun = line.ask(line.deadline(), repeat, false, move |mut client: Client| {
+    let collection = execution.collection().filter(|_| !is_of_node);
+    let to = collection.map_or(Destination::CURRENT, |name| line.leader_of(name));
+    let begun = line.ask(line.deadline(), repeat, to, move |mut client: Client| {
         let request = inside::request(request.clone());
         async move {
             let answer = match is_of_node {

@@ -106,7 +106,7 @@ pub(super) struct Spread {
     seen: Arc<AtomicU64>,
     next: AtomicUsize,
     /// Host and port of each node.
-    addresses: Arc<[String]>,
+    addresses: Vec<String>,
     /// When each node last failed.
     failed: Mutex<Vec<Option<Instant>>>,
 }
@@ -118,7 +118,7 @@ impl Spread {
             let address = url.trim().split_once("://").map_or(url, |(_, rest)| rest);
             address.split('/').next().unwrap_or_default().to_owned()
         };
-        let addresses: Arc<[String]> = urls.split(',').map(address).collect();
+        let addresses: Vec<String> = urls.split(',').map(address).collect();
         let failed = Mutex::new(vec![None; addresses.len()]);
         Spread { seen: Arc::default(), next: AtomicUsize::new(0), addresses, failed }
     }
@@ -130,25 +130,17 @@ impl Spread {
         Ok(Mark { reads, seen: self.seen.clone() })
     }
 
-    /// Returns a function that reads the headers of an answer. It stores the newest log position, and the
-    /// leader's index in `current`.
-    pub fn noting(
-        &self,
-        current: &Arc<AtomicUsize>,
-    ) -> impl Fn(&MetadataMap) + Send + Sync + 'static {
-        let (seen, current, addresses) =
-            (self.seen.clone(), current.clone(), self.addresses.clone());
-        move |headers| {
-            let leader = headers.get(LEADER).and_then(|value| value.to_str().ok());
-            let leader = leader.and_then(|leader| addresses.iter().position(|it| it == leader));
-            if let Some(leader) = leader {
-                current.store(leader, Ordering::Relaxed);
-            }
-            let place = headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok());
-            if let Some(place) = place {
-                seen.fetch_max(place, Ordering::AcqRel);
-            }
+    /// Stores the log position from the headers of an answer, if it is the newest.
+    pub fn note_seen(&self, headers: &MetadataMap) {
+        if let Some(place) = headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok()) {
+            self.seen.fetch_max(place, Ordering::AcqRel);
         }
+    }
+
+    /// Returns the index of the node whose address is in the header `name`. `None` if the user has not given this address.
+    pub fn node_in(&self, headers: &MetadataMap, name: &str) -> Option<usize> {
+        let address = headers.get(name)?.to_str().ok()?;
+        self.addresses.iter().position(|it| it == address)
     }
 
     /// Returns the next node in turn. Nodes that failed recently are skipped, unless all did.
@@ -179,6 +171,16 @@ mod tests {
         }
         for wrong in ["", "s", "ms", "5", "-1s", "5 s", "Session", "99999999999999999999s"] {
             assert!(wrong.parse::<Reads>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn only_addresses_that_the_user_has_given_are_followed() {
+        let spread = Spread::new("http://a:1,http://b:1");
+        for (address, node) in [("b:1", Some(1)), ("b:2", None), ("c:1", None)] {
+            let mut headers = MetadataMap::new();
+            headers.insert(GROUP_LEADER, MetadataValue::from_static(address));
+            assert_eq!(spread.node_in(&headers, GROUP_LEADER), node);
         }
     }
 

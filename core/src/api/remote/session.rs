@@ -15,6 +15,7 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::greeting::greeting;
 use crate::api::remote::line::{Client, Line, Repeat, ask, calling};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
 use crate::api::remote::stream::RecordStream;
 use crate::api::remote::{inside, parts, wire};
@@ -54,7 +55,7 @@ async fn renew(line: Weak<Line>, id: String) {
         let Some(line) = line.upgrade() else { return };
         let request = inside::request_within(&id, greeting());
         let list = |mut client: Client| async move { client.list_collections(request).await };
-        let renewed = line.ask_once(false, list).await;
+        let renewed = line.ask_once(&Destination::CURRENT, list).await;
         // The next owner does not know the transaction.
         if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
             return;
@@ -87,7 +88,7 @@ impl RemoteSession {
     ) -> Result<Box<dyn Session>> {
         let request = v1::BeginRequest { options: Some(wire::options(&options)), again };
         let repeat = if request.again.is_none() { Repeat::Safe } else { Repeat::Never };
-        let begun = line.ask(deadline, repeat, false, calling!(begin, request))?;
+        let begun = line.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
         let renewing = line.is_local().then(|| {
             let renew = renew(Arc::downgrade(line), begun.transaction.clone());
             line.spawn(Box::pin(renew))
@@ -131,7 +132,7 @@ impl RemoteSession {
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         let (line, is_committing) = (self.line.clone(), self.is_committing.clone());
-        let records = RecordStream::begin(&line, Repeat::Never, false, ask);
+        let records = RecordStream::begin(&line, Repeat::Never, Destination::CURRENT, ask);
         let noted = move |record: Result<Record>| {
             record.map_err(|error| before_commit(&line, &is_committing, error))
         };

@@ -10,8 +10,12 @@
 //! A request is sent at once if no call is under way. Otherwise it waits in the queue, and the next call
 //! carries all waiting requests. If the call under way is slow, a waiting caller starts another sender after
 //! `PATIENCE`. So slow calls and long distances delay other callers by a few milliseconds at most.
+//!
+//! In a cluster with several groups, each group has queues of its own, because a node executes a shared call in the group
+//! of its first request. Requests for other groups get no answer. Their callers then make the call themselves, and so the
+//! client learns their group.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use crate::api::remote::line::{Act, Client, Line, PAUSE_MIN, Repeat, calling, is_passing};
+use crate::api::remote::routes::{GROUPS_MAX, insert_bounded};
 use crate::api::remote::status::{decode_error, error_of, is_unknown_method};
 use crate::error::Result;
 use crate::host::arrivals;
@@ -44,15 +49,15 @@ const _: () = assert!(REQUESTS_MAX * (REQUEST_BYTES_MAX + 4) <= ANSWER_BYTES_MAX
 type Exchanged<A> = Act<Result<Vec<Option<Result<A>>>, Status>>;
 
 /// The shared calls of a client.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct SharedCalls {
-    inserts: Arc<Shared<v1::InsertRequest, v1::Record>>,
-    gets: Arc<Shared<v1::GetRequest, v1::GetResponse>>,
+    inserts: SharedByGroup<v1::InsertRequest, v1::Record>,
+    gets: SharedByGroup<v1::GetRequest, v1::GetResponse>,
 }
 
 impl Default for SharedCalls {
     fn default() -> Self {
-        SharedCalls { inserts: Shared::by(insert_all), gets: Shared::by(get_all) }
+        SharedCalls { inserts: SharedByGroup::by(insert_all), gets: SharedByGroup::by(get_all) }
     }
 }
 
@@ -60,39 +65,44 @@ impl SharedCalls {
     /// Inserts a record. The answer lacks the document if it is the one in the request.
     pub async fn insert(&self, line: &Arc<Line>, request: v1::InsertRequest) -> Result<v1::Record> {
         let deadline = Instant::now() + line.timeout();
+        let group = line.group_of(&request.collection);
         // Within the function of a transaction, the call needs a header of its own.
         if Running::remote().is_empty()
-            && let Some(record) = self.inserts.ask(line, &request, deadline).await?
+            && let Some(record) = self.inserts.ask(line, group, &request, deadline).await?
         {
             return Ok(record);
         }
-        line.call(deadline, Repeat::Safe, false, calling!(insert, request)).await
+        let to = line.leader_of(&request.collection);
+        line.call(deadline, Repeat::Safe, &to, calling!(insert, request)).await
     }
 
     /// Reads a record.
     pub async fn get(&self, line: &Arc<Line>, request: v1::GetRequest) -> Result<v1::GetResponse> {
         let deadline = Instant::now() + line.timeout();
-        if let Some(found) = self.gets.ask(line, &request, deadline).await? {
+        let group = line.group_of(&request.collection);
+        if let Some(found) = self.gets.ask(line, group, &request, deadline).await? {
             return Ok(found);
         }
-        line.call(deadline, Repeat::Safe, line.is_spread(), calling!(get, request)).await
+        let to = line.reader_of(&request.collection);
+        line.call(deadline, Repeat::Safe, &to, calling!(get, request)).await
     }
 }
 
 /// Sends a single insert with `Insert`, and several with `InsertEach`.
 fn insert_all(line: Arc<Line>, inserts: Vec<v1::InsertRequest>) -> Exchanged<v1::Record> {
     Box::pin(async move {
+        let to = line.leader_of(inserts.first().map_or("", |first| &first.collection));
         let inserts = match <[_; 1]>::try_from(inserts) {
             Err(inserts) => inserts,
             Ok([insert]) => {
                 let ask = |mut client: Client| async move { client.insert(insert).await };
-                let record = line.ask_once(false, ask).await;
+                let record = line.ask_once(&to, ask).await;
                 return Ok(vec![Some(record.map_err(|status| error_of(&status)))]);
             }
         };
         let request = v1::InsertEachRequest { inserts };
         let ask = |mut client: Client| async move { client.insert_each(request).await };
-        let results = line.ask_once(false, ask).await?.results.into_iter();
+        let results = line.ask_once(&to, ask).await?.results.into_iter();
         let answers = results.map(|result| {
             result.result.map(|result| match result {
                 Inserted::Record(record) => Ok(record),
@@ -106,19 +116,57 @@ fn insert_all(line: Arc<Line>, inserts: Vec<v1::InsertRequest>) -> Exchanged<v1:
 /// Sends a single read with `Get`, and several with `GetEach`.
 fn get_all(line: Arc<Line>, gets: Vec<v1::GetRequest>) -> Exchanged<v1::GetResponse> {
     Box::pin(async move {
+        let to = line.reader_of(gets.first().map_or("", |first| &first.collection));
         let gets = match <[_; 1]>::try_from(gets) {
             Err(gets) => gets,
             Ok([get]) => {
                 let ask = |mut client: Client| async move { client.get(get).await };
-                let found = line.ask_once(line.is_spread(), ask).await;
+                let found = line.ask_once(&to, ask).await;
                 return Ok(vec![Some(found.map_err(|status| error_of(&status)))]);
             }
         };
         let request = v1::GetEachRequest { gets };
         let ask = |mut client: Client| async move { client.get_each(request).await };
-        let results = line.ask_once(line.is_spread(), ask).await?.results.into_iter();
+        let results = line.ask_once(&to, ask).await?.results.into_iter();
         Ok(results.map(|result| result.found.map(Ok)).collect())
     })
+}
+
+/// The queues for requests of one kind.
+#[derive(Debug)]
+struct SharedByGroup<Q, A> {
+    /// For collections whose group is unknown. These are all collections unless the cluster has several groups.
+    ungrouped: Arc<Shared<Q, A>>,
+    /// A queue that is removed from here still sends its requests, because its sender owns it too.
+    groups: Mutex<HashMap<u32, Arc<Shared<Q, A>>>>,
+}
+
+impl<Q: Message + Clone + 'static, A: Send + 'static> SharedByGroup<Q, A> {
+    fn by(exchange: fn(Arc<Line>, Vec<Q>) -> Exchanged<A>) -> Self {
+        SharedByGroup { ungrouped: Shared::by(exchange), groups: Mutex::default() }
+    }
+
+    /// [`Shared::ask`] with the queue of `group`.
+    async fn ask(
+        &self,
+        line: &Arc<Line>,
+        group: Option<u32>,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<Option<A>> {
+        let of_group = group.map(|group| self.of_group(group));
+        of_group.as_ref().unwrap_or(&self.ungrouped).ask(line, request, deadline).await
+    }
+
+    fn of_group(&self, group: u32) -> Arc<Shared<Q, A>> {
+        let mut groups = self.groups.lock();
+        if let Some(shared) = groups.get(&group) {
+            return shared.clone();
+        }
+        let shared = Shared::by(self.ungrouped.exchange);
+        insert_bounded(&mut groups, GROUPS_MAX, group, shared.clone());
+        shared
+    }
 }
 
 /// Requests of one kind that wait for the next call.
@@ -307,6 +355,13 @@ mod tests {
             threads.into_iter().filter_map(|thread| thread.join().unwrap()).max()
         });
         assert!(most > Some(1), "{most:?}");
+    }
+
+    #[test]
+    fn each_group_has_one_queue_of_its_own() {
+        let shared = SharedByGroup::by(count_all);
+        assert!(Arc::ptr_eq(&shared.of_group(1), &shared.of_group(1)));
+        assert!(!Arc::ptr_eq(&shared.of_group(1), &shared.of_group(2)));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use tonic::{Response, Status, Streaming};
 
 use crate::api::record::Record;
 use crate::api::remote::line::{Client, Line, Repeat};
+use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
 use crate::api::remote::wire;
 use crate::error::Result;
@@ -26,7 +27,7 @@ impl RecordStream {
     pub fn begin<F>(
         line: &Arc<Line>,
         repeat: Repeat,
-        is_spread: bool,
+        to: Destination,
         ask: impl Fn(Client) -> F + Send + Sync + 'static,
     ) -> Result<Self>
     where
@@ -34,7 +35,7 @@ impl RecordStream {
     {
         let deadline = line.deadline();
         let (stream, first) = line.complete(|line| async move {
-            let mut stream = line.call(deadline, repeat, is_spread, ask).await?;
+            let mut stream = line.call(deadline, repeat, &to, ask).await?;
             let first = stream.message().await.map_err(|status| error_of(&status))?;
             Ok((stream, first))
         })?;

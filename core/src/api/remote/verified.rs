@@ -11,7 +11,7 @@ use crate::api::operation::proofs::{self, path_between, prove};
 use crate::api::operation::{Control, perform};
 use crate::api::record::Record;
 use crate::api::remote::client::Remote;
-use crate::api::remote::line::{Repeat, ask};
+use crate::api::remote::line::{Repeat, calling};
 use crate::api::remote::status::error_of;
 use crate::api::remote::wire;
 use crate::api::trust::Trust;
@@ -172,7 +172,8 @@ fn request(
     end_seq: u64,
 ) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
     let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
-    let mut stream = ask!(remote.line, Repeat::Safe, prove_range, request)?;
+    let (to, prove) = (remote.line.leader_of(name), calling!(prove_range, request));
+    let mut stream = remote.line.ask(remote.line.deadline(), Repeat::Safe, to, prove)?;
     let (first, stream) = remote.line.wait(async move { (stream.message().await, stream) });
     Ok((first.map_err(|status| error_of(&status))?, stream))
 }
