@@ -118,6 +118,16 @@ impl Requests {
         self.store(mark, batch.time_us, batch.txn, parts.collect());
     }
 
+    /// Like [`Requests::note`], for a transaction that was prepared. Meanwhile a collection may have arrived from another group,
+    /// with its part of the same result.
+    pub(super) fn note_prepared(&mut self, mark: &Mark, batch: &Batch) {
+        let known = self.answers.get(&mark.lane).filter(|known| !known.parts.is_empty()).cloned();
+        self.note(mark, batch);
+        if let Some(known) = known.filter(|it| (it.number, it.txn) == (mark.number, batch.txn)) {
+            self.add_parts(mark.lane, &known);
+        }
+    }
+
     /// Notes that the transaction `txn` of a request is committed. [`Requests::note`] adds its records when they are
     /// visible.
     pub(super) fn note_committing(&mut self, mark: &Mark, txn: TxnId, time_us: i64) {
@@ -189,15 +199,18 @@ impl Requests {
 
     /// Adds the results of another group. A transaction may have written to both groups.
     pub(super) fn merge(&mut self, others: &Requests) {
-        for (lane, answer) in others.iter() {
-            let own = self
-                .answers
-                .get(lane)
-                .filter(|own| (own.number, own.txn) == (answer.number, answer.txn));
-            let own = own.into_iter().flat_map(|own| own.parts.iter());
-            let parts = own.filter(|part| !answer.parts.contains(part)).chain(&*answer.parts);
-            self.insert(*lane, Answer { parts: parts.copied().collect(), ..answer.clone() });
-        }
+        others.iter().for_each(|(lane, answer)| self.add_parts(*lane, answer));
+    }
+
+    /// Stores a result, together with the parts that are known of it.
+    fn add_parts(&mut self, lane: [u8; 16], answer: &Answer) {
+        let is_same = |own: &&Answer| (own.number, own.txn) == (answer.number, answer.txn);
+        let own = self.answers.get(&lane).filter(is_same).unwrap_or(answer);
+        let parts = own.parts.iter().filter(|part| !answer.parts.contains(part));
+        let parts = parts.chain(&*answer.parts).copied().collect();
+        // The client was told the time of the home, which is the earliest one.
+        let time_us = own.time_us.min(answer.time_us);
+        self.insert(lane, Answer { parts, time_us, ..answer.clone() });
     }
 
     /// Returns all results, in the order in which they expire.

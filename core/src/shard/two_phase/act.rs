@@ -381,7 +381,10 @@ impl Shard {
             Effect::Ended(prepared, resolve) => {
                 if resolve.verdict == Verdict::Commit {
                     let batch = prepared.land(resolve.time_us, &resolve.first_seqs);
-                    self.apply_batch(state, batch, prepared.request)?;
+                    if let Some(request) = &prepared.request {
+                        state.requests.note_prepared(request, &batch);
+                    }
+                    self.apply_batch(state, batch, None)?;
                 }
                 for (id, _) in prepared.parts() {
                     // Unique indexes could not be marked as ready while the transaction was prepared. Try again.
