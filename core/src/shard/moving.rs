@@ -167,6 +167,9 @@ impl Shard {
             return Err(outdated(order.id));
         }
         view.core.check_end()?;
+        // The descriptor must reach its ledger before these blocks do. Otherwise the next opening would find the status `moved` of
+        // a collection that has come back, and take the new files for those that it has to delete.
+        self.seal(self.env.database_id)?;
         let mut carried = Carried::new(act.permit);
         blocks.iter().try_for_each(|block| carried.add_block(order.id, block))?;
         check_limit("the size of a block that moves, in bytes", carried.bytes(), BATCH_BYTES_MAX)?;
