@@ -272,6 +272,15 @@ impl Signing {
         if shard.env.durability == Durability::None {
             return Err(never_signed());
         }
+        // A new leader may not have written all blocks that the former one has signed.
+        let is_behind = |view: &View| {
+            view.signed.is_some_and(|signed| signed.size > view.core.ledger.position().end_seq)
+        };
+        if shard.is_replica()
+            && ids.iter().any(|id| shard.current().collections.get(id).is_some_and(is_behind))
+        {
+            shard.write_blocks()?;
+        }
         let _turn = self.turn.lock();
         let state = shard.snapshot();
         let mut due = Vec::new();
