@@ -102,6 +102,8 @@ impl Call for HasNoTrace {
 
 /// Waits until no replica of the group has files of a collection that comes back. They would need the old files to replay their logs.
 fn wait_for_deletion(at: &At<'_>, id: CollectionId) -> Result<()> {
+    // A replica deletes the files when all earlier records are in blocks, and only the leader can end blocks.
+    at.shard().seal_all()?;
     let (members, group) = (at.replica.lead.members(), at.shard().env.group);
     let question = HasNoTrace { id, index: at.shard().current().applied };
     for replica in members.voters.union(&members.learners) {
