@@ -325,7 +325,8 @@ fn keep_moving(work: &Work) -> u64 {
     let mut moved = 0;
     for turn in (0..).take_while(|_| work.goes_on()) {
         let (name, to) = (["events", SHELVES[0]][turn % 2], (turn / 2 + 1) % 3);
-        moved += u64::from(ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]));
+        moved +=
+            u64::from(ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]));
         pause(1500);
     }
     moved
@@ -343,7 +344,11 @@ fn run(test: &str, has_groups: bool) {
     (0..MACHINES).for_each(|machine| nodes.start(machine));
     if has_groups {
         nodes.recover();
-        let orders: [&[&str]; 3] = [&["add-groups", "2"], &["move", SHELVES[1], "--to", "1"], &["move", SHELVES[2], "--to", "2"]];
+        let orders: [&[&str]; 3] = [
+            &["add-groups", "2"],
+            &["move", SHELVES[1], "--to", "1"],
+            &["move", SHELVES[2], "--to", "2"],
+        ];
         assert!(orders.iter().all(|order| ordered(&work.urls, order)), "{}", nodes.logs());
     }
     let begun = Instant::now();

@@ -6,8 +6,8 @@ use blockdb::cluster::recovering::{self, Newest, continues};
 use blockdb::cluster::{Member, founding};
 use blockdb::{Code, ConnectOptions, Error, Options, Result};
 use blockdb_server::cluster::{
-    Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced, full_status,
-    running_cluster, status_to_json,
+    Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced,
+    full_status, running_cluster, status_to_json,
 };
 use blockdb_server::config::Config;
 use clap::{Args, Subcommand};
@@ -159,7 +159,12 @@ fn url_of(cli: &Cli, address: &str) -> String {
 }
 
 /// Removes a node, after its replicas of further groups have moved to other nodes.
-fn remove(urls: &str, node: u64, options: &ConnectOptions, output: &Output) -> Result<StatusResponse> {
+fn remove(
+    urls: &str,
+    node: u64,
+    options: &ConnectOptions,
+    output: &Output,
+) -> Result<StatusResponse> {
     let mut waiting = groups::Waiting::new(output.format());
     loop {
         match ask_as(urls, Question::Remove(node), options) {

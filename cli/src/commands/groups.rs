@@ -118,9 +118,15 @@ impl Action {
             Self::Balance { stop, patience } => {
                 let status = cluster.send(&Order::Balance(!stop))?;
                 cluster.wait(status, None, patience, |status| {
-                    let plan = if status.is_balancing { &status.balanced_plan } else { &status.plan };
+                    let plan =
+                        if status.is_balancing { &status.balanced_plan } else { &status.plan };
                     let next = plan.first().map(|next| {
-                        format!("steps left: {}; next in group {}: {}", plan.len(), next.group, next.step)
+                        format!(
+                            "steps left: {}; next in group {}: {}",
+                            plan.len(),
+                            next.group,
+                            next.step
+                        )
                     });
                     let late = || status.groups.iter().find(|group| !group.is_complete);
                     next.or_else(|| late().map(|late| format!("group {} is changing", late.group)))
@@ -135,13 +141,18 @@ impl Action {
 /// Fails unless `--db` names a cluster with this group.
 pub fn check_exists(cli: &Cli, group: u32) -> Result<()> {
     if cli.url().is_none() {
-        return Err(Error::invalid("--group needs the URL of a cluster, such as `--db http://127.0.0.1:7420`"));
+        return Err(Error::invalid(
+            "--group needs the URL of a cluster, such as `--db http://127.0.0.1:7420`",
+        ));
     }
     let status = Asked::new(cli, Format::Table)?.send(&Order::Show(None))?;
     if status.groups.iter().any(|found| found.group == group) {
         return Ok(());
     }
-    Err(Error::new(Code::NotFound, format!("the cluster has no group {group}; see `blockdb cluster groups`")))
+    Err(Error::new(
+        Code::NotFound,
+        format!("the cluster has no group {group}; see `blockdb cluster groups`"),
+    ))
 }
 
 /// Moves a collection, and waits until it has arrived.
@@ -175,12 +186,14 @@ impl Asked {
     ) -> Result<GroupsResponse> {
         let (mut waiting, mut answered) = (Waiting::new(self.format), Instant::now());
         while let Some(left) = left(&status).filter(|_| !patience.no_wait) {
-            let reasons: Vec<&str> = [&left].into_iter().chain(&status.problems).map(String::as_str).collect();
+            let reasons: Vec<&str> =
+                [&left].into_iter().chain(&status.problems).map(String::as_str).collect();
             waiting.pause(&reasons.join("; "));
             match self.send(&Order::Show(collection.map(str::to_owned))) {
                 Ok(newer) => (status, answered) = (newer, Instant::now()),
                 // The next leader continues with the order.
-                Err(error) if error.code() == Code::Unavailable && answered.elapsed() < SILENCE_MAX => {}
+                Err(error)
+                    if error.code() == Code::Unavailable && answered.elapsed() < SILENCE_MAX => {}
                 Err(error) => return Err(error),
             }
         }
@@ -188,9 +201,16 @@ impl Asked {
     }
 
     /// Moves a collection, or cancels its move if `to` is `None`.
-    fn move_collection(&self, name: &str, to: Option<u32>, patience: &Patience) -> Result<GroupsResponse> {
+    fn move_collection(
+        &self,
+        name: &str,
+        to: Option<u32>,
+        patience: &Patience,
+    ) -> Result<GroupsResponse> {
         let status = self.send(&Order::Move(name.to_owned(), to))?;
-        let place_in = |status: &GroupsResponse| status.places.iter().find(|place| place.collection == name).cloned();
+        let place_in = |status: &GroupsResponse| {
+            status.places.iter().find(|place| place.collection == name).cloned()
+        };
         let status = self.wait(status, Some(name), patience, |status| {
             place_in(status).filter(|place| place.moves_to.is_some()).map(|place| sentence(&place))
         })?;
@@ -234,7 +254,8 @@ fn sentence(place: &PlaceStatus) -> String {
         None if failure.is_empty() => format!("is in group {group}"),
         None => format!("is in group {group}; its last move was given up: {failure}"),
     };
-    let delay = if obstacle.is_empty() { String::new() } else { format!("; it is delayed: {obstacle}") };
+    let delay =
+        if obstacle.is_empty() { String::new() } else { format!("; it is delayed: {obstacle}") };
     format!("collection {collection:?} {state}{delay}")
 }
 
@@ -281,7 +302,9 @@ fn print_plan(status: &GroupsResponse, output: &mut Output) -> Outcome {
     let when = if status.is_balancing { "planned" } else { "with cluster balance" };
     let extra = status.balanced_plan.iter().filter(is_extra).map(|step| (step, when));
     let steps = status.plan.iter().map(|step| (step, "planned")).chain(extra);
-    let rows: Vec<_> = steps.map(|(step, when)| vec![step.group.to_string(), step.step.clone(), when.to_owned()]).collect();
+    let rows: Vec<_> = steps
+        .map(|(step, when)| vec![step.group.to_string(), step.step.clone(), when.to_owned()])
+        .collect();
     match rows.is_empty() {
         true => Ok(output.line("nothing is left to do, and the nodes have equal shares")?),
         false => Ok(output.rows(&["group", "step", "when"], rows)?),

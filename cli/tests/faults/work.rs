@@ -159,7 +159,7 @@ impl Work {
                 for (shelf, key) in &keys {
                     let token = self.recorder.token();
                     seen.write(shelf, key, token, ());
- transaction.collection(shelf).put(key, doc! { "token": token }, None)?;
+                    transaction.collection(shelf).put(key, doc! { "token": token }, None)?;
                 }
                 Ok::<_, blockdb::Error>(())
             };
@@ -188,7 +188,7 @@ impl Work {
         let mut dice = Dice::new(process);
         while self.goes_on() {
             let (shelf, key) = register(dice.below(REGISTERS));
-let registers = db.collection(shelf);
+            let registers = db.collection(shelf);
             let mut seen = self.recorder.begin(process);
             match registers.get(&key) {
                 Ok(record) => {
@@ -227,7 +227,7 @@ let registers = db.collection(shelf);
         let mut dice = Dice::new(99);
         while self.goes_on() {
             let (shelf, key) = register(dice.below(REGISTERS));
-let registers = db.collection(shelf);
+            let registers = db.collection(shelf);
             let proven = registers.get_verified(&key).and_then(|_| registers.prove(&key));
             match proven {
                 Ok(receipt) => lock(&self.receipts).push(receipt),

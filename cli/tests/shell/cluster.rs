@@ -104,7 +104,10 @@ impl Cluster {
         let node = self.addresses.len() as u64 + 1;
         self.addresses.insert(node, own);
         std::fs::create_dir(self.folder.join(format!("node-{node}"))).unwrap();
-        self.start_node_with(node, &[&["--join", &seeds.join(","), "--peer-listen", &peer], more].concat());
+        self.start_node_with(
+            node,
+            &[&["--join", &seeds.join(","), "--peer-listen", &peer], more].concat(),
+        );
         node
     }
 

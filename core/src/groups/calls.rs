@@ -104,6 +104,15 @@ impl At<'_> {
     }
 }
 
+/// Whether a call with this name can wait for a lock. A node must limit these, so that it has threads for the calls that release locks.
+pub fn may_wait(name: &str) -> bool {
+    use super::branch_calls::{Count, Read, Search, Write};
+    use super::gathering::{Get, Perform};
+    use super::outcome::Run;
+    [Count::NAME, Read::NAME, Search::NAME, Write::NAME, Get::NAME, Perform::NAME, Run::NAME]
+        .contains(&name)
+}
+
 impl Hub {
     /// Answers a call on the replica of this node. `not_leader` promises that it had no effect.
     pub(super) fn answer_here<C: Call>(self: &Arc<Self>, group: u32, call: &C) -> Result<C::Reply> {

@@ -205,11 +205,16 @@ impl Coordinator {
             return self.hub.in_group_of(name, |group| self.send_to(inner, group, name, &call));
         };
         match self.send_to(inner, group, name, &call) {
-            // The snapshot of a cut has the collections of its time.
-            Err(error) if error.code() == Code::CollectionNotFound && self.cut.is_some() => {
+            Err(error) if error.code() != Code::CollectionNotFound => Err(error),
+            // The snapshot of a cut has the collections of its time, unless they have moved since.
+            Err(_)
+                if self.cut.as_ref().is_some_and(|cut| {
+                    cut.places.get(name) == self.hub.directory().places.get(name)
+                }) =>
+            {
                 Err(crate::shard::state::collection_not_found(name))
             }
-            Err(error) if error.code() == Code::CollectionNotFound => Err(Error::new(
+            Err(_) => Err(Error::new(
                 Code::Conflict,
                 format!("collection {name:?} was dropped or has moved to another group"),
             )),
@@ -426,6 +431,9 @@ impl Iterator for Searched {
             match self.hub.call_at(self.node, self.group, &more) {
                 Ok(found) => {
                     (self.records, self.cursor) = (found.records.into_iter(), found.cursor)
+                }
+                Err(error) if error.code() == Code::CollectionNotFound => {
+                    return Some(Err(Error::new(Code::Conflict, error.detail())));
                 }
                 Err(error) => return Some(Err(lost_branch(error))),
             }

@@ -22,14 +22,16 @@ use crate::shard::directory::Directory;
 use crate::shard::two_phase::TxnId;
 use crate::transaction::TransactionOptions;
 
-/// The longest time for which a group holds commits back for one cut.
+/// The longest time for which the last group holds commits back for one cut.
 pub const HOLD: Duration = Duration::from_secs(1);
+/// The groups take step 1 one after the other. So each holds commits back this much longer than the next one.
+const HOLD_PER_GROUP: Duration = Duration::from_millis(100);
 /// How long cuts are tried. A transaction whose coordinator is lost stays prepared for some seconds.
 const CUT_WITHIN: Duration = Duration::from_secs(10);
 
 messages! {
-    /// Takes step 1.
-    struct Hold { cut: TxnId, }
+    /// Takes step 1. `later` is the number of groups that take it afterwards.
+    struct Hold { cut: TxnId, later: u32, }
     /// Takes step 2 for a read-only transaction, whose id is that of the cut.
     struct Snap { cut: TxnId, options: TransactionOptions, }
     /// Gives up a cut.
@@ -48,7 +50,7 @@ impl Call for Hold {
 
     fn answer(&self, at: &At<'_>) -> Result<()> {
         let branches = &at.replica.branches;
-        branches.hold(self.cut, at.hub.after(HOLD));
+        branches.hold(self.cut, at.hub.after(HOLD + HOLD_PER_GROUP * self.later));
         // In this order, because a branch is prepared before it ends.
         let is_calm =
             || bug!("cut_without_hold") || (!branches.has_checked() && !at.shard().has_prepared());
@@ -150,8 +152,8 @@ impl Hub {
         leaders: &mut Leaders,
         second: &impl Fn(TxnId) -> C,
     ) -> Result<Vec<C::Reply>> {
-        for &group in groups {
-            let (node, held) = self.call_leader(group, &Hold { cut }, LEADER_WITHIN);
+        for (&group, later) in groups.iter().zip((0..groups.len() as u32).rev()) {
+            let (node, held) = self.call_leader(group, &Hold { cut, later }, LEADER_WITHIN);
             leaders.extend(node.map(|node| (group, node)));
             held?;
         }

@@ -28,8 +28,8 @@ use crate::shard::directory::Directory;
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 messages! {
-    /// Returns the time of the newest entry.
-    struct LastTime {}
+    /// Returns the time of the newest entry. If it `is_whole`, this includes all parts of acknowledged transactions.
+    struct LastTime { is_whole: bool, }
     /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and whether there are
     /// more.
     struct Events { prefix: String, after: Mark, until_us: i64, }
@@ -41,7 +41,10 @@ impl Call for LastTime {
     type Reply = i64;
 
     fn answer(&self, at: &At<'_>) -> Result<i64> {
-        at.newest(|| Ok(at.shard().current().last_time_us))
+        at.newest(|| match self.is_whole {
+            true => Ok(at.shard().after_all_prepared()?.last_time_us),
+            false => Ok(at.shard().current().last_time_us),
+        })
     }
 }
 
@@ -90,7 +93,7 @@ impl Hub {
     pub fn present(self: &Arc<Self>, prefix: &str) -> Result<Timestamp> {
         self.without_switches(|directory| {
             let groups = groups_of(directory, prefix);
-            let until_us = self.last_time(&groups)?;
+            let until_us = self.last_time(&groups, true)?;
             self.call_all(
                 &groups,
                 &Events { prefix: prefix.to_owned(), after: Mark::at_time(until_us), until_us },
@@ -99,8 +102,8 @@ impl Hub {
         })
     }
 
-    fn last_time(self: &Arc<Self>, groups: &[u32]) -> Result<i64> {
-        Ok(self.call_all(groups, &LastTime {})?.into_iter().max().unwrap_or(i64::MIN))
+    fn last_time(self: &Arc<Self>, groups: &[u32], is_whole: bool) -> Result<i64> {
+        Ok(self.call_all(groups, &LastTime { is_whole })?.into_iter().max().unwrap_or(i64::MIN))
     }
 
     fn mark_of(self: &Arc<Self>, cursor: &str) -> Result<Mark> {
@@ -129,7 +132,7 @@ impl Hub {
     ) -> Result<engine::Events> {
         let after = cursor.map_or(Ok(Mark::at_time(i64::MIN)), |cursor| self.mark_of(cursor))?;
         let until_us =
-            self.without_switches(|directory| self.last_time(&groups_of(directory, prefix)))?;
+            self.without_switches(|directory| self.last_time(&groups_of(directory, prefix), true))?;
         let mut feed = Some(Feed::new(self, prefix, after));
         Ok(Box::new(std::iter::from_fn(move || {
             let next = feed.as_mut()?.next_until(until_us).transpose();
@@ -208,7 +211,8 @@ impl Follow for Feed {
                 self.hub.links.pause(left.min(LOOK_AGAIN));
             }
             // If this directory is outdated, group 0 has a newer entry, and the round finds the other groups.
-            let last_us = self.hub.last_time(&groups_of(&self.hub.directory(), &self.prefix))?;
+            let last_us =
+                self.hub.last_time(&groups_of(&self.hub.directory(), &self.prefix), false)?;
             (self.until_us, has_looked) = (self.until_us.max(last_us), true);
         }
         Ok(None)

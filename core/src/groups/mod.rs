@@ -48,6 +48,7 @@ mod survey;
 mod usage;
 mod wire;
 
+pub use calls::may_wait;
 pub use coordinator::coordinator_of;
 pub use hub::Hub;
 pub use links::{Change, Lead, Links, Members, Message, NodeFacts};

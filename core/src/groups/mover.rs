@@ -138,7 +138,7 @@ fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
     let blocks: Vec<&[CarriedLeaf]> =
         starts.zip(&ends).map(|(start, end)| &leaves[start..*end]).collect();
     at.shard().arrive(order, &blocks)?;
-    Ok(leaves.iter().map(|leaf| leaf.bytes() as u64).sum())
+    leaves.iter().map(|leaf| Ok(leaf.logged_bytes()? as u64)).sum()
 }
 
 impl Hub {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::hub::Hub;
+use super::links::Members;
 use super::mover::Describe;
 use super::plan::{self, REPLICAS_OF_NODE_MAX, Step};
+use super::survey::ReplicaReport;
 use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Code, Error, Result};
 use crate::shard::directory::{Group, Move, Phase, Place, node_of};
@@ -184,15 +186,20 @@ impl Hub {
         let own =
             || survey.directory.groups.iter().filter(|(_, group)| group.replica_on(node).is_some());
         if survey.reports.get(&node).is_none_or(Result::is_err) {
+            let has_majority = |leader: &ReplicaReport| {
+                let Members { voters, caught_up, .. } = &leader.members;
+                let others = voters.intersection(caught_up).filter(|id| node_of(**id) != node);
+                2 * others.count() > voters.len()
+            };
             let is_needed = |(number, group): &(&u32, &Arc<Group>)| {
-                group.is_founded && survey.leader(**number).is_none()
+                group.is_founded && !survey.leader(**number).is_some_and(has_majority)
             };
             return match own().find(is_needed) {
                 None => Ok(Vec::new()),
                 Some((number, _)) => Err(Error::new(
                     Code::PreconditionFailed,
                     format!(
-                        "node {node} has a replica of group {number}, which has no leader: start its nodes first"
+                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first"
                     ),
                 )),
             };

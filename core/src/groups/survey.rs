@@ -170,6 +170,14 @@ impl Survey {
                 ));
             }
         }
+        for node in
+            self.directory.wishes.leaving.iter().filter(|node| self.members.contains_key(node))
+        {
+            problems.push(format!(
+                "node {node} is being removed, and keeps no replicas: finish this with `blockdb cluster remove {node}`, or undo it with \
+                 `blockdb cluster balance`"
+            ));
+        }
         for (node, report) in &self.reports {
             let own = report.iter().flat_map(|(facts, _)| &facts.problems);
             problems.extend(own.map(|problem| format!("node {node}: {problem}")));

@@ -52,6 +52,12 @@ impl CarriedLeaf {
     pub fn bytes(&self) -> usize {
         self.leaf.len() + self.opening.as_ref().map_or(0, |(_, body)| 16 + body.len())
     }
+
+    /// Returns about its size in a log entry. There an erased record has zeros instead of its body.
+    pub fn logged_bytes(&self) -> Result<usize> {
+        let zeros = if self.opening.is_none() { decode_leaf(&self.leaf)?.body_len } else { 0 };
+        Ok(self.bytes() + zeros as usize)
+    }
 }
 
 /// Entries that are logged together.

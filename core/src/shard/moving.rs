@@ -32,6 +32,7 @@ use crate::shard::state::{ShardState, View};
 
 /// Leaves are read in portions of about this size.
 const LEAVES_BYTES_MAX: usize = 2 << 20;
+const BLOCK_SIZE: &str = "the size of a block that moves, in bytes";
 /// How long a source waits for the transactions that are prepared in a collection, before writers continue.
 const PREPARED_WITHIN_US: u64 = 500_000;
 
@@ -55,11 +56,13 @@ pub struct Departure {
     pub signed: Option<Signed>,
     /// The stored results of the requests that have written to it.
     pub answers: Requests,
+    /// The time of the source's newest entry. Feeds may have passed it, so the target must use later times.
+    pub time_us: i64,
 }
 
 fields! {
     Order { id, stamp }
-    Departure { descriptor, end, signed, answers }
+    Departure { descriptor, end, signed, answers, time_us }
 }
 
 /// Fails unless the indexes of a collection are complete, and equal to those that its target has built.
@@ -115,7 +118,7 @@ impl Shard {
         let (mut leaves, mut bytes) = (Vec::new(), 0);
         for leaf in ledger.iter(first_seq, true) {
             let leaf = CarriedLeaf::of(id, &leaf?)?;
-            bytes += leaf.bytes();
+            bytes += leaf.logged_bytes()?;
             leaves.push(leaf);
             if bytes >= LEAVES_BYTES_MAX {
                 break;
@@ -159,7 +162,9 @@ impl Shard {
     pub fn arrive(&self, order: Order, blocks: &[&[CarriedLeaf]]) -> Result<()> {
         let Some(first) = blocks.first().and_then(|block| block.first()) else { return Ok(()) };
         let view = self.arriving(order.id).ok_or_else(|| outdated(order.id))?;
-        let bytes = blocks.iter().copied().flatten().map(CarriedLeaf::bytes).sum::<usize>();
+        let leaves = blocks.iter().copied().flatten();
+        let bytes = leaves.map(CarriedLeaf::logged_bytes).sum::<Result<usize>>()?;
+        check_limit(BLOCK_SIZE, bytes, BATCH_BYTES_MAX)?;
         self.throttle(std::iter::once(&*view.core), || bytes as u64)?;
         let act = self.begin_step(order)?;
         let first_seq = first.decode()?.seq;
@@ -169,7 +174,7 @@ impl Shard {
         view.core.check_end()?;
         let mut carried = Carried::new(act.permit);
         blocks.iter().try_for_each(|block| carried.add_block(order.id, block))?;
-        check_limit("the size of a block that moves, in bytes", carried.bytes(), BATCH_BYTES_MAX)?;
+        check_limit(BLOCK_SIZE, carried.bytes(), BATCH_BYTES_MAX)?;
         self.commit(Work::Carry(carried)).map(drop)
     }
 
@@ -194,7 +199,13 @@ impl Shard {
         let view = &state.collections[&id];
         let root = proof::root_at(&core.ledger.tiles(), view.end_seq)?;
         let end = Signed { size: view.end_seq, root };
-        Ok(Departure { descriptor, end, signed: view.signed, answers: state.requests.about(id) })
+        Ok(Departure {
+            descriptor,
+            end,
+            signed: view.signed,
+            answers: state.requests.about(id),
+            time_us: state.last_time_us,
+        })
     }
 
     /// Continues a collection in its target. Fails with `integrity_violation` if its log differs from that of the source.
@@ -203,7 +214,7 @@ impl Shard {
         let Some(view) = self.arriving(id) else {
             return if self.has_adopted(id) { Ok(()) } else { Err(outdated(id)) };
         };
-        let Departure { descriptor, end, signed, answers } = departure;
+        let Departure { descriptor, end, signed, answers, time_us } = departure;
         self.write_blocks()?;
         let is_same = view.end_seq == end.size
             && proof::root_at(&view.core.ledger.tiles(), end.size)? == end.root;
@@ -222,6 +233,7 @@ impl Shard {
         if let Some(signed) = signed {
             self.commit(Work::Sign(vec![(id, *signed)]))?;
         }
+        self.advance_to(*time_us)?;
         let mut descriptor = descriptor.clone();
         descriptor.cut_indexes(0);
         self.record_step(&act, order, Some((&descriptor, Status::Live)))?;

@@ -194,9 +194,14 @@ impl Requests {
                 .answers
                 .get(lane)
                 .filter(|own| (own.number, own.txn) == (answer.number, answer.txn));
+            let is_forgotten = own.is_some_and(|own| own.digest == FORGOTTEN);
+            let digest = if is_forgotten { FORGOTTEN } else { answer.digest };
             let own = own.into_iter().flat_map(|own| own.parts.iter());
             let parts = own.filter(|part| !answer.parts.contains(part)).chain(&*answer.parts);
-            self.insert(*lane, Answer { parts: parts.copied().collect(), ..answer.clone() });
+            self.insert(
+                *lane,
+                Answer { parts: parts.copied().collect(), digest, ..answer.clone() },
+            );
         }
     }
 

@@ -6,7 +6,10 @@ use blockdb::api::remote::status::explain;
 use blockdb::api::remote::{Credentials, Security, addresses};
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_proto::cluster::cluster_client::ClusterClient;
-use blockdb_proto::cluster::{AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest, NodeStatus, StatusResponse, SwitchRequest};
+use blockdb_proto::cluster::{
+    AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest, NodeStatus,
+    StatusResponse, SwitchRequest,
+};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status};

@@ -42,7 +42,9 @@ use blockdb::shard::epoch::Permit;
 use blockdb::shard::member::Identity;
 use blockdb::shard::operations::EffortStats;
 use blockdb::{Code, Error, Result};
-pub use blockdb_proto::cluster::{AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse};
+pub use blockdb_proto::cluster::{
+    AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse,
+};
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};

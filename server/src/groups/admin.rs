@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::groups::{Hub, NewGroups, Survey};
-use blockdb::shard::directory::{Phase, node_of};
+use blockdb::shard::directory::{Phase, Wishes, node_of};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, MoveRequest, PlaceStatus, PlannedStep,
@@ -19,7 +19,6 @@ impl Groups {
     pub async fn status(&self, collection: Option<String>) -> Result<GroupsResponse> {
         let obstacles = locked(&self.obstacles).clone();
         self.blocking(move |hub| {
-            // A collection that does not exist has no place.
             collection.iter().try_for_each(|name| hub.check_exists(name))?;
             let survey = hub.survey()?;
             let mut status = status_of(&survey);
@@ -53,10 +52,16 @@ impl Groups {
         order.await
     }
 
-    /// Begins or ends the balancing of replicas.
+    /// Begins or ends the balancing of replicas. Nodes whose removal was given up get their shares too.
     pub async fn balance(&self, is_on: bool) -> Result<GroupsResponse> {
         self.check_exist(is_on)?;
-        self.order(None, move |hub| hub.change_wishes(|wishes| wishes.is_balancing = is_on)).await
+        let change = move |wishes: &mut Wishes| {
+            wishes.is_balancing = is_on;
+            if is_on {
+                wishes.leaving.clear();
+            }
+        };
+        self.order(None, move |hub| hub.change_wishes(change)).await
     }
 
     /// Sets whether new collections are spread over the groups.

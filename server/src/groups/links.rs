@@ -7,7 +7,7 @@ use std::time::Duration;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
 use blockdb::cluster::members;
 use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
-use blockdb::groups::{Hub, Links, Message, NodeFacts};
+use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
 use blockdb::limits::MESSAGE_BYTES_MAX;
 use blockdb::shard::member::Identity;
 use blockdb::{Code, Error, Result};
@@ -17,12 +17,16 @@ use blockdb_proto::cluster::{CallRequest, CallResponse};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::{Groups, locked};
 use crate::cluster::Cluster;
+
+/// The most calls of other nodes that can wait for locks. The calls of clients leave more threads than this.
+const WAITING_MAX: usize = 768;
 
 /// Answers the calls of other nodes. Clones share their state.
 #[derive(Clone, Debug)]
@@ -31,12 +35,19 @@ pub struct Answering {
     hub: Arc<OnceLock<Weak<Hub>>>,
     /// The runtime of the server. Calls must not use the threads that sync the Raft logs, because they wait for them.
     runtime: Handle,
+    /// Limits the calls that can wait for locks.
+    waiting: Arc<Semaphore>,
 }
 
 impl Answering {
     /// Refuses all calls until it is connected. Must be called on the runtime of the server.
     pub fn new(identity: Identity) -> Self {
-        Answering { identity, hub: Arc::default(), runtime: Handle::current() }
+        Answering {
+            identity,
+            hub: Arc::default(),
+            runtime: Handle::current(),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+        }
     }
 
     /// Passes all further calls to `hub`.
@@ -48,7 +59,18 @@ impl Answering {
         let hub = self.hub.get().and_then(Weak::upgrade);
         let hub =
             hub.ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
-        let answered = self.runtime.spawn_blocking(move || hub.answer(group, &name, &body)).await;
+        let turn = may_wait(&name).then(|| self.waiting.clone().try_acquire_owned()).transpose();
+        let turn = turn.map_err(|_| {
+            Error::new(
+                Code::RateLimited,
+                "too many calls of other nodes wait at the leader of the group",
+            )
+        })?;
+        let answer = move || {
+            let _turn = turn;
+            hub.answer(group, &name, &body)
+        };
+        let answered = self.runtime.spawn_blocking(answer).await;
         answered.map_err(|_| {
             Error::new(Code::Unavailable, "the call ended early; see the log of the node")
         })?

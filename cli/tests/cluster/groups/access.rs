@@ -16,14 +16,21 @@ fn tokens_and_tenants_hold_in_all_groups() {
     let ca = certs.join("ca.crt").to_str().unwrap().to_owned();
     let mut admin = String::new();
     let cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
-        let new = NewToken { name: "boss".to_owned(), roles: vec!["admin".to_owned()], ..NewToken::default() };
-        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else { panic!("no token") };
+        let new = NewToken {
+            name: "boss".to_owned(),
+            roles: vec!["admin".to_owned()],
+            ..NewToken::default()
+        };
+        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else {
+            panic!("no token")
+        };
         admin.clone_from(&issued.token);
         ConnectOptions::new().token(&issued.token).ca(&ca)
     });
     cluster.leader();
     let line = |token: &str, arguments: &str| {
-        let mut command = shell.blockdb(&format!("--db {} --ca certs/ca.crt {arguments}", cluster.urls()));
+        let mut command =
+            shell.blockdb(&format!("--db {} --ca certs/ca.crt {arguments}", cluster.urls()));
         command.env("BLOCKDB_TOKEN", token).output().unwrap()
     };
     let ok = |arguments: &str| {
@@ -38,11 +45,16 @@ fn tokens_and_tenants_hold_in_all_groups() {
     ok("tenant set acme --records 20");
     let token = ok("--output table token create app --role writer --tenant acme");
     assert!(!line(&token, "cluster move acme.a --to 2").status.success());
-    let connect = |node: u64| ConnectOptions::new().token(&token).ca(&ca).connect(&cluster.url(node)).unwrap();
+    let connect = |node: u64| {
+        ConnectOptions::new().token(&token).ca(&ca).connect(&cluster.url(node)).unwrap()
+    };
     let clients: Vec<Db> = (1..=3).map(connect).collect();
     for db in &clients {
         assert_eq!(db.collection("acme.a").insert(doc! {}).unwrap().actor.as_deref(), Some("app"));
-        assert_eq!(db.collection("other").insert(doc! {}).unwrap_err().code(), Code::PermissionDenied);
+        assert_eq!(
+            db.collection("other").insert(doc! {}).unwrap_err().code(),
+            Code::PermissionDenied
+        );
         let both = |second: &'static str| {
             db.transaction(|tx| {
                 tx.collection("acme.b").insert(doc! {})?;
@@ -50,9 +62,13 @@ fn tokens_and_tenants_hold_in_all_groups() {
             })
         };
         let key = both("acme.a").unwrap();
-        assert_eq!(db.collection("acme.a").get(&key).unwrap().unwrap().actor.as_deref(), Some("app"));
+        assert_eq!(
+            db.collection("acme.a").get(&key).unwrap().unwrap().actor.as_deref(),
+            Some("app")
+        );
         assert_eq!(both("other").unwrap_err().code(), Code::PermissionDenied);
-        let names: Vec<String> = db.collections("").unwrap().into_iter().map(|info| info.name).collect();
+        let names: Vec<String> =
+            db.collections("").unwrap().into_iter().map(|info| info.name).collect();
         assert_eq!(names, ["acme.a", "acme.b"]);
     }
 
@@ -67,7 +83,7 @@ fn tokens_and_tenants_hold_in_all_groups() {
         }
         assert!(begun.elapsed() < Duration::from_secs(30), "{accepted} records above the limit");
     };
-    assert_eq!(refusal.code(), Code::QuotaExceeded);
+    assert_eq!(refusal.code(), Code::StorageFull);
 
     ok("token revoke app");
     for db in &clients {

@@ -16,16 +16,31 @@ use crate::conformance::Ending;
 const SCRIPTS: [(&str, &str); 12] = [
     ("G0", "1 put a1 11, 2 put a1 12, 1 put b1 21, 1 commit, 2 put b1 22, 2 commit"),
     ("G0 crosswise", "1 put a1 11, 2 put b1 22, 1 put b1 21, 2 put a1 12, 1 commit, 2 commit"),
-    ("G1a", "1 put a1 101, 1 put b1 102, 0 get a1, 2 get b1, 1 rollback, 2 get a1, 2 commit, 0 get b1, 0 commit"),
+    (
+        "G1a",
+        "1 put a1 101, 1 put b1 102, 0 get a1, 2 get b1, 1 rollback, 2 get a1, 2 commit, 0 get b1, 0 commit",
+    ),
     ("G1b", "1 put a1 101, 1 put b1 21, 2 get a1, 1 put a1 11, 1 commit, 2 get b1, 2 commit"),
     ("G1c", "1 put a1 11, 2 put b1 22, 1 get b1, 2 get a1, 1 commit, 2 commit"),
-    ("OTV", "1 put a1 11, 1 put b1 19, 2 put a1 12, 1 commit, 3 get a1, 2 put b1 18, 2 commit, 3 get b1, 3 commit"),
+    (
+        "OTV",
+        "1 put a1 11, 1 put b1 19, 2 put a1 12, 1 commit, 3 get a1, 2 put b1 18, 2 commit, 3 get b1, 3 commit",
+    ),
     ("PMP", "1 find a, 2 put a2 30, 2 put b2 31, 2 commit, 1 find b, 1 commit"),
     ("P4", "1 get a1, 2 get a1, 1 put b1 21, 1 put a1 11, 2 put a1 12, 1 commit, 2 commit"),
-    ("G-single", "1 get a1, 0 get a1, 2 put b1 18, 2 put a1 12, 2 commit, 1 get b1, 1 commit, 0 get b1, 0 commit"),
-    ("G2-item", "1 get a1, 1 get b1, 2 get a1, 2 get b1, 1 put a1 11, 2 put b1 21, 1 commit, 2 commit"),
+    (
+        "G-single",
+        "1 get a1, 0 get a1, 2 put b1 18, 2 put a1 12, 2 commit, 1 get b1, 1 commit, 0 get b1, 0 commit",
+    ),
+    (
+        "G2-item",
+        "1 get a1, 1 get b1, 2 get a1, 2 get b1, 1 put a1 11, 2 put b1 21, 1 commit, 2 commit",
+    ),
     ("G2", "1 find a, 2 find b, 1 put b2 30, 2 put a2 42, 1 commit, 2 commit"),
-    ("G2 with two edges", "1 get a1, 1 get b1, 2 put b1 25, 2 commit, 3 get a1, 3 get b1, 3 commit, 1 put a1 0, 1 commit"),
+    (
+        "G2 with two edges",
+        "1 get a1, 1 get b1, 2 put b1 25, 2 commit, 3 get a1, 3 get b1, 3 commit, 1 put a1 0, 1 commit",
+    ),
 ];
 /// A script continues with its next step if a call takes longer than this.
 const STEP: Duration = Duration::from_millis(80);
@@ -66,9 +81,17 @@ impl Run<'_> {
     }
 
     /// Runs one transaction. Returns its calls if it has committed.
-    fn transact(self, number: &str, steps: mpsc::Receiver<(Vec<&'static str>, mpsc::Sender<()>)>) -> Option<Calls> {
+    fn transact(
+        self,
+        number: &str,
+        steps: mpsc::Receiver<(Vec<&'static str>, mpsc::Sender<()>)>,
+    ) -> Option<Calls> {
         let is_read_only = number == "0";
-        let options = if is_read_only { TransactionOptions::read_only() } else { TransactionOptions::default() };
+        let options = if is_read_only {
+            TransactionOptions::read_only()
+        } else {
+            TransactionOptions::default()
+        };
         let (mut open, mut calls) = (None, Calls::new());
         // The script continues when `_is_done` is dropped.
         for (call, _is_done) in steps {
@@ -119,7 +142,10 @@ impl Run<'_> {
         };
         let end: State = ["a1", "a2", "b1", "b2"].into_iter().filter_map(stored).collect();
         let all: Vec<&Calls> = committed.iter().collect();
-        assert!(is_serial(&start, &all, &end), "{name}: no order explains {committed:?} with the result {end:?}");
+        assert!(
+            is_serial(&start, &all, &end),
+            "{name}: no order explains {committed:?} with the result {end:?}"
+        );
         committed.len()
     }
 }
@@ -138,7 +164,9 @@ fn is_serial(state: &State, transactions: &[&Calls], end: &State) -> bool {
                 state.insert(call[1].to_owned(), call[2].parse().unwrap());
                 return true;
             }
-            let selected = state.iter().filter(|(record, value)| record.starts_with(call[1]) && (call[0] == "get" || **value >= 30));
+            let selected = state.iter().filter(|(record, value)| {
+                record.starts_with(call[1]) && (call[0] == "get" || **value >= 30)
+            });
             selected.map(|(_, value)| value).eq(found)
         });
         is_explained && is_serial(&state, &others, end)
@@ -162,7 +190,8 @@ fn no_anomaly_occurs_over_two_groups_even_if_leaders_are_killed() {
     let mut play_all = || {
         for (name, script) in SCRIPTS {
             // Both sides of a deadlock can give way, and a kill can end all transactions.
-            let has_committed = runs.by_ref().take(10).any(|number| Run(&db, number).play(name, script) > 0);
+            let has_committed =
+                runs.by_ref().take(10).any(|number| Run(&db, number).play(name, script) > 0);
             assert!(has_committed, "{name} never commits");
         }
     };

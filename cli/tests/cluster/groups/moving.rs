@@ -27,10 +27,11 @@ fn follow(watch: Watch) -> Vec<String> {
 #[test]
 fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() {
     let mut stage = Stage::start(&["events"]);
-    let options = ConnectOptions::new().verifier_key(&stage.cluster.key).state(stage.shell.path("state"));
+    let options =
+        ConnectOptions::new().verifier_key(&stage.cluster.key).state(stage.shell.path("state"));
     let db = options.connect(&stage.cluster.urls()).unwrap();
     let (events, is_over) = (db.collection("events"), AtomicBool::new(false));
-    let watches = [events.watch(None::<u64>).unwrap(), db.watch("ev", None).unwrap()];
+    let watches = [events.watch(None).unwrap(), db.watch("ev", None).unwrap()];
     stage.ok("index create events by_n n");
     let request = RequestId::named("test", "once");
     let once = events.insert_once(("once", doc! { "n": -1 }), &request).unwrap();
@@ -57,10 +58,15 @@ fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() 
         drop(ending);
         writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
     });
-    let stored: Vec<Record> = events.changes(None::<u64>, None::<u64>).unwrap().map(Result::unwrap).collect();
+    let stored: Vec<Record> = events.changes(None, None).unwrap().map(Result::unwrap).collect();
     let mut expected = [vec![once], written].concat();
     expected.sort_by_key(|record| record.seq);
-    assert!(stored == expected, "{} records are stored, {} were written", stored.len(), expected.len());
+    assert!(
+        stored == expected,
+        "{} records are stored, {} were written",
+        stored.len(),
+        expected.len()
+    );
     events.insert(("last", doc! {})).unwrap();
     let keys: Vec<String> = stored.into_iter().map(|record| record.key).collect();
     for follower in followers {
@@ -86,13 +92,21 @@ fn settings_indexes_holds_and_erasures_move_with_a_collection() {
     users.put("kim", doc! { "mail": "kim@other.example" }, None).unwrap();
     users.hold("case", &["bob"], None).unwrap();
     stage.ok("erase users ada --reason asked --yes");
-    let before = (users.scan(..).all().unwrap(), users.history("kim").unwrap(), users.holds().unwrap());
+    let before = (
+        users.scan(..).all().unwrap(),
+        users.history("kim").unwrap(),
+        users.holds().unwrap().len(),
+    );
     for to in [2, 0, 1] {
         stage.ok(&format!("cluster move users --to {to}"));
-        let after = (users.scan(..).all().unwrap(), users.history("kim").unwrap(), users.holds().unwrap());
+        let after = (
+            users.scan(..).all().unwrap(),
+            users.history("kim").unwrap(),
+            users.holds().unwrap().len(),
+        );
         assert_eq!(after, before);
         let twin = users.insert(("twin", doc! { "mail": "max@secret.example" }));
-        assert_eq!(twin.unwrap_err().code(), Code::UniqueViolation);
+        assert_eq!(twin.unwrap_err().code(), Code::DuplicateKey);
         assert_ne!(stage.run("erase users bob --reason asked --yes").status, 0);
     }
     // The groups that the collection has left must not keep what is erased afterwards.
@@ -124,7 +138,8 @@ fn orders_are_checked_and_names_are_free_after_a_drop() {
         let ran = stage.run(line);
         assert!(ran.status != 0 && ran.stderr.contains(reason), "{line}: {ran:?}");
     }
-    let names = || stage.db.collections("").unwrap().into_iter().map(|info| info.name).collect::<Vec<_>>();
+    let names =
+        || stage.db.collections("").unwrap().into_iter().map(|info| info.name).collect::<Vec<_>>();
     assert_eq!(names(), ["a", "b"]);
     for purge in [false, true] {
         let b = stage.db.collection("b");

@@ -9,7 +9,11 @@ use super::Stage;
 
 /// The groups other than 0 of which `node` has a voting replica.
 fn groups_of(status: &GroupsResponse, node: u64) -> Vec<u32> {
-    status.groups[1..].iter().filter(|group| group.voters.contains(&node)).map(|group| group.group).collect()
+    status.groups[1..]
+        .iter()
+        .filter(|group| group.voters.contains(&node))
+        .map(|group| group.group)
+        .collect()
 }
 
 fn is_complete(status: &GroupsResponse) -> bool {
@@ -20,7 +24,9 @@ fn is_complete(status: &GroupsResponse) -> bool {
 fn six_nodes_share_the_replicas_and_one_leaves() {
     let names = ["a", "b", "c"];
     let mut stage = Stage::start(&names);
-    let leaders = |status: &GroupsResponse| status.groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len();
+    let leaders = |status: &GroupsResponse| {
+        status.groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len()
+    };
     stage.await_groups(|status| leaders(status) == 3);
     let mut written = 0;
     let mut write = |db: &Db| {
@@ -58,7 +64,8 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     write(&stage.db);
     stage.leader_of(0);
     stage.ok("cluster remove 4");
-    let is_replaced = |status: &GroupsResponse| [1, 4].iter().all(|node| groups_of(status, *node).is_empty());
+    let is_replaced =
+        |status: &GroupsResponse| [1, 4].iter().all(|node| groups_of(status, *node).is_empty());
     let status = stage.await_groups(|status| is_complete(status) && is_replaced(status));
     assert!(status.groups[1..].iter().all(|group| group.voters.len() == 3), "{status:?}");
     write(&stage.db);

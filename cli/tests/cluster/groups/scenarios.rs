@@ -19,7 +19,8 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
         }
     };
     let folder = stage.shell.path("");
-    let mut options = ConnectOptions::new().verifier_key(&stage.cluster.key).state(folder.join("state"));
+    let mut options =
+        ConnectOptions::new().verifier_key(&stage.cluster.key).state(folder.join("state"));
     if scenario.name.len().is_multiple_of(2) {
         options = options.reads(Reads::Linearizable);
     }
@@ -29,7 +30,9 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
         let answer = play.answer(command);
         let place = format!("{}.scenario:{}", scenario.name, command.line);
         let (expected, answer) = (command.expected.join("\n"), answer.join("\n"));
-        (answer != expected).then(|| format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text))
+        (answer != expected).then(|| {
+            format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text)
+        })
     });
     wrong.take(3).collect()
 }
@@ -37,9 +40,15 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
 /// Every second scenario talks to a node that has only group 0. `BLOCKDB_FULL` plays each in both ways.
 #[test]
 fn scenarios_hold_when_collections_are_in_different_groups() {
-    let ways = |at: usize| (0..1 + usize::from(crate::is_full())).map(move |way| (at + way).is_multiple_of(2));
+    let ways = |at: usize| {
+        (0..1 + usize::from(crate::is_full())).map(move |way| (at + way).is_multiple_of(2))
+    };
     let scenarios = scenarios();
-    let plays = scenarios.iter().enumerate().flat_map(|(at, scenario)| ways(at).map(move |way| (scenario, way)));
-    let wrong: Vec<String> = plays.flat_map(|(scenario, has_replicas)| play(scenario, has_replicas)).collect();
+    let plays = scenarios
+        .iter()
+        .enumerate()
+        .flat_map(|(at, scenario)| ways(at).map(move |way| (scenario, way)));
+    let wrong: Vec<String> =
+        plays.flat_map(|(scenario, has_replicas)| play(scenario, has_replicas)).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -21,6 +21,9 @@ use crate::shard::Shard;
 use crate::shard::read::KeyRange;
 use crate::shard::state::{ShardState, View};
 
+/// How long an administrative operation waits for the transactions that are prepared in its collection.
+const DECISION_WITHIN_US: u64 = 2_000_000;
+
 /// Interval at which a waiting reader checks again without a notification, because writes may have been disabled.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
@@ -169,6 +172,12 @@ impl Shard {
         self.after_end_of(&met, deadline_us)
     }
 
+    /// Returns the newest state after the end of all transactions that are prepared now. Their homes may have acknowledged them already.
+    pub fn after_all_prepared(&self) -> Result<Arc<ShardState>> {
+        let met = self.snapshot().two_phase.prepared().iter().map(|met| met.terms.txn).collect();
+        self.after_end_of(&met, self.patience_end_us())
+    }
+
     /// Returns the newest state as soon as none of these transactions is prepared any more. Fails with `lock_timeout` if
     /// one is not decided before `deadline_us`.
     pub(in crate::shard) fn after_end_of(
@@ -182,10 +191,17 @@ impl Shard {
         })
     }
 
-    /// Fails if a transaction is prepared in the collection, because an administrative operation must not change it
+    /// Fails if a transaction stays prepared in the collection, because an administrative operation must not change it
     /// then. The caller must hold the collection's lock exclusively, so that no other transaction can be prepared in
     /// it.
     pub fn refuse_prepared(&self, id: CollectionId, name: &str) -> Result<()> {
+        // Between the groups of a cluster, a decision usually arrives within milliseconds.
+        if self.env.group != 0 || self.current().groups().is_some() {
+            match self.settled_collection(id, self.now_us() + DECISION_WITHIN_US) {
+                Err(error) if error.code() != Code::LockTimeout => return Err(error),
+                _ => {}
+            }
+        }
         match self.current().two_phase.prepared_in(id) {
             None => Ok(()),
             Some(txn) => Err(conflict(format!(
