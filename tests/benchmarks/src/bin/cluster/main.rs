@@ -9,8 +9,11 @@
 //! $ ETCD=/usr/bin/etcd cargo run --release --manifest-path tests/benchmarks/Cargo.toml --no-default-features \
 //!     --features server --bin cluster [SECONDS]
 //! ```
+//!
+//! With the first argument `groups`, the program measures clusters with several Raft groups instead (`groups/mod.rs`).
 
 mod etcd;
+mod groups;
 mod process;
 mod separate;
 
@@ -49,8 +52,13 @@ fn serve(folder: &str, listen: &str) -> Result<()> {
     let (dir, options) = (PathBuf::from(folder), Options::new().memory_mb(256));
     match founding::is_member(&options, &dir)? {
         true => {
-            let folder =
-                NodeFolder { dir, options, seeds: Vec::new(), request: Default::default() };
+            let folder = NodeFolder {
+                dir,
+                options,
+                seeds: Vec::new(),
+                request: Default::default(),
+                credentials: Default::default(),
+            };
             Ok(blockdb_server::run_node(&folder, &sources, config)?)
         }
         false => Ok(blockdb_server::run(options.open(dir)?, &sources, config)?),
@@ -63,15 +71,21 @@ fn start(folder: &Path, listen: &str) -> Result<Process> {
     Process::start(&mut command, listen, "blockdb_log_sync_seconds_total ")
 }
 
+/// Lets the client with this number write a key and its value.
+type WriteCall = Box<dyn Fn(usize, &str, &str) -> Result<()> + Sync>;
+/// Lets the client with this number read a key.
+type ReadCall = Box<dyn Fn(usize, &str) -> Result<()> + Sync>;
+
 /// A measured system: its processes, and the calls of its clients.
 struct Peer {
     name: &'static str,
     nodes: Vec<Process>,
-    write: Box<dyn Fn(usize, &str, &str) -> Result<()> + Sync>,
-    read: Box<dyn Fn(usize, &str) -> Result<()> + Sync>,
+    write: WriteCall,
+    read: ReadCall,
 }
 
-fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
+/// Opens the connections for `clients` clients.
+fn connections(urls: &str, clients: usize) -> Result<Vec<Db>> {
     let options = ConnectOptions::new().reads(Reads::Linearizable);
     let begun = Instant::now();
     // The nodes are still starting.
@@ -83,7 +97,11 @@ fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> 
             connected => break Ok::<_, anyhow::Error>(connected?),
         }
     };
-    let clients: Vec<Db> = (0..CLIENTS_MAX / SHARING).map(|_| connect()).collect::<Result<_>>()?;
+    (0..clients.div_ceil(SHARING)).map(|_| connect()).collect()
+}
+
+fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
+    let clients = connections(urls, CLIENTS_MAX)?;
     let readers = clients.clone();
     Ok(Peer {
         name,
@@ -99,24 +117,39 @@ fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> 
     })
 }
 
-fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
-    let ports = free_ports(7)?;
+/// Creates a database with the collection `values`.
+fn create(dir: &Path) -> Result<()> {
+    let db = Db::open(dir)?;
+    db.create_collection("values", Default::default())?;
+    Ok(db.close()?)
+}
+
+/// Founds and starts three nodes. The first three `ports` are for clients, the next three for the other nodes. Returns the nodes
+/// and their URLs, in the order of the node numbers.
+fn start_cluster(folder: &Path, ports: &[String]) -> Result<(Vec<Process>, Vec<String>)> {
     let dir = |node: usize| folder.join(format!("node-{node}"));
-    for node in [0, 3] {
-        let db = Db::open(dir(node))?;
-        db.create_collection("values", Default::default())?;
-        db.close()?;
-    }
+    create(&dir(0))?;
     let members = (0..3)
-        .map(|node| Ok((dir(node), Member::new(ports[node + 4].clone(), ports[node].clone())?)));
+        .map(|node| Ok((dir(node), Member::new(ports[node + 3].clone(), ports[node].clone())?)));
     founding::found_together(&Options::new(), &members.collect::<Result<Vec<_>>>()?)?;
     let nodes = (0..3).map(|node| start(&dir(node), &ports[node])).collect::<Result<_>>()?;
-    let urls: Vec<String> = ports[..3].iter().map(|port| format!("http://{port}")).collect();
-    let single = vec![start(&dir(3), &ports[3])?];
-    let mut peers = vec![
+    Ok((nodes, ports[..3].iter().map(|port| format!("http://{port}")).collect()))
+}
+
+/// Starts the systems at the positions [`CLUSTER`] and [`SINGLE`].
+fn cluster_and_single(folder: &Path) -> Result<Vec<Peer>> {
+    let (ports, dir) = (free_ports(7)?, folder.join("single"));
+    let (nodes, urls) = start_cluster(folder, &ports)?;
+    create(&dir)?;
+    let single = vec![start(&dir, &ports[6])?];
+    Ok(vec![
         blockdb("BlockDB", nodes, &urls.join(","))?,
-        blockdb("one server", single, &format!("http://{}", ports[3]))?,
-    ];
+        blockdb("one server", single, &format!("http://{}", ports[6]))?,
+    ])
+}
+
+fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
+    let mut peers = cluster_and_single(folder)?;
     if let Ok(program) = std::env::var("ETCD") {
         println!("{}", etcd::version(&program)?);
         let (nodes, urls) = etcd::start(&program, folder)?;
@@ -145,11 +178,11 @@ fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
 /// Returns the calls per second of `clients` concurrent clients, and the resources that each call used on each node.
 fn rate(
     length: Duration,
-    peer: &Peer,
+    nodes: &[Process],
     clients: usize,
-    call: impl Fn(&Peer, usize) -> Result<()> + Sync,
+    call: impl Fn(usize) -> Result<()> + Sync,
 ) -> Result<(f64, Vec<Used>)> {
-    let before = peer.nodes.iter().map(Process::used).collect::<Result<Vec<_>>>()?;
+    let before = nodes.iter().map(Process::used).collect::<Result<Vec<_>>>()?;
     let begun = Instant::now();
     let done = std::thread::scope(|scope| {
         let call = &call;
@@ -160,7 +193,7 @@ fn rate(
                 scope.spawn(move || {
                     let mut done = 0;
                     while begun.elapsed() < length {
-                        call(peer, client)?;
+                        call(client)?;
                         done += 1;
                     }
                     anyhow::Ok(done)
@@ -181,7 +214,7 @@ fn rate(
             disk_bytes: (after.disk_bytes - before.disk_bytes) / done as f64,
         })
     };
-    let used = peer.nodes.iter().zip(&before).map(each).collect::<Result<_>>()?;
+    let used = nodes.iter().zip(&before).map(each).collect::<Result<_>>()?;
     Ok((done as f64 / seconds, used))
 }
 
@@ -196,6 +229,9 @@ fn main() -> Result<()> {
         && word == "node"
     {
         return serve(folder, listen);
+    }
+    if arguments.first().is_some_and(|word| word == "groups") {
+        return groups::run(&arguments);
     }
     let seconds = arguments.first().map_or(Ok(4.0), |word| word.parse())?;
     let length = Duration::from_secs_f64(seconds);
@@ -229,8 +265,8 @@ fn main() -> Result<()> {
         for _ in 0..ROUNDS {
             for (at, peer) in peers.iter().enumerate() {
                 let (rate, each) = match writes {
-                    true => rate(length, peer, clients, write)?,
-                    false => rate(length, peer, clients, read)?,
+                    true => rate(length, &peer.nodes, clients, |client| write(peer, client))?,
+                    false => rate(length, &peer.nodes, clients, |client| read(peer, client))?,
                 };
                 rates[at].push(rate);
                 used[at].push(each);

@@ -56,23 +56,38 @@ impl Process {
         Ok(text)
     }
 
-    /// Returns the resources used since the start of the process.
-    pub fn used(&self) -> Result<Used> {
-        let read =
-            |name: &str| std::fs::read_to_string(format!("/proc/{}/{name}", self.child.id()));
-        let stat = read("stat")?;
+    /// Reads one of the files in which Linux describes the process.
+    fn read(&self, name: &str) -> Result<String> {
+        Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.child.id()))?)
+    }
+
+    /// Returns the size of the memory that the process occupies.
+    pub fn resident_bytes(&self) -> Result<f64> {
+        let status = self.read("status")?;
+        let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+        Ok(size.context("VmRSS in /proc/PID/status")?.trim().parse::<f64>()? * 1024.0)
+    }
+
+    /// Returns the processor time since the start of the process. Unlike [`Process::used`], it causes no work in the process.
+    pub fn processor_us(&self) -> Result<f64> {
+        let stat = self.read("stat")?;
         // The program name, in brackets, may contain spaces.
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
         let ticks = |at: usize| fields.get(at).and_then(|ticks| ticks.parse::<f64>().ok());
         let ticks = ticks(11).zip(ticks(12)).context("the times in /proc/PID/stat")?;
-        let io = read("io")?;
+        // Linux counts these times in hundredths of a second on all common machines.
+        Ok((ticks.0 + ticks.1) * 10_000.0)
+    }
+
+    /// Returns the resources used since the start of the process.
+    pub fn used(&self) -> Result<Used> {
+        let processor_us = self.processor_us()?;
+        let io = self.read("io")?;
         let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
         let disk_bytes = written.context("write_bytes in /proc/PID/io")?.parse()?;
         let metrics = self.metrics()?;
         let sync_seconds = metrics.lines().find_map(|line| line.strip_prefix(self.sync_seconds));
         let sync_seconds: f64 = sync_seconds.context("the time of log syncs")?.trim().parse()?;
-        // Linux counts these times in hundredths of a second on all common machines.
-        let processor_us = (ticks.0 + ticks.1) * 10_000.0;
         Ok(Used { processor_us, disk_us: sync_seconds * 1e6, disk_bytes })
     }
 }

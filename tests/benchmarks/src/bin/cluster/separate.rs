@@ -8,8 +8,8 @@ use crate::process::Used;
 
 /// The processor time of a call, and the calculated ratio. All values are medians of the rounds.
 pub struct Ratio {
-    single_us: f64,
-    busiest_us: f64,
+    pub single_us: f64,
+    pub busiest_us: f64,
     /// Calls per second of the cluster, divided by those of the single server.
     ratio: f64,
     /// The smallest and the largest ratio of a round.

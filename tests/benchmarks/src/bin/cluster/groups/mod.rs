@@ -1,0 +1,89 @@
+//! Measures clusters with several Raft groups, and prints one Markdown table. Each part starts its own clusters of three nodes,
+//! which share this machine with the clients. Values have 256 bytes.
+//!
+//! ```console
+//! $ cargo run --release --manifest-path tests/benchmarks/Cargo.toml --no-default-features --features server \
+//!     --bin cluster -- groups [--seconds SECONDS] [--move-mb MB] [PART]...
+//! ```
+//!
+//! A missed target is not an error. If a part fails, the others still run, and the exit code is 1.
+
+mod cluster;
+mod idle;
+mod load;
+mod moving;
+mod table;
+mod throughput;
+mod transactions;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use clap::{Parser, ValueEnum};
+
+/// Measures clusters with several Raft groups
+#[derive(Parser)]
+#[command(bin_name = "cluster groups")]
+struct Arguments {
+    /// The parts to run [default: all]
+    parts: Vec<Part>,
+    /// The length of a round
+    #[arg(long, default_value_t = 1.0)]
+    seconds: f64,
+    /// The size of the values in the collection that moves
+    #[arg(long, default_value_t = 64)]
+    move_mb: usize,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Part {
+    /// Writes to three groups, compared with one group
+    Writes,
+    /// Processor time and memory of 64 idle groups
+    Idle,
+    /// A transaction over two groups, compared with one within a group
+    Transactions,
+    /// The longest pause of a writer while its collection moves
+    Move,
+    /// The time until keys are free after the node of their coordinator is killed
+    Coordinator,
+    /// The start of a read-only transaction over three groups
+    Cut,
+    /// One group on separate machines, compared with a single server
+    Single,
+}
+
+/// Runs the parts that `arguments` name. The first argument is the word `groups`.
+pub fn run(arguments: &[String]) -> Result<()> {
+    let Arguments { parts, seconds, move_mb } = Arguments::parse_from(arguments);
+    ensure!(seconds > 0.0, "a round cannot take {seconds} seconds; use a positive number");
+    let length = Duration::try_from_secs_f64(seconds)?;
+    let parts = if parts.is_empty() { Part::value_variants() } else { &parts };
+    let (mut rows, mut failed) = (Vec::new(), Vec::new());
+    for part in parts {
+        let begun = Instant::now();
+        let measured = match part {
+            Part::Writes => throughput::three_groups(length),
+            Part::Idle => idle::measure(length),
+            Part::Transactions => transactions::latency(length),
+            Part::Move => moving::measure(length, move_mb),
+            Part::Coordinator => transactions::lost_coordinator(),
+            Part::Cut => transactions::cut(length),
+            Part::Single => throughput::single_server(length),
+        };
+        let name = format!("{part:?}").to_lowercase();
+        match measured {
+            Ok(measured) => {
+                eprintln!("{name}: done in {:.0} s", begun.elapsed().as_secs_f64());
+                rows.extend(measured);
+            }
+            Err(error) => {
+                eprintln!("{name}: failed: {error:#}");
+                failed.push(name);
+            }
+        }
+    }
+    table::print(&rows);
+    ensure!(failed.is_empty(), "these parts have failed: {}", failed.join(", "));
+    Ok(())
+}

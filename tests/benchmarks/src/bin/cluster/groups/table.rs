@@ -1,0 +1,47 @@
+//! The table of the results.
+
+/// One measurement.
+pub struct Row {
+    name: String,
+    unit: &'static str,
+    figure: f64,
+    /// What the figure is compared with, and its figure in the same run.
+    peer: Option<(&'static str, f64)>,
+    /// A target without a unit applies to the ratio.
+    target: &'static str,
+}
+
+impl Row {
+    pub fn new(name: impl Into<String>, unit: &'static str, figure: f64) -> Row {
+        Row { name: name.into(), unit, figure, peer: None, target: "" }
+    }
+
+    pub fn peer(self, name: &'static str, figure: f64) -> Row {
+        Row { peer: Some((name, figure)), ..self }
+    }
+
+    pub fn target(self, target: &'static str) -> Row {
+        Row { target, ..self }
+    }
+}
+
+/// Prints the rows as Markdown.
+pub fn print(rows: &[Row]) {
+    println!("| measurement | unit | figure | compared with | its figure | ratio | target |");
+    println!("|---|---|---:|---|---:|---:|---:|");
+    for Row { name, unit, figure, peer, target } in rows {
+        let comparison = match *peer {
+            Some((peer, other)) if other > 0.0 => {
+                format!("{peer} | {} | {:.2}", rounded(other), figure / other)
+            }
+            Some((peer, other)) => format!("{peer} | {} |", rounded(other)),
+            None => "| |".to_owned(),
+        };
+        println!("| {name} | {unit} | {} | {comparison} | {target} |", rounded(*figure));
+    }
+}
+
+fn rounded(figure: f64) -> String {
+    let decimals = usize::from(figure < 100.0) + usize::from(figure < 10.0);
+    format!("{figure:.decimals$}")
+}
