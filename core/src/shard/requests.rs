@@ -210,7 +210,8 @@ impl Requests {
         let parts = parts.chain(&*answer.parts).copied().collect();
         // The client was told the time of the home, which is the earliest one.
         let time_us = own.time_us.min(answer.time_us);
-        self.insert(lane, Answer { parts, time_us, ..answer.clone() });
+        let digest = if own.digest == FORGOTTEN { FORGOTTEN } else { answer.digest };
+        self.insert(lane, Answer { parts, time_us, digest, ..answer.clone() });
     }
 
     /// Returns all results, in the order in which they expire.
