@@ -10,6 +10,7 @@
 //! | `two_phase` | A transaction over three shards is applied completely or not at all, and no reader sees part of it, under crashes and under lost, repeated or late messages. |
 //! | `replicas` | Replicas of a shard have the same leaves, and a write is applied once or not at all, on any leader, and when proposals are refused, delayed or left unanswered. |
 //! | `cluster` | Three nodes with real Raft lose no acknowledged write, stay equal, and accept writes again soon, under faults of network, disks, power and clocks. |
+//! | `groups` | A transaction over several groups is applied completely or not at all, and a collection that moves keeps its writes, receipts, feed and results of requests, under lost and late messages, crashes and changes of leaders. |
 //! | `erasure` | After the erasure of a person, no file of the database and of its next backup contains the erased texts, also if crashes interrupt the erasure. |
 //! | `tamper` | Any single flipped byte in any file of a closed database is reported with the name of the file. So are exchanged, cut and earlier parts of encrypted files. |
 //! | `kill` (in `cli/tests`) | `kill -9` of the real command loses no acknowledged write. |
