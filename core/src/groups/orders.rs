@@ -72,8 +72,9 @@ impl Hub {
                 election_ms: new.election_ms,
                 ..Group::default()
             };
-            // The first replica becomes the leader, so the nodes take turns.
-            group.add_replica(nodes[at % nodes.len()]);
+            // The first replica becomes the leader, so the nodes take turns. This one leads group 0 already.
+            let first = nodes.iter().position(|node| *node == self.node).map_or(0, |own| own + 1);
+            group.add_replica(nodes[(first + at) % nodes.len()]);
             self.replace_group(*number, None, group)?;
         }
         Ok(numbers)

@@ -5,7 +5,7 @@
 //! 2. A group that should be led in a region has a replica there.
 //! 3. Only while the cluster is being balanced: the replicas of each group are in as many regions as possible. Then the nodes have equal
 //!    shares of the replicas and of their bytes.
-//! 4. Each group is led in its region, and the nodes lead equally many groups.
+//! 4. Each group is led in its region, and the nodes lead equally many groups, including group 0.
 //!
 //! Each step improves one aim and harms no earlier one, so every plan ends.
 
@@ -28,6 +28,8 @@ pub struct Node {
     pub answers: bool,
     /// Whether it was prepared for maintenance.
     pub is_drained: bool,
+    /// Whether it leads group 0.
+    pub leads_root: bool,
 }
 
 /// A group other than 0.
@@ -138,7 +140,13 @@ impl Layout {
     }
 
     fn shares(&self) -> Shares {
-        let mut shares: Shares = self.nodes.keys().map(|node| (*node, Share::default())).collect();
+        let mut shares: Shares = self
+            .nodes
+            .iter()
+            .map(|(number, node)| {
+                (*number, Share { leads: node.leads_root.into(), ..Share::default() })
+            })
+            .collect();
         for group in self.groups.values() {
             for node in &group.nodes {
                 let share = shares.entry(*node).or_default();

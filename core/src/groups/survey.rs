@@ -123,6 +123,7 @@ impl Survey {
                 keeps_replicas: *may_have && !self.directory.wishes.leaving.contains(number),
                 answers: facts.is_some(),
                 is_drained: facts.is_some_and(|facts| facts.is_drained),
+                leads_root: self.replica(0, *number).is_some_and(|root| root.leads),
             };
             (*number, node)
         });

@@ -120,7 +120,8 @@ impl Sealer {
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
         let mut hashes = Vec::new();
         for (seq, leaf) in (first_seq..).zip(leaves) {
-            check(&leaf, seq - first_seq < count)?;
+            let is_hidden = store.hidden.contains(seq);
+            check(&leaf, seq - first_seq < count, is_hidden)?;
             let leaf_ref = leaf.leaf_ref(collection, seq);
             let encoded_bytes = scratch.leaves.push(&leaf_ref);
             if scratch.leaves.len() == LEAVES_AT_ONCE {
@@ -132,7 +133,7 @@ impl Sealer {
                 !self.has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
             let (builder, frame_bytes) = (&mut scratch.builder, options.frame_bytes);
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
-            let slot = match store.hidden.contains(seq) {
+            let slot = match is_hidden {
                 true => SlotRef::Erased(&leaf.commitment),
                 false => SlotRef::Live(&leaf.salt, leaf.body),
             };
@@ -161,14 +162,17 @@ impl Sealer {
     }
 }
 
-fn check(leaf: &PendingLeaf<'_>, expected: bool) -> Result<()> {
+fn check(leaf: &PendingLeaf<'_>, expected: bool, is_hidden: bool) -> Result<()> {
     if !expected {
         return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
     }
     let texts = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
     let texts = texts.map(|text| text.map(<[u8]>::len));
-    let has_key =
-        leaf.kind != LeafKind::Record || leaf.key.is_some() || split_keyed(leaf.body).is_some();
+    // A record that was erased in another group has lost a personal key with its body.
+    let has_key = leaf.kind != LeafKind::Record
+        || is_hidden
+        || leaf.key.is_some()
+        || split_keyed(leaf.body).is_some();
     if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema, texts) {
         return Err(Error::new(Code::Internal, "a leaf lacks fields of its kind or is too long"));
     }

@@ -109,14 +109,8 @@ impl Shard {
 
     fn record_all_incarnations(&self, incarnation: u64) -> Result<()> {
         let act = self.begin_act()?;
-        self.retire_groups(&act)?;
         let RestartPoint { lost_erasures: lost, described, .. } = self.restart_point();
         let state = self.snapshot();
-        // The live ones are recorded with their new incarnation.
-        let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
-        for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
-            self.record_act(&act, &view.descriptor, None)?;
-        }
         let mut due: Vec<&View> = state
             .collections
             .values()
@@ -127,6 +121,13 @@ impl Shard {
         due.sort_by_key(|view| (view.core.id != state.system, view.core.id));
         for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
             self.record_incarnations(&act, views, incarnation, &lost)?;
+        }
+        // Only now, because the first new leaf of a log has to be its incarnation.
+        self.retire_groups(&act)?;
+        // The live collections of other groups were recorded with their new incarnation.
+        let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
+        for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
+            self.record_act(&act, &view.descriptor, None)?;
         }
         let is_lost = |view: &&View| {
             view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id)

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use blockdb::{Db, Record, RequestId, Result, Transaction, TransactionOptions, Value, doc};
+use blockdb::{Code, Db, Record, Result, Transaction, TransactionOptions, Value, doc};
 
 use super::Stage;
 use crate::conformance::Ending;
@@ -80,12 +80,12 @@ impl Run<'_> {
         })
     }
 
-    /// Runs one transaction. Returns its calls if it has committed.
+    /// Runs one transaction. Returns its calls if it may have committed, and whether this is certain.
     fn transact(
         self,
         number: &str,
         steps: mpsc::Receiver<(Vec<&'static str>, mpsc::Sender<()>)>,
-    ) -> Option<Calls> {
+    ) -> Option<(Calls, bool)> {
         let is_read_only = number == "0";
         let options = if is_read_only {
             TransactionOptions::read_only()
@@ -102,10 +102,13 @@ impl Run<'_> {
             match call[0] {
                 "rollback" => return None,
                 "commit" => {
-                    let request = RequestId::named("test", &self.key(number));
-                    let is_committed = tx.commit_once(&request).is_ok()
-                        || (!is_read_only && patiently(|| self.0.committed(&request)).is_some());
-                    return is_committed.then_some(calls);
+                    return match tx.commit_now() {
+                        Ok(_) => Some((calls, true)),
+                        Err(error) if matches!(error.code(), Code::Conflict | Code::Deadlock) => {
+                            None
+                        }
+                        Err(_) => Some((calls, false)),
+                    };
                 }
                 _ => calls.push((call.clone(), self.call(tx, &call).ok()?)),
             }
@@ -120,7 +123,7 @@ impl Run<'_> {
             let document = || doc! { "run": self.1, "value": *value };
             patiently(|| self.0.collection(&record[..1]).put(&self.key(record), document(), None));
         }
-        let committed: Vec<Calls> = std::thread::scope(|scope| {
+        let committed: Vec<(Calls, bool)> = std::thread::scope(|scope| {
             let mut players = BTreeMap::new();
             for step in script.split(", ") {
                 let (number, call) = step.split_once(' ').unwrap();
@@ -141,12 +144,13 @@ impl Run<'_> {
             Some((record.to_owned(), value(&found)))
         };
         let end: State = ["a1", "a2", "b1", "b2"].into_iter().filter_map(stored).collect();
-        let all: Vec<&Calls> = committed.iter().collect();
+        let all: Vec<_> =
+            committed.iter().map(|(calls, is_certain)| (calls, *is_certain)).collect();
         assert!(
             is_serial(&start, &all, &end),
             "{name}: no order explains {committed:?} with the result {end:?}"
         );
-        committed.len()
+        all.iter().filter(|(_, is_certain)| *is_certain).count()
     }
 }
 
@@ -155,11 +159,11 @@ fn patiently<T>(call: impl Fn() -> Result<T>) -> T {
     attempts.find(|done| !done.as_ref().is_err_and(|error| error.retryable())).unwrap().unwrap()
 }
 
-/// Whether the transactions, in some order, read what they have read and lead from `state` to `end`.
-fn is_serial(state: &State, transactions: &[&Calls], end: &State) -> bool {
+/// Whether the transactions, in some order, read what they have read and lead from `state` to `end`. Those that are not certain may be left out.
+fn is_serial(state: &State, transactions: &[(&Calls, bool)], end: &State) -> bool {
     let can_begin_with = |first: usize| {
         let (mut state, mut others) = (state.clone(), transactions.to_vec());
-        let is_explained = others.remove(first).iter().all(|(call, found)| {
+        let is_explained = others.remove(first).0.iter().all(|(call, found)| {
             if call[0] == "put" {
                 state.insert(call[1].to_owned(), call[2].parse().unwrap());
                 return true;
@@ -171,7 +175,8 @@ fn is_serial(state: &State, transactions: &[&Calls], end: &State) -> bool {
         });
         is_explained && is_serial(&state, &others, end)
     };
-    if transactions.is_empty() { state == end } else { (0..transactions.len()).any(can_begin_with) }
+    let can_end = state == end && transactions.iter().all(|(_, is_certain)| !is_certain);
+    can_end || (0..transactions.len()).any(can_begin_with)
 }
 
 #[test]
@@ -179,8 +184,8 @@ fn the_judge_of_the_scripts_finds_write_skew() {
     let state = |a, b| State::from([("a1".to_owned(), a), ("b1".to_owned(), b)]);
     let first: Calls = vec![(vec!["get", "b1"], vec![20]), (vec!["put", "a1", "11"], vec![])];
     let second = |read| vec![(vec!["get", "a1"], vec![read]), (vec!["put", "b1", "21"], vec![])];
-    assert!(is_serial(&state(10, 20), &[&second(11), &first], &state(11, 21)));
-    assert!(!is_serial(&state(10, 20), &[&second(10), &first], &state(11, 21)));
+    assert!(is_serial(&state(10, 20), &[(&second(11), true), (&first, true)], &state(11, 21)));
+    assert!(!is_serial(&state(10, 20), &[(&second(10), true), (&first, false)], &state(11, 21)));
 }
 
 #[test]

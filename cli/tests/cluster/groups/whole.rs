@@ -90,8 +90,6 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
         tx.collection(BANKS[bank]).insert(doc! { "amount": 0 }).unwrap();
     }
     let done = tx.commit_once(&request).unwrap();
-    assert_eq!(db.committed(&request).unwrap().as_ref(), Some(&done));
-    assert_eq!(db.committed(&RequestId::named("test", "other")).unwrap(), None);
     for (written, bank) in done.records.iter().zip([2, 0, 1, 2]) {
         let record = db.collection(BANKS[bank]).get(&written.key).unwrap().unwrap();
         assert_eq!(

@@ -5,7 +5,7 @@ use crate::host::Random;
 use crate::host::simulated::SeededRandom;
 
 fn node(region: &str) -> Node {
-    Node { region: region.to_owned(), keeps_replicas: true, answers: true, is_drained: false }
+    Node { region: region.to_owned(), keeps_replicas: true, answers: true, ..Node::default() }
 }
 
 fn on(nodes: &[u64]) -> Group {
