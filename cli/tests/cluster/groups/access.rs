@@ -18,7 +18,7 @@ fn tokens_and_tenants_hold_in_all_groups() {
     let cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
         let new = NewToken {
             name: "boss".to_owned(),
-            roles: ["admin", "operator", "auditor"].map(str::to_owned).to_vec(),
+            roles: ["admin", "operator", "auditor", "writer"].map(str::to_owned).to_vec(),
             ..NewToken::default()
         };
         let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else {

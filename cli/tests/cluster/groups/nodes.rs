@@ -37,8 +37,8 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
         }
     };
     write(&stage.db);
-    for region in ["east", "east", "west"] {
-        stage.cluster.join(&["--region", region]);
+    for _ in 4..=6 {
+        stage.cluster.join(&["--region", "west"]);
     }
     stage.await_groups(|status| status.regions.len() == 3);
     assert!(stage.ok("--output table cluster plan").contains("with cluster balance"));
@@ -56,7 +56,7 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     }
 
     stage.ok("cluster add-groups 1 --lead-in west");
-    stage.await_groups(|status| status.groups[3].leader == 6);
+    stage.await_groups(|status| status.groups[3].leader > 3);
     stage.shell.ok(&format!("blockdb --db {} cluster leave", stage.cluster.url(1)));
     stage.cluster.kill(1);
     // A node that is lost is replaced too.

@@ -9,6 +9,7 @@ use crate::scenario::Scenario;
 
 /// Returns the wrong results of a scenario.
 fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
+    let begun = std::time::Instant::now();
     let mut stage = Stage::start(&[]);
     stage.ok("cluster spread on");
     let urls = match has_replicas {
@@ -34,7 +35,9 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
             format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text)
         })
     });
-    wrong.take(3).collect()
+    let wrong: Vec<String> = wrong.take(3).collect();
+    println!("{}: {:.1?} {}", scenario.name, begun.elapsed(), wrong.concat());
+    wrong
 }
 
 /// Every second scenario talks to a node that has only group 0. `BLOCKDB_FULL` plays each in both ways.

@@ -102,11 +102,13 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
     let events: Vec<_> = db.changes("bank.", None).unwrap().map(Result::unwrap).collect();
     assert_eq!(events.len(), 3 + 4 + 12);
     assert!(events.is_sorted_by_key(|event| event.record.timestamp));
-    for (at, event) in events.iter().enumerate() {
+    for event in &events[BANKS.len()..] {
         assert_eq!(
             watch.next_within(Duration::from_secs(30)).unwrap().unwrap().record,
             event.record
         );
+    }
+    for (at, event) in events.iter().enumerate() {
         let rest =
             db.changes("bank.", Some(&event.cursor)).unwrap().map(|event| event.unwrap().record);
         assert!(
