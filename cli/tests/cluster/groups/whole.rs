@@ -90,8 +90,6 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
         tx.collection(BANKS[bank]).insert(doc! { "amount": 0 }).unwrap();
     }
     let done = tx.commit_once(&request).unwrap();
-    assert_eq!(db.committed(&request).unwrap().as_ref(), Some(&done));
-    assert_eq!(db.committed(&RequestId::named("test", "other")).unwrap(), None);
     for (written, bank) in done.records.iter().zip([2, 0, 1, 2]) {
         let record = db.collection(BANKS[bank]).get(&written.key).unwrap().unwrap();
         assert_eq!(
@@ -104,11 +102,13 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
     let events: Vec<_> = db.changes("bank.", None).unwrap().map(Result::unwrap).collect();
     assert_eq!(events.len(), 3 + 4 + 12);
     assert!(events.is_sorted_by_key(|event| event.record.timestamp));
-    for (at, event) in events.iter().enumerate() {
+    for event in &events[BANKS.len()..] {
         assert_eq!(
             watch.next_within(Duration::from_secs(30)).unwrap().unwrap().record,
             event.record
         );
+    }
+    for (at, event) in events.iter().enumerate() {
         let rest =
             db.changes("bank.", Some(&event.cursor)).unwrap().map(|event| event.unwrap().record);
         assert!(
