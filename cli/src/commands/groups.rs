@@ -1,5 +1,6 @@
 //! The commands of `cluster` that concern groups. The cluster carries out an order on its own, so a command that waits can be
 //! interrupted at any time.
+#![allow(clippy::disallowed_methods, reason = "these waits for other processes are never replayed")]
 
 use std::time::{Duration, Instant};
 
@@ -236,7 +237,6 @@ impl Waiting {
     }
 
     /// Waits a little longer than the last time. Prints `reason` if it is new.
-    #[allow(clippy::disallowed_methods, reason = "the command waits for other processes")]
     pub fn pause(&mut self, reason: &str) {
         if self.noted.0.elapsed() >= NOTE_EVERY && self.noted.1 != reason {
             note(self.format, reason);

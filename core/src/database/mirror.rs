@@ -169,10 +169,10 @@ impl Mirror {
                     format!("the log of {} was rolled back or rewritten", descriptor.name),
                 ));
             }
-            if let Some((signed, text)) = last_note {
-                if self.restart.signed.insert(descriptor.id, *signed) != Some(*signed) {
-                    self.copy.put_note(descriptor.id, text.as_bytes())?;
-                }
+            if let Some((signed, text)) = last_note
+                && self.restart.signed.insert(descriptor.id, *signed) != Some(*signed)
+            {
+                self.copy.put_note(descriptor.id, text.as_bytes())?;
             }
         }
         if let Some(id) = ends.keys().next() {

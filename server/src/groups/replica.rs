@@ -42,6 +42,8 @@ pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
     locked(&life.groups.failures).remove(&group);
 }
 
+type Replicas = BTreeMap<u32, Arc<Replica>>;
+
 struct Life {
     groups: Arc<Groups>,
     group: u32,
@@ -162,7 +164,7 @@ impl Life {
         let attesting = Attesting::new(db.clone(), groups.config.clone());
         let replica =
             Arc::new(Replica { cluster: cluster.clone(), app, attesting: attesting.clone() });
-        let change = |change: &dyn Fn(&mut BTreeMap<u32, Arc<Replica>>)| {
+        let change = |change: &dyn Fn(&mut Replicas)| {
             groups.replicas.rcu(|replicas| {
                 let mut replicas = BTreeMap::clone(replicas);
                 change(&mut replicas);
@@ -186,7 +188,11 @@ impl Life {
             cluster.sign_logs().await;
         }
         change(&|replicas| drop(replicas.remove(&group)));
-        groups.blocking(move |hub| Ok(hub.remove_replica(group))).await?;
+        let removed = groups.blocking(move |hub| {
+            hub.remove_replica(group);
+            Ok(())
+        });
+        removed.await?;
         ended.unwrap_or(Ok(None))
     }
 }

@@ -1,8 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::host::Random;
-use crate::host::simulated::SeededRandom;
+use crate::host::simulated::Dice;
 
 fn node(region: &str) -> Node {
     Node { region: region.to_owned(), keeps_replicas: true, answers: true, ..Node::default() }
@@ -57,9 +56,8 @@ fn a_running_node_keeps_a_replica_that_has_no_other_place() {
 }
 
 fn random_layout(seed: u64) -> Layout {
-    let random = SeededRandom::new(seed);
-    let random: &dyn Random = &random;
-    let below = |count: u64| u64::from_le_bytes(random.array()) % count;
+    let dice = std::cell::RefCell::new(Dice::new(seed));
+    let below = |count: u64| dice.borrow_mut().below(count);
     let (count, regions) = (1 + below(8), 1 + below(3));
     let nodes = (1..=count).map(|number| {
         let usual = node(&below(regions).to_string());
