@@ -96,7 +96,7 @@ impl Cluster {
         self.start_node_with(node, &[]);
     }
 
-    /// Lets a new node join, with these further arguments. Returns its number.
+    /// Lets a new node join, with these further arguments. Returns its number in this value, which the cluster may skip.
     pub fn join(&mut self, more: &[&str]) -> u64 {
         let status = ask_as(&self.urls(), Question::Status, &self.options).unwrap();
         let seeds: Vec<&str> = status.nodes.iter().map(|node| node.peer_address.as_str()).collect();

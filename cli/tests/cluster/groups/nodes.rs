@@ -1,9 +1,9 @@
 //! Tests where replicas and leaders are, while nodes join, leave and fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::{Code, ConnectOptions, Db, doc};
-use blockdb_server::cluster::GroupsResponse;
+use blockdb_server::cluster::{GroupsResponse, Question, ask};
 
 use super::Stage;
 
@@ -41,16 +41,20 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
         stage.cluster.join(&["--region", "west"]);
     }
     stage.await_groups(|status| status.regions.len() == 3);
+    // A number is skipped if a node has to ask twice.
+    let number_of =
+        |node: u64| (node, ask(&stage.cluster.url(node), Question::Status).unwrap().node);
+    let numbers: BTreeMap<u64, u64> = (1..=6).map(number_of).collect();
     assert!(stage.ok("--output table cluster plan").contains("with cluster balance"));
     stage.ok("cluster balance --no-wait");
     (0..20).for_each(|_| write(&stage.db));
     stage.ok("cluster balance");
     let status = stage.await_groups(is_complete);
-    assert!((1..=6).all(|node| groups_of(&status, node).len() == 1), "{status:?}");
+    assert!(numbers.values().all(|node| groups_of(&status, *node).len() == 1), "{status:?}");
     assert!(stage.ok("--output table cluster plan").contains("nothing is left"));
     for node in 1..=6 {
         write(&Db::connect(&stage.cluster.url(node)).unwrap());
-        let other = 3 - groups_of(&status, node)[0];
+        let other = 3 - groups_of(&status, numbers[&node])[0];
         let folder = stage.shell.path(&format!("node-{node}/data/groups/{other}"));
         stage.await_groups(|_| !folder.exists());
     }
@@ -63,9 +67,10 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     stage.cluster.kill(4);
     write(&stage.db);
     stage.leader_of(0);
-    stage.ok("cluster remove 4");
-    let is_replaced =
-        |status: &GroupsResponse| [1, 4].iter().all(|node| groups_of(status, *node).is_empty());
+    stage.ok(&format!("cluster remove {}", numbers[&4]));
+    let is_replaced = |status: &GroupsResponse| {
+        [1, numbers[&4]].iter().all(|node| groups_of(status, *node).is_empty())
+    };
     let status = stage.await_groups(|status| is_complete(status) && is_replaced(status));
     assert!(status.groups[1..].iter().all(|group| group.voters.len() == 3), "{status:?}");
     write(&stage.db);
