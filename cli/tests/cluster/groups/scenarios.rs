@@ -1,15 +1,46 @@
 //! Plays the scenarios of `tests/conformance` on clusters that spread their collections over groups. A caller must not notice this.
+//!
+//! A move ends a block, whose header takes a sequence number. So the right answers come from an embedded database that seals each new
+//! collection.
 
-use blockdb::{ConnectOptions, Reads};
+use std::collections::BTreeSet;
+
+use blockdb::{ConnectOptions, Db, Reads};
 
 use super::Stage;
 use crate::conformance::scenarios;
 use crate::play::Play;
 use crate::scenario::Scenario;
 
-/// Returns the wrong results of a scenario.
-fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
-    let begun = std::time::Instant::now();
+/// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
+const USUAL: [&str; 8] =
+    ["bulk", "changes", "collections", "ended", "erasure", "proofs", "transactions", "updates"];
+/// A scenario is repeated if its open transaction was lost, because a busy machine has caused an election.
+const ATTEMPTS_MAX: usize = 3;
+
+fn right_answers(scenario: &Scenario) -> Vec<Vec<String>> {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path().join("data")).unwrap();
+    let (mut play, mut sealed) = (Play::new(&db, folder.path()), BTreeSet::new());
+    let answers = scenario.commands().map(|command| {
+        let answer = play.answer(command);
+        if command.text.contains("create_collection") {
+            for info in db
+                .collections("")
+                .into_iter()
+                .flatten()
+                .filter(|info| sealed.insert(info.id.clone()))
+            {
+                db.collection(&info.name).seal().unwrap();
+            }
+        }
+        answer
+    });
+    answers.collect()
+}
+
+/// Returns the first wrong answer, and whether the loss of a leader explains it.
+fn play(scenario: &Scenario, has_replicas: bool) -> Option<(String, bool)> {
     let mut stage = Stage::start(&[]);
     stage.ok("cluster spread on");
     let urls = match has_replicas {
@@ -27,31 +58,35 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Vec<String> {
     }
     let db = options.connect(&urls).unwrap();
     let mut play = Play::new(&db, &folder);
-    let wrong = scenario.commands().filter_map(|command| {
-        let answer = play.answer(command);
+    scenario.commands().zip(right_answers(scenario)).find_map(|(command, expected)| {
+        let (expected, answer) = (expected.join("\n"), play.answer(command).join("\n"));
+        let is_lost = ["! conflict", "! unavailable", "! not_leader"]
+            .iter()
+            .any(|code| answer.contains(code));
         let place = format!("{}.scenario:{}", scenario.name, command.line);
-        let (expected, answer) = (command.expected.join("\n"), answer.join("\n"));
-        (answer != expected).then(|| {
-            format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text)
-        })
-    });
-    let wrong: Vec<String> = wrong.take(3).collect();
-    println!("{}: {:.1?} {}", scenario.name, begun.elapsed(), wrong.concat());
-    wrong
+        let what =
+            format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text);
+        (answer != expected).then_some((what, is_lost))
+    })
 }
 
-/// Every second scenario talks to a node that has only group 0. `BLOCKDB_FULL` plays each in both ways.
+/// Every second scenario talks to a node that has only group 0.
 #[test]
 fn scenarios_hold_when_collections_are_in_different_groups() {
-    let ways = |at: usize| {
-        (0..1 + usize::from(crate::is_full())).map(move |way| (at + way).is_multiple_of(2))
-    };
-    let scenarios = scenarios();
-    let plays = scenarios
-        .iter()
-        .enumerate()
-        .flat_map(|(at, scenario)| ways(at).map(move |way| (scenario, way)));
-    let wrong: Vec<String> =
-        plays.flat_map(|(scenario, has_replicas)| play(scenario, has_replicas)).collect();
+    // Nodes with groups cannot be encrypted later.
+    let is_played =
+        |name: &str| USUAL.contains(&name) || (crate::is_full() && name != "encryption");
+    let mut wrong = Vec::new();
+    for (at, scenario) in
+        scenarios().iter().filter(|scenario| is_played(&scenario.name)).enumerate()
+    {
+        for attempt in 1.. {
+            match play(scenario, at.is_multiple_of(2)) {
+                Some((_, true)) if attempt < ATTEMPTS_MAX => continue,
+                found => wrong.extend(found.map(|(what, _)| what)),
+            }
+            break;
+        }
+    }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

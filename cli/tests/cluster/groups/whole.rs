@@ -38,11 +38,13 @@ fn transfer(db: &Db, from: usize) {
 }
 
 fn sum(db: &Db) -> i64 {
-    let tx = db.begin(TransactionOptions::read_only()).unwrap();
-    BANKS
-        .iter()
-        .map(|bank| amount(&tx.collection(bank).get("account").unwrap().unwrap().document))
-        .sum()
+    let summed = db.transaction_with(TransactionOptions::read_only(), |tx| {
+        BANKS
+            .iter()
+            .map(|bank| Ok(amount(&tx.collection(bank).get("account")?.unwrap().document)))
+            .sum()
+    });
+    summed.unwrap()
 }
 
 #[test]
