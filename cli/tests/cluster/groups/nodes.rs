@@ -66,8 +66,8 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     // A node that is lost is replaced too.
     stage.cluster.kill(4);
     write(&stage.db);
-    stage.leader_of(0);
-    stage.ok(&format!("cluster remove {}", numbers[&4]));
+    // This is refused until all its groups have new leaders.
+    stage.await_groups(|_| stage.run(&format!("cluster remove {}", numbers[&4])).status == 0);
     let is_replaced = |status: &GroupsResponse| {
         [1, numbers[&4]].iter().all(|node| groups_of(status, *node).is_empty())
     };

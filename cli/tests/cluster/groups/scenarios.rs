@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::{ConnectOptions, Db, Reads};
+use blockdb::{ConnectOptions, Db, Options, Reads};
 
 use super::Stage;
 use crate::conformance::scenarios;
@@ -20,7 +20,11 @@ const ATTEMPTS_MAX: usize = 3;
 
 fn right_answers(scenario: &Scenario) -> Vec<Vec<String>> {
     let folder = tempfile::tempdir().unwrap();
-    let db = Db::open(folder.path().join("data")).unwrap();
+    let data = folder.path().join("data");
+    let db = Db::open(&data).unwrap();
+    let options = Options::new().verifier_key(&db.verifier_key().unwrap());
+    db.close().unwrap();
+    let db = options.state(folder.path().join("state")).open(&data).unwrap();
     let (mut play, mut sealed) = (Play::new(&db, folder.path()), BTreeSet::new());
     let answers = scenario.commands().map(|command| {
         let answer = play.answer(command);
