@@ -3,7 +3,7 @@
 use blockdb::access::{Act, BUILT_IN, NewTenant, NewToken};
 use blockdb::api::catalogue::ADMINISTRATION;
 use blockdb::{Code, ConnectOptions, Db, Result};
-use blockdb_server::cluster::{Question, ask_as};
+use blockdb_server::cluster::{AddGroupsRequest, Order, Question, ask_as, order};
 use serde_json::{Value, json};
 
 use crate::operations::{expected_of, fresh};
@@ -26,19 +26,24 @@ cluster_health   - - - + - -
 cluster_status   - - - + - -
 transfer_lead    - - - + - -
 drain            - - - + - -
+cluster_groups   - - - + - -
+add_groups       - - - + - -
+move_collection  - - - + - -
+balance          - - - + - -
+spread           - - - + - -
 remove_node      - - - + - -
 ";
 
 /// Calls an administrative operation over gRPC; `None` if it has no method.
 fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Result<()>> {
-    let cluster = |question| {
-        let options = ConnectOptions::new().token(token);
-        match ask_as(&served.url(), question, &options) {
-            // An authorized caller gets this error, because the server does not belong to a cluster.
-            Err(error) if error.code() == Code::Unsupported => Ok(()),
-            answered => answered.map(drop),
-        }
+    let options = ConnectOptions::new().token(token);
+    let allowed = |answered: Result<()>| match answered {
+        // An authorized caller gets this error, because the server does not belong to a cluster.
+        Err(error) if error.code() == Code::Unsupported => Ok(()),
+        answered => answered,
     };
+    let cluster = |question| allowed(ask_as(&served.url(), question, &options).map(drop));
+    let groups = |what| allowed(order(&served.url(), &what, &options).map(drop));
     let name_of_object = "object".to_owned();
     let act = match name {
         "purge_collection" => {
@@ -51,6 +56,11 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         "transfer_lead" => return Some(cluster(Question::TransferLead(None))),
         "drain" => return Some(cluster(Question::Drain)),
         "remove_node" => return Some(cluster(Question::Remove(9))),
+        "cluster_groups" => return Some(groups(Order::Show(None))),
+        "add_groups" => return Some(groups(Order::Add(AddGroupsRequest::default()))),
+        "move_collection" => return Some(groups(Order::Move(name_of_object, Some(1)))),
+        "balance" => return Some(groups(Order::Balance(true))),
+        "spread" => return Some(groups(Order::Spread(true))),
         "tokens" => Act::Tokens {},
         "create_token" => {
             let roles = vec!["reader".to_owned()];
