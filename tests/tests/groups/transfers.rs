@@ -177,7 +177,7 @@ impl Transfers {
             };
             if !is_right {
                 return Err(format!(
-                    "transfer {by} of {legs:?} is {told:?}, and left {records:?} {changes:?}"
+                    "transfer {by} of {legs:?} ended as {told:?}, and left {records:?} {changes:?}"
                 ));
             }
         }
