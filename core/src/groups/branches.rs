@@ -136,7 +136,7 @@ impl Branches {
         self.0.lock().holds.remove(&cut).filter(|(end_us, _)| *end_us > now_us)?.1
     }
 
-    /// Notes that the request on `lane` commits a branch. Fails if a client was told that this request is not committed.
+    /// Notes that the request on `lane` commits a branch. Fails if a client has learned that this request is not committed.
     pub fn begin_commit(&self, txn: TxnId, lane: [u8; 16]) -> Result<()> {
         let mut table = self.0.lock();
         if table.fenced.contains_key(&lane) {

@@ -63,7 +63,7 @@ impl Coordinator {
         });
         let staged = self.hub.call_each_at(&prepares.collect::<Vec<_>>());
         let staged = staged.into_iter().collect::<Result<Vec<Staged>>>();
-        // Only the home can commit, and it was not asked. So the others may be told at once.
+        // Only the home can commit, and it was not asked. So the others may abort at once.
         let staged = staged.map_err(|error| self.abort(others, lost_branch(error)))?;
         let prepared: BTreeMap<u32, Staged> = others.iter().copied().zip(staged).collect();
         inner.branches.retain(|group, _| !prepared.contains_key(group));
@@ -159,7 +159,7 @@ impl Coordinator {
         let Some((own, staged)) = prepared.first_key_value() else {
             return if is_unknown(failure) { result() } else { Ok(None) };
         };
-        // Only the log of the home may tell the others to drop their records, whatever the error says.
+        // Only the log of the home may make the others drop their records, regardless of the error.
         let asking = PreparedInfo {
             terms: PrepareTerms { own: *own, ..home.clone() },
             since_us: 0,

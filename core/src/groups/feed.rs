@@ -51,7 +51,7 @@ impl Call for LastTime {
 impl Call for Events {
     type Reply = (Vec<(Mark, Record)>, bool);
 
-    // Whatever has reached this time has all commits up to it, even if another replica leads by now.
+    // A replica that has reached this time has all commits up to it, even if another replica leads by now.
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         at.shard().advance_to(self.until_us)?;
         let (mut events, mut bytes) = (Vec::new(), 0);
@@ -89,7 +89,7 @@ pub fn groups_of(directory: &Directory, prefix: &str) -> Vec<u32> {
 }
 
 impl Hub {
-    /// Returns a time that lies between the earlier and the later commits to the collections whose names begin with `prefix`.
+    /// Returns a time between the earlier and the later commits to the collections whose names begin with `prefix`.
     pub fn present(self: &Arc<Self>, prefix: &str) -> Result<Timestamp> {
         self.without_switches(|directory| {
             let groups = groups_of(directory, prefix);

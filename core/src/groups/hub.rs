@@ -191,7 +191,7 @@ impl Hub {
         self.call_leader(group, call, Duration::ZERO).1
     }
 
-    /// Asks each replica at least once, and goes on for `patience`. Also returns the node that has answered, or may have.
+    /// Asks each replica at least once, and continues for `patience`. Also returns the node that has answered, or may have.
     pub(super) fn call_leader<C: Call>(
         self: &Arc<Self>,
         group: u32,

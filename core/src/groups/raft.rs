@@ -115,7 +115,7 @@ where
 
     fn confirm(&self, permit: Permit) -> Result<()> {
         self.waiting.wait(async {
-            // The caller may wait until its own replica has the entries that it was told about.
+            // The caller may wait until its own replica has the entries that the answer names.
             self.rounds.announce().await;
             self.rounds.confirm(permit).await
         })

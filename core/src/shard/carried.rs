@@ -185,7 +185,7 @@ impl Shard {
         for entry in carried.entries {
             match entry {
                 CarriedEntry::Batch(time_us, proposal) => {
-                    // The block ends where it has ended in the other group, whatever its size.
+                    // The block ends where it has ended in the other group, regardless of its size.
                     drop(self.stage_batch(lane, stage, proposal, time_us)?);
                 }
                 CarriedEntry::Seal(time_us, id) => {

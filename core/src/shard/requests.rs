@@ -208,7 +208,7 @@ impl Requests {
         let own = self.answers.get(&lane).filter(is_same).unwrap_or(answer);
         let parts = own.parts.iter().filter(|part| !answer.parts.contains(part));
         let parts = parts.chain(&*answer.parts).copied().collect();
-        // The client was told the time of the home, which is the earliest one.
+        // The client has received the time of the home, which is the earliest one.
         let time_us = own.time_us.min(answer.time_us);
         let digest = if own.digest == FORGOTTEN { FORGOTTEN } else { answer.digest };
         self.insert(lane, Answer { parts, time_us, digest, ..answer.clone() });

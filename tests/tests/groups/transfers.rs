@@ -21,7 +21,7 @@ const TOTAL: i64 = BALANCE * (COLLECTIONS.len() * ACCOUNTS.len()) as i64;
 /// A collection, an account, and the change of its balance.
 type Leg = (&'static str, &'static str, i64);
 
-/// What the client of a transfer was told.
+/// The answer that the client of a transfer has received.
 #[derive(Clone, Debug)]
 enum Told {
     Unknown,
@@ -151,7 +151,7 @@ impl Transfers {
         world.client("audit", move |world| transfers.audit(world, world.below(3) > 0));
     }
 
-    /// Compares the logs of the collections with what the clients were told.
+    /// Compares the logs of the collections with the answers that the clients have received.
     pub fn check(&self, world: &World) -> Checked {
         // For each transfer, its records and the changes that they have made.
         let mut found = BTreeMap::<usize, Vec<(WrittenInfo, Leg)>>::new();

@@ -79,7 +79,7 @@ impl BatchBuilder {
         self.parts.last_mut().expect("a part was begun").slots.push(slot);
     }
 
-    /// Adds a record whose body contains its key, whatever the part says.
+    /// Adds a record whose body contains its key, regardless of the setting of the part.
     pub(in crate::shard) fn record_with_key_in_body(&mut self, record: &NewRecord<'_>) {
         let slot = record.encode(self.actor.as_deref(), true, &mut self.payload);
         self.parts.last_mut().expect("a part was begun").slots.push(slot);
