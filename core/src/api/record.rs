@@ -49,6 +49,27 @@ impl Record {
         Record::with_body(collection, &leaf.borrowed(), body).map(Some)
     }
 
+    /// [`Record::from_leaf`] for the leaf that a lookup of `key` has found. Its key need not be checked as a text then.
+    #[inline]
+    pub(crate) fn found(collection: &str, key: &str, leaf: StoredLeaf) -> Result<Option<Record>> {
+        let is_record =
+            leaf.kind == LeafKind::Record && leaf.key.as_deref() == Some(key.as_bytes());
+        match leaf.slot {
+            Slot::Live { body, .. } if is_record => Ok(Some(Record {
+                collection: collection.to_owned(),
+                key: key.to_owned(),
+                seq: leaf.seq,
+                revision: leaf.revision.unwrap_or(1),
+                timestamp: Timestamp::from_micros(leaf.time_us),
+                schema: leaf.schema.filter(|version| *version > 0),
+                transaction: leaf.txn.as_deref().map(transaction_id),
+                actor: leaf.actor,
+                document: Document::from_trusted(body),
+            })),
+            _ => Record::from_leaf(collection, leaf),
+        }
+    }
+
     /// Converts a leaf that must be a record, because a key refers to it.
     pub(crate) fn from_borrowed(collection: &str, leaf: &BorrowedLeaf<'_>) -> Result<Record> {
         let body = match leaf.body {
@@ -154,7 +175,7 @@ pub struct RecordRef<'a> {
 
 impl<'a> RecordRef<'a> {
     /// Converts a leaf that must be a record, because a key refers to it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of_leaf(collection: &'a str, leaf: &BorrowedLeaf<'a>) -> Result<RecordRef<'a>> {
         let BorrowedBody::Live { body, .. } = leaf.body else { return Err(erased(leaf.seq)) };
         let key = key_of(leaf)?;
@@ -204,7 +225,7 @@ impl<'a> From<&'a Record> for RecordRef<'a> {
 }
 
 /// Returns the key of a leaf that must be a record, because a key refers to it.
-#[inline]
+#[inline(always)]
 fn key_of<'a>(leaf: &BorrowedLeaf<'a>) -> Result<&'a str> {
     let (LeafKind::Record, Some(key)) = (leaf.kind, leaf.key) else {
         let detail = format!("a key refers to seq {}, which is not a record", leaf.seq);

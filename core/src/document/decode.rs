@@ -63,6 +63,7 @@ pub(super) fn binary<'b>(bytes: &'b [u8], path: &str) -> Result<Option<&'b [u8]>
     find_string(bytes, path, BYTES).map_err(cut_off)
 }
 
+#[inline(always)]
 fn find_string<'b>(bytes: &'b [u8], path: &str, wanted: u8) -> Result<Option<&'b [u8]>, CutOff> {
     let Some((mut value, _)) = find(bytes, path)? else { return Ok(None) };
     match take_head(&mut value)? {
@@ -81,6 +82,7 @@ fn cut_off(_: CutOff) -> Error {
 /// Finds the value at the dotted `path`. Returns the bytes from its start on, and the nesting level
 /// of its object. Queries call this for every record, so names are compared as bytes, and skipped
 /// values are not checked.
+#[inline(always)]
 fn find<'b>(bytes: &'b [u8], path: &str) -> Result<Option<(&'b [u8], usize)>, CutOff> {
     let (mut rest, mut depth) = (bytes, 0);
     for name in path.as_bytes().split(|byte| *byte == b'.') {
@@ -95,6 +97,7 @@ fn find<'b>(bytes: &'b [u8], path: &str) -> Result<Option<(&'b [u8], usize)>, Cu
 
 /// Moves to the value of the field `name` of an object with `count` fields. Returns false if there
 /// is none. Fields are in canonical order, so the search stops at the first greater name.
+#[inline(always)]
 fn enter(rest: &mut &[u8], count: u64, name: &[u8]) -> Result<bool, CutOff> {
     for _ in 0..count {
         let (major, length) = take_head(rest)?;

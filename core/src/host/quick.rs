@@ -43,6 +43,7 @@ pub fn is_attempted() -> bool {
 }
 
 /// Whether the attempt of the current thread has failed, so that the read will run again.
+#[inline]
 pub fn has_failed() -> bool {
     ATTEMPT.get() == Attempt::Failed
 }

@@ -175,6 +175,7 @@ pub(crate) fn blocking<T>(act: impl FnOnce() -> T) -> T {
 }
 
 /// The call of this thread, if it can wait without a thread here.
+#[inline]
 pub(crate) fn here() -> Option<Arc<Resumable>> {
     if IS_REPEATABLE.with(Cell::get) { CALL.with(|call| call.borrow().clone()) } else { None }
 }
@@ -196,6 +197,7 @@ pub(crate) fn is_cancelled() -> bool {
 }
 
 /// Whether the call of this thread continues after a wait, so that its beginning is not the beginning of an operation.
+#[inline]
 pub(crate) fn is_resumed() -> bool {
     here().is_some_and(|call| call.is_resumed())
 }

@@ -98,6 +98,7 @@ fn in_one_allocation(parts: [&[u8]; 5]) -> Bytes {
 
 /// Decodes a row created by [`encode`]. Returns `None` if it is of another key, which can have the
 /// same hash.
+#[inline(always)]
 pub(super) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> {
     let head: [u8; HEAD_BYTES] = *row.first_chunk()?;
     let number = |place: usize| {

@@ -295,7 +295,9 @@ impl Store {
                 if !stored.take_key() {
                     return Err(self.malformed(place, &frame));
                 }
-                stored = self.disclosed(stored, view.epoch)?;
+                if self.is_hidden(seq, view.epoch)? {
+                    return Ok(Some(stored.erased()));
+                }
             }
             Ok(Some(stored))
         })
@@ -356,6 +358,7 @@ impl Store {
     }
 
     /// The newest record of `key`, if it is cached at `place`.
+    #[inline(always)]
     pub fn cached_record(&self, place: CacheKey, key: &[u8]) -> Option<CachedRecord> {
         let record = row::decode(self.cache.find(place)?, key)?;
         // In this order: when the document is in no file any more, the place is outdated before the record is shown.

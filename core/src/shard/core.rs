@@ -301,6 +301,7 @@ impl Core {
     }
 
     /// Returns the leaf at `seq`, from memory or from the ledger.
+    #[inline]
     pub fn read(&self, seq: u64) -> Result<StoredLeaf> {
         if bug!("ledger_before_memory") {
             let leaf = self.ledger.read(seq)?.or_else(|| self.pending.get(seq));

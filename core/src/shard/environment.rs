@@ -351,7 +351,9 @@ impl Signal {
             std::mem::take(&mut state.suspended)
         };
         self.changed.notify_all();
-        suspended.into_iter().filter_map(|call| call.upgrade()).for_each(|call| call.wake());
+        if !suspended.is_empty() {
+            suspended.into_iter().filter_map(|call| call.upgrade()).for_each(|call| call.wake());
+        }
         if let Some(whole) = &self.whole {
             whole.notify();
         }

@@ -247,6 +247,7 @@ pub fn record_keys(indexes: &[Arc<Index>], document: &Document) -> Result<Record
 
 /// Refuses a document whose values a unique index cannot compare with those of other records. `keys` are its keys in
 /// `indexes`. Only new records are checked, so applying a log entry or rebuilding an index never fails for this reason.
+#[inline]
 pub fn check_comparable(
     indexes: &[Arc<Index>],
     document: &Document,

@@ -105,6 +105,7 @@ impl View {
     }
 
     /// Returns the newest revision of `key`. Records that were read before are usually cached by key.
+    #[inline(always)]
     fn newest(&self, tables: &TableSet, key: &[u8]) -> Result<Option<StoredLeaf>> {
         if self.descriptor.settings.revisions {
             // A newer revision may be among the unknown ones.

@@ -236,7 +236,7 @@ impl Target<'_> {
         let found = self.database.shard.read_settled(self.name, reach, |view| {
             self.counted(view, Operation::Get, || view.get(key.as_bytes(), revision))
         })?;
-        found.map_or(Ok(None), |leaf| Record::from_leaf(self.name, leaf))
+        found.map_or(Ok(None), |leaf| Record::found(self.name, key, leaf))
     }
 
     /// [`Target::get`] in the newest state or in an earlier one. Also returns the view that was read.
