@@ -53,6 +53,17 @@ fn a_damaged_document_of_a_dropped_collection_prevents_neither_writes_nor_openin
     }
 }
 
+#[test]
+fn the_purge_of_a_dropped_collection_leaves_a_newer_one_with_its_name() {
+    let db = open(SimDisk::new(), 1);
+    db.create_collection("events", Default::default()).unwrap();
+    db.drop_collection("events", false).unwrap();
+    db.create_collection("events", Default::default()).unwrap().insert(("a", doc! {})).unwrap();
+    let shard = &db.database().shard;
+    assert_eq!(shard.purges.purge_expired(shard, Duration::ZERO).unwrap(), 1);
+    assert!(db.collection("events").get("a").unwrap().is_some());
+}
+
 /// A text in each purged document. It is too irregular for LZ4 to encode any part of it as a repetition of an earlier
 /// part.
 const MARK: &[u8] = b"7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4-sJf2aUo6";
