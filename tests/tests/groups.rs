@@ -210,8 +210,8 @@ fn random_faults(seed: u64, count_max: u64, points: u64) -> BTreeMap<u64, Fault>
 }
 
 #[test]
-fn transfers_are_whole_or_absent_whatever_fails() {
-    let test = "transfers_are_whole_or_absent_whatever_fails";
+fn transfers_are_whole_or_absent_despite_faults() {
+    let test = "transfers_are_whole_or_absent_despite_faults";
     let wanted = [
         "transfer committed",
         "transfer refused",
@@ -244,14 +244,14 @@ fn a_collection_moves_three_times_with_a_crash_at_each_step() {
 }
 
 #[test]
-fn a_collection_moves_three_times_whatever_fails() {
-    let test = "a_collection_moves_three_times_whatever_fails";
+fn a_collection_moves_three_times_despite_faults() {
+    let test = "a_collection_moves_three_times_despite_faults";
     BUSY_ROUND_TRIP.at_random(test, 300, (12, 800), &["crash", "moved", "transfer committed"]);
 }
 
 #[test]
-fn a_cancelled_move_leaves_nothing_whatever_fails() {
-    let test = "a_cancelled_move_leaves_nothing_whatever_fails";
+fn a_cancelled_move_leaves_nothing_despite_faults() {
+    let test = "a_cancelled_move_leaves_nothing_despite_faults";
     CANCEL.at_random(test, 600, (2, 12), &["crash", "move cancelled"]);
 }
 

@@ -23,13 +23,13 @@ type Leg = (&'static str, &'static str, i64);
 
 /// The answer that the client of a transfer has received.
 #[derive(Clone, Debug)]
-enum Told {
+enum Reported {
     Unknown,
     Refused,
     Committed(CommitInfo),
 }
 
-type Transfer = (Vec<Leg>, Told);
+type Transfer = (Vec<Leg>, Reported);
 
 /// The transfers of a run. Each revision of an account has the number of its transfer, which begins at 1.
 #[derive(Clone, Default)]
@@ -68,7 +68,7 @@ impl Transfers {
             (COLLECTIONS[(first + at) % 3], world.pick(&ACCOUNTS), change)
         };
         let legs: Vec<Leg> = (0..count).map(leg).collect();
-        locked(&self.0).push((legs.clone(), Told::Unknown));
+        locked(&self.0).push((legs.clone(), Reported::Unknown));
         let by = locked(&self.0).len();
         let (id, way) = (RequestId::named("transfer", &by.to_string()), world.below(3));
         let result = world.ask(|db| {
@@ -85,26 +85,26 @@ impl Transfers {
                 _ => tx.commit_briefly(&id),
             }
         });
-        let told = match result {
-            Ok(commit) => Told::Committed(commit),
-            Err(error) if is_unknown(&error) && way == 0 => Told::Unknown,
+        let reported = match result {
+            Ok(commit) => Reported::Committed(commit),
+            Err(error) if is_unknown(&error) && way == 0 => Reported::Unknown,
             Err(error) if is_unknown(&error) => {
                 world.count("outcome looked up");
                 let found = world.persist(|| world.ask(|db| db.committed(&id)))?;
                 if found.as_ref().is_some_and(|commit| commit.records.len() != count) {
                     return Err(format!("transfer {by} has only a part of a result: {found:?}"));
                 }
-                found.map_or(Told::Refused, Told::Committed)
+                found.map_or(Reported::Refused, Reported::Committed)
             }
-            refused => unless_disturbed(refused).map(|_| Told::Refused)?,
+            refused => unless_disturbed(refused).map(|_| Reported::Refused)?,
         };
-        world.note(format!("transfer {by}: {told:?}"));
-        world.count(match told {
-            Told::Unknown => "transfer unknown",
-            Told::Refused => "transfer refused",
-            Told::Committed(_) => "transfer committed",
+        world.note(format!("transfer {by}: {reported:?}"));
+        world.count(match reported {
+            Reported::Unknown => "transfer unknown",
+            Reported::Refused => "transfer refused",
+            Reported::Committed(_) => "transfer committed",
         });
-        locked(&self.0)[by - 1].1 = told;
+        locked(&self.0)[by - 1].1 = reported;
         Ok(())
     }
 
@@ -126,8 +126,8 @@ impl Transfers {
         if sum(&records) != TOTAL {
             return Err(format!("an audit sees a part of a transfer: {records:?}"));
         }
-        for (_, told) in before {
-            let Told::Committed(commit) = told else { continue };
+        for (_, reported) in before {
+            let Reported::Committed(commit) = reported else { continue };
             for write in commit.records {
                 let is_older = |seen: &Record| {
                     (&seen.collection, &seen.key) == (&write.collection, &write.key)
@@ -165,19 +165,21 @@ impl Transfers {
                 of_transfer.push((written(&record), (name, ACCOUNTS[at], change)));
             }
         }
-        for (by, (legs, told)) in (1..).zip(locked(&self.0).iter()) {
+        for (by, (legs, reported)) in (1..).zip(locked(&self.0).iter()) {
             let (records, changes): (Vec<_>, Vec<_>) =
                 found.remove(&by).unwrap_or_default().into_iter().unzip();
             let is_whole =
                 changes.len() == legs.len() && legs.iter().all(|it| changes.contains(it));
-            let is_right = match told {
-                Told::Unknown => is_whole || changes.is_empty(),
-                Told::Refused => changes.is_empty(),
-                Told::Committed(it) => is_whole && it.records.iter().all(|it| records.contains(it)),
+            let is_right = match reported {
+                Reported::Unknown => is_whole || changes.is_empty(),
+                Reported::Refused => changes.is_empty(),
+                Reported::Committed(it) => {
+                    is_whole && it.records.iter().all(|it| records.contains(it))
+                }
             };
             if !is_right {
                 return Err(format!(
-                    "transfer {by} of {legs:?} ended as {told:?}, and left {records:?} {changes:?}"
+                    "transfer {by} of {legs:?} ended as {reported:?}, and left {records:?} {changes:?}"
                 ));
             }
         }
