@@ -1,4 +1,4 @@
-// Servers with TLS and tokens, and a cluster that loses its leader.
+// Servers with TLS and tokens, and clusters that lose their leader or have several groups.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -47,4 +47,20 @@ test('writes continue when the leader is killed', async t => {
     (await events.scan().all()).map(record => record.key),
     ['after', 'before'],
   )
+})
+
+test('a transaction spans the groups of a cluster', async t => {
+  const { urls, stop } = await cluster(join(await folder(t), 'cluster'))
+  after(t, stop)
+  run(urls, 'cluster', 'add-groups', '2')
+  run(urls, 'create', 'orders', '--group', '1')
+  run(urls, 'create', 'stock', '--group', '2')
+  const db = await blockdb.connect(urls)
+  after(t, () => db.close())
+  await db.transaction(async tx => {
+    await tx.collection('orders').insert({ item: 'lamp' }, { key: 'first' })
+    await tx.collection('stock').insert({ left: 4 }, { key: 'lamp' })
+  })
+  assert.equal((await db.collection('orders').get('first')).document.item, 'lamp')
+  assert.equal((await db.collection('stock').get('lamp')).document.left, 4)
 })

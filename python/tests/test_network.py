@@ -1,4 +1,4 @@
-"""Servers with TLS and tokens, and a cluster that loses its leader."""
+"""Servers with TLS and tokens, and clusters that lose their leader or have several groups."""
 
 from __future__ import annotations
 
@@ -60,5 +60,23 @@ def test_writes_continue_when_the_leader_is_killed(folder: Path) -> None:
             os.kill(cluster.leader, signal.SIGKILL)
             events.insert({}, key="after")
             assert [record.key for record in events.scan()] == ["after", "before"]
+    finally:
+        cluster.stop()
+
+
+def test_calls_span_the_groups_of_a_cluster(folder: Path) -> None:
+    cluster = Cluster(folder)
+    try:
+        for order in ("cluster add-groups 2", "create orders --group 1", "create stock --group 2"):
+            subprocess.run([command(), "--db", cluster.urls, *order.split()], check=True)
+        with blockdb.connect(cluster.urls) as db:
+            with db.transaction() as tx:
+                tx.collection("orders").insert({"item": "lamp"}, key="first")
+                tx.collection("stock").insert({"left": 4}, key="lamp")
+            assert [info.name for info in db.collections()] == ["orders", "stock"]
+            move = ["cluster", "move", "orders", "--to", "2"]
+            subprocess.run([command(), "--db", cluster.urls, *move], check=True)
+            for name, key in (("orders", "first"), ("stock", "lamp")):
+                assert [record.key for record in db.collection(name).scan()] == [key]
     finally:
         cluster.stop()

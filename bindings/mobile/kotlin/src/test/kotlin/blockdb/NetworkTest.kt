@@ -9,7 +9,7 @@ import kotlin.test.assertContains
 import kotlin.test.assertEquals
 import kotlin.test.assertFailsWith
 
-/** Servers with TLS and tokens, and a cluster that loses its leader. */
+/** Servers with TLS and tokens, and clusters that lose their leader or have several groups. */
 class NetworkTest {
     @Test
     fun `a server with TLS is used with a token and an authority`() = temporary { folder ->
@@ -43,6 +43,25 @@ class NetworkTest {
                     cluster.leader.destroyForcibly()
                     events.insert(mapOf("n" to 2), key = "after")
                     assertEquals(listOf("after", "before"), events.scan().map { it.key }.toList())
+                }
+            }
+        }
+    }
+
+    @Test
+    fun `a transaction spans the groups of a cluster`() = temporary { folder ->
+        Cluster(folder).use { cluster ->
+            run(folder, "cluster", "add-groups", "2", db = cluster.urls)
+            run(folder, "create", "orders", "--group", "1", db = cluster.urls)
+            run(folder, "create", "stock", "--group", "2", db = cluster.urls)
+            runBlocking {
+                Database.connect(cluster.urls).use { db ->
+                    db.transaction { tx ->
+                        tx.collection("orders").insert(mapOf("item" to "lamp"), key = "first")
+                        tx.collection("stock").insert(mapOf("left" to 4), key = "lamp")
+                    }
+                    assertEquals(listOf("first"), db.collection("orders").scan().map { it.key }.toList())
+                    assertEquals(listOf("lamp"), db.collection("stock").scan().map { it.key }.toList())
                 }
             }
         }

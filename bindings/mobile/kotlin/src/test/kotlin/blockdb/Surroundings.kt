@@ -29,9 +29,9 @@ private val command: String = requireNotNull(System.getenv("BLOCKDB_COMMAND")) {
     "BLOCKDB_COMMAND names the command `blockdb`; `cargo build -p blockdb-cli` makes it"
 }.also { require(File(it).canExecute()) { "$it is not a program" } }
 
-/** Runs the command on the database `data` in [folder]. Returns its standard output. */
-internal fun run(folder: Path, vararg words: String): String {
-    val process = ProcessBuilder(command, "--db", "data", *words).directory(folder.toFile())
+/** Runs the command on the database [db] in [folder]. Returns its standard output. */
+internal fun run(folder: Path, vararg words: String, db: String = "data"): String {
+    val process = ProcessBuilder(command, "--db", db, *words).directory(folder.toFile())
         .redirectError(ProcessBuilder.Redirect.INHERIT).start()
     val printed = process.inputStream.bufferedReader().readText()
     check(process.waitFor() == 0) { "blockdb ${words.joinToString(" ")} failed" }
