@@ -19,6 +19,7 @@ pub mod access;
 pub mod app;
 mod attesting;
 pub mod backups;
+mod beat;
 mod calls;
 pub mod cluster;
 pub mod commits;

@@ -22,6 +22,7 @@ use prometheus_client::registry::Registry;
 use crate::app::App;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::groups::Replicas;
 use crate::monitor::{Alert, Check, OldestCheck, Sample};
 use crate::requests::{Call, Kind, Outcome};
 use crate::{cosigning, publishing};
@@ -111,12 +112,13 @@ fn latencies() -> Histogram {
 
 impl Metrics {
     /// Registers the server's own metrics, and those of the engine behind `app`, the witnesses, the place for
-    /// copies of checkpoints and the cluster.
+    /// copies of checkpoints, the cluster, and the `replicas` of its further groups.
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,
         (witnesses, published): (&Arc<cosigning::Standing>, &Arc<publishing::Standing>),
         cluster: Option<&Arc<Cluster>>,
+        replicas: &Replicas,
     ) -> Self {
         let mut metrics = Metrics {
             registry: Registry::with_prefix("blockdb"),
@@ -154,12 +156,13 @@ impl Metrics {
         let about = "Time since the oldest complete verification of a collection";
         let age = metrics.verification_age.clone();
         registry.register("verification_age_seconds", about, age);
-        registry.register_collector(Box::new(engine::Figures::new(app, config)));
+        registry.register_collector(Box::new(engine::Figures::new(app, config, replicas)));
         registry.register_collector(Box::new(witnesses::Figures(witnesses.clone())));
         registry.register_collector(Box::new(published::Figures(published.clone())));
         registry.register_collector(Box::new(backups::Figures(app.backups.clone())));
         if let Some(cluster) = cluster {
-            registry.register_collector(Box::new(cluster::Figures(cluster.clone())));
+            registry
+                .register_collector(Box::new(cluster::Figures(cluster.clone(), replicas.clone())));
         }
         metrics
     }

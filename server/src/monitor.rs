@@ -69,7 +69,7 @@ impl Monitor {
         }
         let mut report = self.checks.run(running).await;
         report.is_alone = running.cluster.is_none();
-        self.sampler.follow(running.database().shard.env.pool.damages().list());
+        self.sampler.follow(&running.databases());
         report.add(VERIFICATION, self.sampler.check());
         report.repaired = self.sampler.repaired();
         report.oldest_check = self.sampler.oldest().cloned();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use blockdb::Db;
 use blockdb::database::Database;
 use blockdb_proto::v1::block_db_server::BlockDbServer;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ use crate::app::App;
 use crate::attesting::Attesting;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::groups::{self, Replicas};
 use crate::grpc::Service;
 use crate::metrics::Metrics;
 use crate::monitor::Report;
@@ -49,6 +51,8 @@ pub struct Running {
     pub attesting: Arc<Attesting>,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<Cluster>>,
+    /// The replicas of further groups on this node.
+    pub replicas: Replicas,
     /// Reports readiness to clients of the gRPC health protocol (`grpc.health.v1`).
     pub grpc_health: HealthReporter,
     phase: watch::Sender<Phase>,
@@ -60,18 +64,21 @@ impl Running {
         app.backups.configure(&config.backup, app.engine.shard.env.host.clock.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
         let attesting = Attesting::new(app.db.clone(), config.clone());
+        let replicas = Replicas::default();
         Running {
             metrics: Metrics::new(
                 &app,
                 &config,
                 (&attesting.witnesses, &attesting.published),
                 cluster.as_ref(),
+                &replicas,
             ),
             attesting,
             app,
             config,
             tls,
             cluster,
+            replicas,
             health: ArcSwap::default(),
             grpc_health: HealthReporter::new(),
             phase: watch::Sender::new(Phase::Serving),
@@ -81,6 +88,11 @@ impl Running {
     /// The engine without access checks, for work of the server itself.
     pub fn database(&self) -> &Arc<Database> {
         &self.app.engine
+    }
+
+    /// The databases of all groups on this node, beginning with group 0. They do not check access.
+    pub fn databases(&self) -> Vec<Db> {
+        groups::databases(&self.app.db, &self.replicas)
     }
 
     /// Stores the results of the health checks, and reports readiness over gRPC.

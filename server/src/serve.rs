@@ -187,7 +187,7 @@ impl Server {
         let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
         let app = App::with_access(db, access, contact, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, cluster));
-        let start_groups = |cluster| Groups::start(cluster, &running.app, running.config.clone());
+        let start_groups = |cluster| Groups::start(cluster, &running);
         let groups = running.cluster.clone().map(start_groups).transpose()?;
         let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
         running.database().set_backup_schedule(&schedule);

@@ -144,6 +144,8 @@ impl AuditLog {
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
         let own = state.by_name(collection).ok().map(|view| view.core.has_personal_keys);
+        let own =
+            own.or_else(|| Some(state.light.as_ref()?.by_name(collection)?.settings.personal_keys));
         let directory = state.groups().filter(|directory| directory.is_elsewhere(collection));
         own.or_else(|| Some(directory?.places.get(collection)?.has_personal_keys))
     }

@@ -75,9 +75,8 @@ impl Tenant {
     /// Counts the tenant's data. That in other groups of a cluster was counted a moment ago.
     pub fn usage(&self, database: &Database) -> Usage {
         let own = usage_in_group(database, &self.name, self.on.prefix().unwrap_or_default());
-        let others = database
-            .other_groups()
-            .map(|others| others.usage(&self.name, database.shard.env.group));
+        let counted = database.shard.current().light.is_none().then_some(database.shard.env.group);
+        let others = database.other_groups().map(|others| others.usage(&self.name, counted));
         own.and(others.unwrap_or_default())
     }
 

@@ -4,15 +4,18 @@
 //! Raft runs on the threads of an async runtime. Threads of the engine block until the runtime has a result. The
 //! runtime never blocks on them. Simulations use another runtime, which runs while a thread waits.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::network::{NetAppend, NetSnapshot};
 use openraft::type_config::TypeConfigExt;
 use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, ServerState, SnapshotPolicy};
+use tokio::sync::Notify;
 
 use super::flushes::{Background, Syncing};
 use super::group_log::GroupLog;
@@ -26,10 +29,11 @@ use crate::host::sync::Mutex;
 use crate::shard::Shard;
 use crate::shard::agreement::Agreement;
 
-/// Interval for checking whether a leader has lost its epoch. No notification reports this.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Interval for checking that the epoch matches the role of the node. A former leader can apply its own opening late, and no
+/// notification reports this.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Pause before a leader retries to open an epoch. It is short because no client can write in the meantime.
-const OPEN_AGAIN: Duration = Duration::from_millis(10);
+const OPEN_AGAIN: Duration = Duration::from_millis(20);
 
 /// Time limit for building a snapshot. It only reads the last restart point.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(5);
@@ -123,6 +127,12 @@ pub trait Waiting: Clone + Send + Sync + 'static {
     fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
         self.block_later(sync);
     }
+
+    /// Returns the pause before the next run of a task that runs every `interval`. It may be shorter, so that the tasks of
+    /// many groups wake together.
+    fn until_next(&self, interval: Duration) -> Duration {
+        interval
+    }
 }
 
 impl Waiting for tokio::runtime::Handle {
@@ -148,6 +158,8 @@ struct Consensus<C: GroupTypes, W> {
     behind_bytes_max: u64,
     waiting: W,
     patience: Duration,
+    /// Wakes the task that opens epochs.
+    suspended: Arc<Notify>,
 }
 
 /// Entries that have to be removed from all files of the log, because they contain erased documents.
@@ -184,6 +196,10 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
     fn propose(&self, entry: Bytes) -> Result<()> {
         let command = Command::new(entry)?;
         self.waiting.wait(write(&self.node, command, self.patience))
+    }
+
+    fn suspended(&self) {
+        self.suspended.notify_one();
     }
 
     fn log_bytes(&self) -> u64 {
@@ -287,15 +303,16 @@ where
     if log.orders_erasure() {
         shard.erasure.note_due();
     }
-    let erasing = Mutex::default();
+    let (erasing, suspended) = (Mutex::default(), Arc::<Notify>::default());
     let agreement = Consensus {
         node: node.clone(),
         log,
         erasing,
         log_bytes_max,
         behind_bytes_max,
-        waiting,
+        waiting: waiting.clone(),
         patience,
+        suspended: suspended.clone(),
     };
     if let Err(error) = shard.join(Arc::new(agreement)) {
         // The node must not vote without a shard that applies its log. The first error is the cause, so a further one
@@ -303,8 +320,8 @@ where
         let _ = node.shutdown().await;
         return Err(error);
     }
-    drop(C::spawn(heartbeats::send(node.clone(), heartbeat)));
-    drop(C::spawn(follow_lead(node.clone(), shard.clone(), patience)));
+    drop(C::spawn(heartbeats::send(node.clone(), heartbeat, waiting.clone())));
+    drop(C::spawn(follow_lead(node.clone(), shard.clone(), patience, suspended, waiting)));
     Ok(node)
 }
 
@@ -321,12 +338,18 @@ pub(super) fn syncing(
 
 /// Opens a write epoch whenever the node leads and has none, and closes it when the node stops leading. Ends when the
 /// node stops.
-async fn follow_lead<C: GroupTypes>(node: Node<C>, shard: Arc<Shard>, patience: Duration) {
+async fn follow_lead<C: GroupTypes>(
+    node: Node<C>,
+    shard: Arc<Shard>,
+    patience: Duration,
+    suspended: Arc<Notify>,
+    waiting: impl Waiting,
+) {
     // These metrics change only with the vote and the members. The others change several times during each write, and
     // would wake this task every time.
     let mut metrics = node.server_metrics();
     loop {
-        let state = metrics.borrow_watched().state;
+        let (state, mut pause) = (metrics.borrow_watched().state, waiting.until_next(LOOK_AGAIN));
         match (state == ServerState::Leader, shard.leads()) {
             (true, false) => {
                 // This fails if the leader has not heard from the other nodes for a moment. Retry as long as the node
@@ -335,15 +358,16 @@ async fn follow_lead<C: GroupTypes>(node: Node<C>, shard: Arc<Shard>, patience: 
                     Ok(command) => write(&node, command, patience).await,
                     Err(error) => Err(error),
                 };
-                if opened.is_err() {
-                    C::sleep(OPEN_AGAIN).await;
+                if opened.is_err() || !shard.leads() {
+                    pause = OPEN_AGAIN;
                 }
             }
             (false, true) => shard.close_epoch(),
             _ => {}
         }
-        // This fails when the node has stopped.
-        if let Ok(Err(_)) = C::timeout(LOOK_AGAIN, metrics.changed()).await {
+        let (changed, suspended) = (pin!(metrics.changed()), pin!(suspended.notified()));
+        // Waiting for the metrics fails when the node has stopped.
+        if let Ok(Either::Left((Err(_), _))) = C::timeout(pause, select(changed, suspended)).await {
             shard.close_epoch();
             return;
         }

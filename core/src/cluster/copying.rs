@@ -1,5 +1,5 @@
 //! Sends the data of this node to a new node, or to a node that lacks purged log entries: the ledger files, the keys
-//! and the restart point. `receiving.rs` is the other side.
+//! and the restart point. `receiving.rs` is the other side. A light node gets only the system collection.
 //!
 //! Ledger files only grow. The next opening cuts off everything after the end that the restart point names, so files
 //! can be sent while the sender writes to them. The restart point is sent last. A backup instead would need the disk
@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb_proto::cluster::CopyPiece;
 
+use super::consensus::GROUP;
 use super::encoding::membership_of;
+use super::joining::{self, Role};
 use crate::database::Database;
 use crate::database::recovery::SHARD;
 use crate::disk::{Access, Vfs};
@@ -42,8 +44,9 @@ pub fn send(
     let mut restart = shard.restart_point();
     let member = restart.member.as_mut();
     let member = member.ok_or_else(|| Error::new(Code::Internal, "not a cluster node"))?;
+    let members = membership_of(&member.members.bytes)?;
     // A node cannot start with a restart point that does not name it.
-    if membership_of(&member.members.bytes)?.get_node(&node).is_none() {
+    if members.get_node(&node).is_none() {
         let detail = format!(
             "this node knows no member {node} of the cluster. If node {node} was removed, delete its folder and join again \
              with `blockdb --db FOLDER serve --join ADDRESS`"
@@ -54,6 +57,13 @@ pub fn send(
     restart.clean = false;
     restart.copied = Some(Copied::Replica);
     let env = &shard.env;
+    // The record with the role was logged before the entry that has added the node.
+    if env.group == GROUP && joining::roles(&members, database)?.get(&node) == Some(&Role::Light) {
+        restart = restart.reduced(env.database_id);
+    } else if restart.is_light {
+        let detail = "this is a light node, which has only the system collection of group 0; copy from another one";
+        return Err(Error::new(Code::Unavailable, detail));
+    }
     let vfs = &*env.host.vfs;
     let mut folders = vec![PathBuf::from("global_metadata").join("keys")];
     for id in restart.collections.keys() {
@@ -91,9 +101,10 @@ fn send_file(
 ) -> Result<()> {
     let path = dir.join(name);
     let file = vfs.open(&path, Access::Read).during("read", &path)?;
-    let mut offset = 0;
+    // The receiver does not need what is added later.
+    let (size, mut offset) = (file.size().during("read", &path)?, 0);
     loop {
-        let mut bytes = vec![0; PIECE_BYTES];
+        let mut bytes = vec![0; (size - offset).min(PIECE_BYTES as u64) as usize];
         let count = file.read_at(&mut bytes, offset).during("read", &path)?;
         bytes.truncate(count);
         // Empty files are sent too.

@@ -6,14 +6,26 @@
 
 use std::time::Duration;
 
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 
-use super::consensus::Node;
+use super::consensus::{Node, Waiting};
 use super::types::GroupTypes;
 
-/// Requests a heartbeat every `interval`. Nodes that do not lead ignore the request. Ends when the node stops.
-pub(super) async fn send<C: GroupTypes>(node: Node<C>, interval: Duration) {
-    while node.trigger().heartbeat().await.is_ok() {
-        C::sleep(interval).await;
+/// Requests a heartbeat every `interval` while the node leads. Ends when the node stops.
+pub(super) async fn send<C: GroupTypes>(node: Node<C>, interval: Duration, waiting: impl Waiting) {
+    let mut metrics = node.server_metrics();
+    loop {
+        if metrics.borrow_watched().state != ServerState::Leader {
+            match metrics.changed().await {
+                Ok(()) => continue,
+                Err(_) => return,
+            }
+        }
+        if node.trigger().heartbeat().await.is_err() {
+            return;
+        }
+        C::sleep(waiting.until_next(interval)).await;
     }
 }

@@ -4,8 +4,11 @@
 //! A new node is a learner until it has caught up. If its process ends for good before that, the learner stays a
 //! member, and the leader keeps log entries for it. So a node that joins from the same folder, or with the same
 //! address, replaces it. Voters and running nodes are never replaced.
+//!
+//! In a cluster with several groups, group 0 needs only a few voters. Further nodes get a light replica of it
+//! (`shard/light.rs`). A node keeps its role as long as it has its number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use blockdb_proto::cluster as wire;
@@ -15,7 +18,7 @@ use openraft::type_config::TypeConfigExt;
 use super::consensus::Node;
 use super::members::{LOOK, SILENT, group_error, metrics, silent_ms};
 use super::peer::{Recipient, identity_target};
-use super::types::{Member, NodeId, TypeConfig};
+use super::types::{Member, Membership, NodeId, TypeConfig};
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::{Document, Object, Value};
@@ -28,13 +31,45 @@ use crate::shard::read::KeyRange;
 
 const RECORD_PREFIX: &str = "node/";
 
+/// The most voters that group 0 gets in a cluster with several groups. More would only slow it down.
+pub(super) const VOTERS_MAX: usize = 5;
+
+/// The part that a node takes in group 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// It gets a vote when it has caught up.
+    #[default]
+    Voter,
+    /// It has all data of group 0, but no vote, and no replicas of other groups.
+    Learner,
+    /// It has only the system collection of group 0, and no vote. It has replicas of other groups.
+    Light,
+}
+
+impl Role {
+    /// The name in records and in the status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Role::Voter => "voter",
+            Role::Learner => "learner",
+            Role::Light => "light",
+        }
+    }
+
+    /// A node with an unknown role gets no vote.
+    fn named(name: Option<&str>) -> Role {
+        let known = [Role::Voter, Role::Light].into_iter().find(|role| Some(role.as_str()) == name);
+        known.unwrap_or(Role::Learner)
+    }
+}
+
 /// A node that joins.
 #[derive(Clone, Debug, Default)]
 pub struct NewNode {
     /// The addresses of the node.
     pub member: Member,
-    /// Whether the node never gets a vote.
-    pub is_learner: bool,
+    /// Its part in group 0.
+    pub role: Role,
     /// Random id of the node's folder. `None` if the node did not join, because the cluster began with it.
     pub folder: Option<String>,
 }
@@ -45,14 +80,15 @@ impl NewNode {
         let folder = folder.map_err(|_| Error::invalid("the id of a folder must have 16 bytes"))?;
         let member = Member::new(&request.peer_address, &request.client_address)?;
         let folder = Some(CollectionId(folder).to_string());
-        Ok(NewNode { member, is_learner: request.learner, folder })
+        let role = if request.learner { Role::Learner } else { Role::Voter };
+        Ok(NewNode { member, role, folder })
     }
 }
 
 /// A number that was assigned to a node. The node may have been removed since.
-pub(super) struct Assigned {
-    pub number: NodeId,
-    pub is_learner: bool,
+struct Assigned {
+    number: NodeId,
+    role: Role,
     folder: Option<String>,
 }
 
@@ -63,7 +99,7 @@ pub async fn join(
     own: Identity,
     request: &wire::JoinRequest,
 ) -> Result<wire::JoinResponse> {
-    let new = NewNode::of(request)?;
+    let mut new = NewNode::of(request)?;
     if !database.shard.leads() {
         let metrics = metrics(node);
         let leader = metrics.current_leader.filter(|leader| *leader != own.node);
@@ -73,8 +109,14 @@ pub async fn join(
         return Ok(wire::JoinResponse { target: None, leader_peer_address });
     }
     let replaced = replaced_by(&new, node, database).await?;
-    let known: BTreeSet<NodeId> =
-        metrics(node).membership_config.nodes().map(|(number, _)| *number).collect();
+    let roles = roles(metrics(node).membership_config.membership(), database)?;
+    let stays =
+        |(number, role): &(&NodeId, &Role)| **role == Role::Voter && !replaced.contains(number);
+    let is_full = roles.iter().filter(stays).count() >= VOTERS_MAX;
+    if new.role == Role::Voter && is_full && database.shard.current().groups().is_some() {
+        new.role = Role::Light;
+    }
+    let known: BTreeSet<NodeId> = roles.into_keys().collect();
     let (recording, member) = (database.clone(), new.member.clone());
     let recorded = tokio::task::spawn_blocking(move || assign_number(&recording, &known, &new));
     let number = recorded.await.map_err(group_error)??;
@@ -205,8 +247,7 @@ pub(super) fn keep_number(database: &Database, number: NodeId, member: Member) -
 
 fn record(database: &Database, act: &Act<'_>, number: NodeId, node: &NewNode) -> Result<()> {
     let mut object = Object::new();
-    let role = if node.is_learner { "learner" } else { "voter" };
-    object.insert("role", Value::String(role.to_owned()));
+    object.insert("role", Value::String(node.role.as_str().to_owned()));
     object.insert("peer_address", Value::String(node.member.peer_address().to_owned()));
     object.insert("client_address", Value::String(node.member.client_address().to_owned()));
     if let Some(folder) = &node.folder {
@@ -216,8 +257,18 @@ fn record(database: &Database, act: &Act<'_>, number: NodeId, node: &NewNode) ->
     database.shard.record_system(act, &format!("{RECORD_PREFIX}{number}"), &body)
 }
 
+/// Returns the role of each of the `members` of group 0. A node without a record has founded the cluster. So has a voter with the
+/// record of another role: the record then belongs to the cluster from whose backup this one was restored.
+pub(super) fn roles(members: &Membership, database: &Database) -> Result<BTreeMap<NodeId, Role>> {
+    let recorded: BTreeMap<NodeId, Role> =
+        assigned(database)?.into_iter().map(|it| (it.number, it.role)).collect();
+    let voters: BTreeSet<NodeId> = members.voter_ids().collect();
+    let role = |number: &NodeId| recorded.get(number).filter(|_| !voters.contains(number)).copied();
+    Ok(members.nodes().map(|(number, _)| (*number, role(number).unwrap_or_default())).collect())
+}
+
 /// Returns all numbers that were assigned to nodes that joined.
-pub(super) fn assigned(database: &Database) -> Result<Vec<Assigned>> {
+fn assigned(database: &Database) -> Result<Vec<Assigned>> {
     let state = database.shard.snapshot();
     let view = &state.collections[&state.system];
     let mut all = Vec::new();
@@ -227,9 +278,9 @@ pub(super) fn assigned(database: &Database) -> Result<Vec<Assigned>> {
         let number = key.and_then(|key| key.strip_prefix(RECORD_PREFIX)?.parse().ok());
         if let (Some(number), Slot::Live { body, .. }) = (number, leaf.slot) {
             let record = Document::from_canonical(body)?;
-            let is_learner = record.text("role")? != Some("voter");
+            let role = Role::named(record.text("role")?);
             let folder = record.text("folder")?.map(str::to_owned);
-            all.push(Assigned { number, is_learner, folder });
+            all.push(Assigned { number, role, folder });
         }
     }
     Ok(all)

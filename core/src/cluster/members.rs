@@ -13,7 +13,7 @@ use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 use super::consensus::Node;
 use super::encoding::membership_of;
 use super::ended::Ended;
-use super::joining;
+use super::joining::{self, Role, VOTERS_MAX};
 use super::missing::MissingEntries;
 use super::peer::{Recipient, identity_target};
 use super::types::{Member, NodeId, TypeConfig};
@@ -23,8 +23,6 @@ use crate::shard::member::{self, Identity};
 
 /// A new node gets its vote when it is no more than this many entries behind.
 const CAUGHT_UP_ENTRIES: u64 = 100;
-/// The most voters that group 0 gets in a cluster with several groups.
-const VOTERS_MAX: usize = 5;
 /// A node that is further behind is reported.
 const BEHIND_ENTRIES: u64 = 10_000;
 /// A node without an answer for this long is reported.
@@ -99,16 +97,10 @@ pub fn others_of(node: &Node<TypeConfig>, own: NodeId) -> BTreeMap<NodeId, Membe
     nodes.map(|(number, member)| (*number, member.clone())).collect()
 }
 
-/// Returns all nodes, each with whether it has joined to vote.
-pub fn roles(node: &Node<TypeConfig>, database: &Database) -> Result<BTreeMap<NodeId, bool>> {
-    let assigned = joining::assigned(database)?;
-    let is_learner =
-        |number: &NodeId| assigned.iter().any(|it| it.number == *number && it.is_learner);
-    Ok(metrics(node)
-        .membership_config
-        .nodes()
-        .map(|(number, _)| (*number, !is_learner(number)))
-        .collect())
+/// Returns all nodes of the cluster with their roles. `node` and `database` must be those of group 0.
+pub fn roles(node: &Node<TypeConfig>, database: &Database) -> Result<BTreeMap<NodeId, Role>> {
+    let members = node.server_metrics().borrow_watched().membership_config.clone();
+    joining::roles(members.membership(), database)
 }
 
 /// Returns the addresses of a node.
@@ -123,7 +115,8 @@ pub fn voters(node: &Node<TypeConfig>) -> BTreeSet<NodeId> {
 
 /// Returns the leader, as far as this node knows it.
 pub fn leader(node: &Node<TypeConfig>) -> Option<(NodeId, Member)> {
-    let metrics = node.metrics().borrow_watched().clone();
+    let metrics = node.metrics();
+    let metrics = metrics.borrow_watched();
     let leader = metrics.current_leader?;
     Some((leader, metrics.membership_config.get_node(&leader)?.clone()))
 }
@@ -176,14 +169,12 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
         if ready.is_empty() {
             continue;
         }
+        if database.shard.current().groups().is_some() && voters.len() >= VOTERS_MAX {
+            continue;
+        }
         // If it fails, the next iteration tries again.
-        let assigned = joining::assigned(&database).unwrap_or_default();
-        let is_wanted = |number: &NodeId| {
-            assigned.iter().any(|assigned| assigned.number == *number && !assigned.is_learner)
-        };
-        // With further groups, a cluster can have many nodes. More voters would only slow group 0 down.
-        let has_room = database.shard.current().groups().is_none() || voters.len() < VOTERS_MAX;
-        let next = ready.into_iter().find(is_wanted).filter(|_| has_room);
+        let roles = joining::roles(membership.membership(), &database).unwrap_or_default();
+        let next = ready.into_iter().find(|number| roles.get(number) == Some(&Role::Voter));
         if let Some(number) = next {
             // Promote one node at a time. If it fails, the next iteration tries again.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([number]));
@@ -322,6 +313,11 @@ pub async fn drain(node: &Node<TypeConfig>) -> Result<()> {
 pub(super) fn silent_ms(metrics: &Metrics, number: NodeId) -> Option<u64> {
     let last = metrics.heartbeat.as_ref()?.get(&number)?.as_ref()?;
     Some((TypeConfig::now() - **last).as_millis() as u64)
+}
+
+/// Whether the node `number` has answered this one recently. Only a leader knows this.
+pub fn answers(node: &Node<TypeConfig>, number: NodeId) -> bool {
+    is_heard(&metrics(node), number)
 }
 
 pub(super) fn is_heard(metrics: &Metrics, number: NodeId) -> bool {

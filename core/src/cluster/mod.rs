@@ -73,6 +73,7 @@ mod shared;
 pub mod shared_round;
 mod state;
 mod tail;
+pub mod ticks;
 mod turn;
 mod types;
 mod voters;

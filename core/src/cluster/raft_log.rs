@@ -21,7 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::log::SEGMENT_BYTES_DEFAULT;
 use crate::log::{self, Frame, FrameKind, FrameReader, LogOptions, LogWriter, Position, Recovered};
-use crate::shard::agreement::agrees_to_erase;
+use crate::shard::agreed::agrees_to_erase;
 use crate::shard::environment::Environment;
 
 /// Maximum number of segments kept open for reading. Lagging followers read in a few places only.

@@ -135,6 +135,11 @@ fn load(dir: &Path, options: &Options) -> Result<(CollectionId, RestartPoint)> {
             Some(member) if Ended::load(vfs, dir)? == Some(Ended::Removed) => {
                 Err(removed(member.identity.node, dir))
             }
+            Some(_) if found.1.is_light => Err(Error::invalid(format!(
+                "{} belongs to a light node, which lacks the collections of group 0: use the folder of a voter, or restore \
+                 a backup",
+                dir.display()
+            ))),
             Some(_) => Ok(found),
             None => Err(no_node()),
         },

@@ -45,6 +45,7 @@ use openraft::type_config::TypeConfigExt;
 use super::consensus::Node;
 use super::group_log::GroupLog;
 use super::missing::MissingEntries;
+use super::rounds::Support;
 use super::types::{GroupTypes, LogId, NodeId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -181,6 +182,12 @@ impl Probation {
     /// Whether the vote in the log of the node is at least as new as each vote that the node has given.
     pub(super) fn knows_votes(&self) -> bool {
         matches!(*self.phase.lock(), Phase::Behind(_) | Phase::Over)
+    }
+
+    /// Returns what the node `own` with this `log` can state about its votes. `None` while it may have forgotten one.
+    pub fn support(&self, own: NodeId, log: &GroupLog) -> Option<Support> {
+        let (vote, ..) = self.knows_votes().then(|| log.newest())?;
+        Some(Support { node: own, term: vote?.leader_id.term })
     }
 
     fn is_over(&self) -> bool {

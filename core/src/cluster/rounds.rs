@@ -22,6 +22,10 @@
 //! - **Restarts.** A restarted voter knows its vote, because the vote was durable before a candidate got it. If the folder
 //!   of a voter was replaced by an older copy, the voter answers after it has learnt the votes of the others (`returning.rs`).
 //!
+//! **Reads on followers.** A follower asks the leader for its newest entry, and names its own newest vote in the question
+//! ([`Support`]). This is the answer that a round would get from it, and it is from after the reads began. If the two nodes are
+//! a majority, as among three voters, no round is needed.
+//!
 //! **Other nodes can be ahead.** They apply an entry as soon as they know that it is committed, which can be before the
 //! leader has applied it. A client that has read the entry there must not read older data from the leader afterwards. So
 //! the leader first applies everything that it has announced as committed ([`Rounds::catch_up`]).
@@ -51,6 +55,15 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) fn not_leader(detail: impl Into<String>) -> Error {
     Error::new(Code::NotLeader, detail)
+}
+
+/// States that a node has not voted in a term after `term`. It must be made after the reads that rely on it have begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Support {
+    /// The number of the node.
+    pub node: NodeId,
+    /// The term of its newest vote.
+    pub term: u64,
 }
 
 /// The rounds in which the other voters confirm the lead of this node.
@@ -108,11 +121,14 @@ where
     }
 
     /// Returns the newest entry that this node has applied, after it has confirmed its lead. A node that has applied this
-    /// entry has the data for all reads that began before this call.
-    pub async fn latest(&self) -> Result<u64> {
+    /// entry has the data for all reads that began before this call, and before `support` was made.
+    pub async fn latest(&self, support: Option<Support>) -> Result<u64> {
         let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
         let applied = self.catch_up().await?;
-        self.confirm(permit).await?;
+        match support {
+            Some(support) if self.ballot(permit)?.is_won_with(support) => {}
+            _ => self.confirm(permit).await?,
+        }
         Ok(applied)
     }
 
@@ -148,6 +164,13 @@ where
     /// Runs a round. Returns the permit whose epoch is confirmed.
     async fn ask(&self) -> Result<Permit> {
         let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
+        let ballot = self.ballot(permit)?;
+        self.voters.lock().await.confirm(&ballot).await?;
+        Ok(permit)
+    }
+
+    /// Returns the question for the epoch of `permit`. Fails if this node knows that the epoch has ended.
+    fn ballot(&self, permit: Permit) -> Result<Ballot> {
         let ended = || not_leader("another node may lead now");
         let term = self.shard.term_of(permit).ok_or_else(ended)?;
         let (own, members) = {
@@ -163,12 +186,10 @@ where
             return Err(ended());
         }
         let of = |voter: NodeId| Some((voter, members.get_node(&voter)?.clone()));
-        let ballot = Ballot {
+        Ok(Ballot {
             leader: Vote::new_committed(term, own),
             sets: members.get_joint_config().clone(),
             others: members.voter_ids().filter(|voter| *voter != own).filter_map(of).collect(),
-        };
-        self.voters.lock().await.confirm(&ballot).await?;
-        Ok(permit)
+        })
     }
 }

@@ -14,7 +14,7 @@ use openraft::raft::AppendEntriesResponse;
 use openraft::type_config::TypeConfigExt;
 
 use super::confirming;
-use super::rounds::not_leader;
+use super::rounds::{Support, not_leader};
 use super::types::{GroupTypes, Member, NodeId, Vote};
 use crate::error::Result;
 use crate::host::bugs::bug;
@@ -39,6 +39,13 @@ impl Ballot {
     fn has_majority(&self, confirmed: &BTreeSet<NodeId>) -> bool {
         let majority = |set: &BTreeSet<NodeId>| set.intersection(confirmed).count() > set.len() / 2;
         self.sets.iter().all(majority)
+    }
+
+    /// Whether the leader and the node that has sent `support` are a majority.
+    pub fn is_won_with(&self, support: Support) -> bool {
+        let leader = self.leader.leader_id;
+        let follows = support.term <= leader.term || bug!("old_vote_confirms");
+        follows && self.has_majority(&BTreeSet::from([leader.voted_for, support.node]))
     }
 
     /// Returns enough voters for a majority, beginning with `preferred`.
@@ -137,7 +144,7 @@ where
                 }
                 let line = match self.idle.remove(voter) {
                     Some(line) => line,
-                    None => self.network.new_client(*voter, member).await,
+                    None => self.network.new_heartbeat_client(*voter, member).await,
                 };
                 self.send(*voter, line, leader, Duration::ZERO);
             }
@@ -214,6 +221,18 @@ mod tests {
         assert_eq!(enough(&[&[1, 2, 3, 4, 5]], &[4]), [1, 2, 4]);
         // The leader was removed from the voters.
         assert_eq!(enough(&[&[2, 3, 4]], &[]), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_follower_confirms_the_lead_alone_only_if_it_completes_the_majority_and_has_not_voted_later()
+     {
+        let is_won =
+            |sets: &[&[NodeId]], node, term| ballot(sets).is_won_with(Support { node, term });
+        assert!(is_won(&[&[1, 2, 3]], 2, 5) && is_won(&[&[1, 2, 3]], 3, 4));
+        assert!(!is_won(&[&[1, 2, 3]], 2, 6));
+        // Node 4 is a learner.
+        assert!(!is_won(&[&[1, 2, 3]], 4, 5));
+        assert!(!is_won(&[&[1, 2, 3, 4, 5]], 2, 5) && !is_won(&[&[1, 2, 3], &[1, 4, 5]], 2, 5));
     }
 
     #[test]

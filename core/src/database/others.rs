@@ -36,8 +36,8 @@ pub trait OtherGroups: Debug + Send + Sync {
     /// Writes a backup of all groups.
     fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport>;
 
-    /// Returns the data of a tenant in all groups except one, as it was a moment ago.
-    fn usage(&self, tenant: &str, except: u32) -> Usage;
+    /// Returns the data of a tenant in all groups except the given one, as it was a moment ago.
+    fn usage(&self, tenant: &str, except: Option<u32>) -> Usage;
 }
 
 impl Database {

@@ -160,11 +160,14 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     shard.opening.end();
     shard.postpone_departed();
     if env.read_only && shard.current().groups().is_some() {
-        report.warnings.push(
-            "the cluster of this node has several groups, and its folder shows only the collections of group 0: connect to a \
-             running node for the others"
-                .to_owned(),
-        );
+        let shown = match shard.current().light {
+            Some(_) => "the system collection",
+            None => "the collections of group 0",
+        };
+        report.warnings.push(format!(
+            "the cluster of this node has several groups, and its folder shows only {shown}: connect to a running node for \
+             the others"
+        ));
     }
     report.note_clock(env.host.clock.wall_us(), last_commit_us);
     report.warn(env.read_only, last_commit_us);

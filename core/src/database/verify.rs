@@ -237,11 +237,18 @@ impl Database {
             return;
         }
         let state = self.shard.snapshot();
-        let purged =
-            state.collections.values().filter(|view| view.descriptor.status == Status::Purged);
-        let purged: Vec<&Path> = purged.map(|view| &*view.core.dir).collect();
-        let is_kept = |file: &Path| {
-            file.starts_with(&env.dir) && !purged.iter().any(|dir| file.starts_with(dir))
+        // The files of a collection that was purged or has moved may have been deleted while they were read.
+        let collections = env.dir.join("collections");
+        let is_kept = |file: &Path| match state
+            .collections
+            .values()
+            .find(|view| file.starts_with(&view.core.dir))
+        {
+            Some(view) => !view.descriptor.status.is_emptied(),
+            None => {
+                file.starts_with(&env.dir)
+                    && file.parent().is_none_or(|it| !it.starts_with(&collections))
+            }
         };
         for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);

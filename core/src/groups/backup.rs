@@ -108,7 +108,7 @@ impl OtherGroups for Weak<Hub> {
             .backup(dir, keep)
     }
 
-    fn usage(&self, tenant: &str, except: u32) -> Usage {
+    fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {
         self.upgrade().map(|hub| hub.counted.of(tenant, except)).unwrap_or_default()
     }
 }

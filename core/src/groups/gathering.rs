@@ -16,6 +16,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::operation::database::Verify;
 use crate::api::operation::{self, Control};
 use crate::api::record::Record;
+use crate::database::stats::DatabaseStats;
 use crate::database::subjects::SubjectReport;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::Document;
@@ -165,13 +166,7 @@ impl Hub {
     pub(super) fn stats(self: &Arc<Self>, perform: &Perform) -> Result<String> {
         let parts =
             self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
-        let mut parts = parts.iter().map(|json| from_json::<Value>(json));
-        let mut whole = parts.next().expect("group 0 was asked")?;
-        for part in parts {
-            let part = part?;
-            OF_GROUPS.iter().for_each(|name| add(name, &mut whole[name], &part[name]));
-        }
-        to_json(&whole)
+        add_stats(&parts)
     }
 
     /// Erases the records about a person in all groups.
@@ -235,6 +230,30 @@ impl Hub {
         whole.collections.sort_by(|a, b| a.name.cmp(&b.name));
         to_json(&whole)
     }
+}
+
+/// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that were
+/// closed meanwhile.
+pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
+    let (root, others) = replicas.split_first().expect("every node has group 0");
+    let root = root.database().stats()?;
+    if others.is_empty() {
+        return Ok(root);
+    }
+    let others = others.iter().filter_map(|db| db.database().stats().ok());
+    let parts = std::iter::once(root).chain(others).map(|stats| to_json(&stats));
+    from_json(&add_stats(&parts.collect::<Result<Vec<_>>>()?)?)
+}
+
+/// Adds the statistics of groups, which are given as JSON. The figures that belong to a node are those of the first.
+fn add_stats(parts: &[String]) -> Result<String> {
+    let mut parts = parts.iter().map(|json| from_json::<Value>(json));
+    let mut whole = parts.next().expect("group 0 is among them")?;
+    for part in parts {
+        let part = part?;
+        OF_GROUPS.iter().for_each(|name| add(name, &mut whole[name], &part[name]));
+    }
+    to_json(&whole)
 }
 
 /// Adds the figure `name` of a group to that of the others.

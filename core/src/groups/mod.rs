@@ -20,6 +20,8 @@
 //! | `survey.rs`, `plan.rs`, `steward.rs`, `orders.rs` | the leader of group 0 decides where replicas and leaders are |
 //! | `replicas.rs`, `raft.rs` | each node follows these decisions |
 //!
+//! A node needs only the system collection of group 0 (`shard/light.rs`). So its other collections are always read through calls.
+//!
 //! Everything here blocks its thread and has no threads of its own. The network and pauses are behind [`Links`]. So a simulation
 //! runs the same code as a server, and repeats it from a seed.
 
@@ -50,6 +52,7 @@ mod wire;
 
 pub use calls::may_wait;
 pub use coordinator::coordinator_of;
+pub use gathering::stats_of_node;
 pub use hub::Hub;
 pub use links::{Change, Lead, Links, Members, Message, NodeFacts};
 pub use mover::Mover;

@@ -19,8 +19,6 @@ use crate::shard::epoch::Permit;
 
 /// A replica has caught up if it lacks no more than this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 100;
-/// It must also have answered within this time.
-const HEARD_WITHIN: Duration = Duration::from_secs(1);
 /// Time limit for a change of the members.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -73,9 +71,11 @@ impl<C: GroupTypes, N: RaftNetworkFactory<C>, W> RaftLead<C, N, W> {
         let metrics = self.node.metrics().borrow_watched().clone();
         let (membership, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
         let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
+        // It must also have answered one of the last heartbeats.
+        let heard_within = Duration::from_millis(self.node.config().election_timeout_max.max(1000));
         let is_heard = |id: &ReplicaId| {
             let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
-            *id == metrics.id || heard.is_some_and(|at| C::now() - **at < HEARD_WITHIN)
+            *id == metrics.id || heard.is_some_and(|at| C::now() - **at < heard_within)
         };
         let matched = metrics
             .replication

@@ -33,10 +33,10 @@ impl Call for Usages {
 pub struct Counted(Mutex<BTreeMap<u32, BTreeMap<String, Usage>>>);
 
 impl Counted {
-    /// The data of a tenant in all groups except one.
-    pub fn of(&self, tenant: &str, except: u32) -> Usage {
+    /// The data of a tenant in all groups except the given one.
+    pub fn of(&self, tenant: &str, except: Option<u32>) -> Usage {
         let groups = self.0.lock();
-        let others = groups.iter().filter(|(group, _)| **group != except);
+        let others = groups.iter().filter(|(group, _)| Some(**group) != except);
         others
             .filter_map(|(_, tenants)| tenants.get(tenant).copied())
             .fold(Usage::default(), Usage::and)

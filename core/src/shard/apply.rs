@@ -292,6 +292,10 @@ impl Shard {
         descriptor: Descriptor,
     ) -> Result<()> {
         let (id, status) = (descriptor.id, descriptor.status);
+        if let Some(light) = state.light.as_mut().filter(|_| id != state.system) {
+            Arc::make_mut(light).note(descriptor);
+            return Ok(());
+        }
         self.note_departed(id, (status == Status::Moved).then_some(state.applied));
         if status == Status::Moved
             && state.collections.get(&id).is_none()

@@ -67,6 +67,27 @@ pub(super) fn apply_version(payload: &[u8]) -> u8 {
     if is_erasing(payload) { 2 } else { 1 }
 }
 
+/// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has none.
+pub(super) fn part_of(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
+    let mut reader = Reader { bytes: payload, at: 0 };
+    Ok(match reader.get()? {
+        TAG_BATCH | TAG_ERASING => batch::only_part(payload, id)?,
+        TAG_SEAL => {
+            let mut seals = seal::decode_seals(&mut reader)?;
+            seals.retain(|seal| seal.collection == id);
+            (!seals.is_empty()).then(|| encode_seals(&seals).into())
+        }
+        TAG_SIGNED => {
+            let mut all = signed::decode_signed(&mut reader)?;
+            all.retain(|(collection, _)| *collection == id);
+            (!all.is_empty()).then(|| signed::encode_signed(&all).into())
+        }
+        // Reserved collections neither move nor take part in transactions.
+        tag if tag == TAG_ANSWERS || two_phase::is_tag(tag) => None,
+        tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
+    })
+}
+
 /// Decodes the payload of a log frame. `txn` is the transaction id in the frame.
 pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<Entry> {
     let mut reader = Reader { bytes: &payload, at: 0 };

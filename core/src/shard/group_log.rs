@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::error::{Code, Error, Result};
 use crate::log::{self, Frame, FrameKind, Position};
 use crate::shard::Shard;
-use crate::shard::agreement::ENTRY_HEAD;
+use crate::shard::agreed::ENTRY_HEAD;
 use crate::shard::entry::{Reader, malformed};
 use crate::shard::member::LogPosition;
 

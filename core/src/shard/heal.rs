@@ -98,7 +98,17 @@ impl Heals {
             let state = shard.snapshot();
             let owner =
                 state.collections.values().find(|view| damage.file.starts_with(&view.core.dir));
-            let Some(view) = owner else { continue };
+            let Some(view) = owner else {
+                // A collection that has moved was deleted while its files were read.
+                if damage
+                    .file
+                    .parent()
+                    .is_some_and(|it| it.starts_with(shard.env.dir.join("collections")))
+                {
+                    shard.env.pool.damages().forget(|file| file == damage.file);
+                }
+                continue;
+            };
             let core = &view.core;
             if view.descriptor.status.is_emptied() {
                 // Its files were deleted while they were read.

@@ -30,6 +30,7 @@
 //! begun (`two_phase`). It never waits for a key lock.
 
 pub mod acts;
+pub mod agreed;
 pub mod agreement;
 pub mod apply;
 pub mod backward;
@@ -55,6 +56,7 @@ pub mod incarnation;
 pub mod index;
 pub mod keys;
 pub mod lane;
+pub mod light;
 pub mod load;
 pub mod logged;
 pub mod member;
@@ -165,6 +167,7 @@ impl Shard {
             requests: restart.requests.clone(),
             directory: None,
             is_part: restart.part_of.is_some() && restart.member.is_some(),
+            light: restart.is_light.then(Arc::default),
         });
         let two_phase = Machinery::default();
         let trail = restart.member.as_ref().map(|member| Trail::new(member, restart.applied));

@@ -10,7 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::log::{FrameKind, FrameMeta, Position};
 use crate::shard::Shard;
-use crate::shard::agreement::AgreedEntry;
+use crate::shard::agreed::AgreedEntry;
 use crate::shard::committer::{Committed, Work, no_log};
 use crate::shard::core::{Core, Progress};
 use crate::shard::entry::{Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing};

@@ -16,6 +16,7 @@ use crate::shard::collections::Collections;
 use crate::shard::core::Core;
 use crate::shard::directory::Directory;
 use crate::shard::epoch::Epoch;
+use crate::shard::light::Light;
 use crate::shard::requests::Requests;
 use crate::shard::signed::Signed;
 use crate::shard::two_phase::TwoPhase;
@@ -93,6 +94,8 @@ pub struct ShardState {
     pub directory: Option<Arc<Directory>>,
     /// Whether this is another group of a cluster than group 0. It does not know which collections exist elsewhere.
     pub is_part: bool,
+    /// Set if this is a light replica of group 0. Then `collections` has only the system collection.
+    pub light: Option<Arc<Light>>,
 }
 
 impl ShardState {
@@ -113,7 +116,8 @@ impl ShardState {
     /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the request
     /// is sent there, and `collection_not_found` otherwise.
     pub fn missing(&self, name: &str) -> Error {
-        match self.is_part || self.directory.as_ref().is_some_and(|it| it.is_elsewhere(name)) {
+        let has_all = !self.is_part && self.light.is_none();
+        match !has_all || self.directory.as_ref().is_some_and(|it| it.is_elsewhere(name)) {
             true => elsewhere(name),
             false => collection_not_found(name),
         }

@@ -37,6 +37,17 @@ pub struct Target {
 pub struct LatestRequest {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
+    /// Missing if the node is not sure of its votes.
+    #[prost(message, optional, tag = "2")]
+    pub support: ::core::option::Option<Support>,
+}
+/// States that a node has not voted in a later term than this one. The leader need not ask this node to confirm its lead.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Support {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LatestResponse {
@@ -158,8 +169,11 @@ pub struct AppendRequest {
     /// The newest entry that the leader knows to be committed.
     #[prost(message, optional, tag = "5")]
     pub committed: ::core::option::Option<LogId>,
+    /// The entries contain only what concerns the collection in `AppendResponse.only`.
+    #[prost(bool, tag = "6")]
+    pub is_reduced: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
     #[prost(enumeration = "append_response::Outcome", tag = "1")]
     pub outcome: i32,
@@ -169,6 +183,9 @@ pub struct AppendResponse {
     /// Only with `HIGHER_VOTE`.
     #[prost(message, optional, tag = "3")]
     pub vote: ::core::option::Option<Vote>,
+    /// Set by a light node: the id of the only collection that it stores.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub only: ::prost::bytes::Bytes,
 }
 /// Nested message and enum types in `AppendResponse`.
 pub mod append_response {
@@ -406,7 +423,7 @@ pub struct NodeStatus {
     pub peer_address: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub client_address: ::prost::alloc::string::String,
-    /// `leader`, `voter` or `learner`.
+    /// `leader`, `voter`, `learner` or `light`. A light node has only the system collection of group 0.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     /// Number of log entries that the node does not have yet. Only the leader knows it, for the other nodes.
@@ -767,6 +784,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("blockdb.cluster.v1.Peer", "Latest"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like `Latest` for each request, in one call. A node sends the next request after the response to the last one.
+        pub async fn latest_each(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::LatestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LatestResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/blockdb.cluster.v1.Peer/LatestEach",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("blockdb.cluster.v1.Peer", "LatestEach"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Stores an event of another node in the audit log. Sent to the leader.
         pub async fn note(
             &mut self,
@@ -1030,6 +1072,17 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::LatestRequest>,
         ) -> std::result::Result<tonic::Response<super::LatestResponse>, tonic::Status>;
+        /// Server streaming response type for the LatestEach method.
+        type LatestEachStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LatestResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Like `Latest` for each request, in one call. A node sends the next request after the response to the last one.
+        async fn latest_each(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::LatestRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::LatestEachStream>, tonic::Status>;
         /// Stores an event of another node in the audit log. Sent to the leader.
         async fn note(
             &self,
@@ -1386,6 +1439,52 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/blockdb.cluster.v1.Peer/LatestEach" => {
+                    #[allow(non_camel_case_types)]
+                    struct LatestEachSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::StreamingService<super::LatestRequest>
+                    for LatestEachSvc<T> {
+                        type Response = super::LatestResponse;
+                        type ResponseStream = T::LatestEachStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::LatestRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::latest_each(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LatestEachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

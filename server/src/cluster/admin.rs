@@ -75,6 +75,7 @@ impl ClusterService for Admin {
         let number = request.get_ref().node;
         let Cluster { identity, node, database, .. } = &*self.0;
         if members::member(node, number).is_some() {
+            self.0.check_voters_left(number).map_err(|error| refused(&error))?;
             self.1.vacate(number).await.map_err(|error| refused(&error))?;
         }
         if number == identity.node {

@@ -178,7 +178,7 @@ pub fn running_cluster(
 
 /// Whether the leader hears from a majority of the voters, according to its own status.
 fn has_majority(status: &StatusResponse) -> bool {
-    let voters = || status.nodes.iter().filter(|node| node.role != "learner");
+    let voters = || status.nodes.iter().filter(|node| ["leader", "voter"].contains(&&*node.role));
     let is_heard = |node: &&NodeStatus| {
         node.node == status.leader || node.silent_ms.is_some_and(|ms| ms < SILENT_MS)
     };

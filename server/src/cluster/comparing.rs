@@ -13,10 +13,9 @@ use blockdb::cluster::peer::{Peer, Peers};
 use blockdb::database::Database;
 use blockdb::shard::member::Identity;
 use blockdb::{Code, Error};
-use tokio::time::sleep;
 
 use super::conditions::{Condition, Conditions};
-use crate::tls::Tls;
+use crate::beat;
 
 /// Time between two comparisons.
 const EVERY: Duration = Duration::from_secs(5);
@@ -45,16 +44,15 @@ pub async fn compare(
     database: Arc<Database>,
     identity: Identity,
     node: Node<TypeConfig>,
-    tls: Arc<Tls>,
+    peers: Peers,
     differing: Differing,
     conditions: Conditions,
 ) {
-    let peers = Peers::new(identity, tls.node.clone()).of_group(database.shard.env.group);
     let clock = database.shard.env.host.clock.clone();
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut known: BTreeMap<u64, (Peer, BTreeMap<_, u64>)> = BTreeMap::new();
     loop {
-        sleep(EVERY).await;
+        beat::next(EVERY).await;
         let own = ends(&database);
         let (mut different, mut reported) = (Vec::new(), BTreeMap::new());
         let others = members::others_of(&node, identity.node);

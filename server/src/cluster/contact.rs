@@ -9,9 +9,10 @@ use blockdb::cluster::consensus::Node;
 use blockdb::cluster::members;
 use blockdb::database::Database;
 use blockdb::{Code, Error, Result};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::leading::Way;
+use crate::beat;
 
 /// Interval of the checks.
 const EVERY: Duration = Duration::from_secs(1);
@@ -102,16 +103,13 @@ impl Contact {
                 true => {
                     timeout(ANSWER_WITHIN, members::confirm(&node)).await.is_ok_and(|it| it.is_ok())
                 }
-                false => match way.known_leader(&mut known) {
-                    Ok(leader) => leader.latest().await.is_ok(),
-                    Err(_) => false,
-                },
+                false => way.latest(&mut known).await.is_ok(),
             };
             if answered {
                 let last = Last { at: Instant::now(), took: begun.elapsed() };
                 *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
             }
-            sleep(EVERY).await;
+            beat::next(EVERY).await;
         }
     }
 }

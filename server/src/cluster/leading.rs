@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use blockdb::cluster::TypeConfig;
 use blockdb::cluster::consensus::Node;
 use blockdb::cluster::members;
 use blockdb::cluster::peer::{Peer, Peers};
+use blockdb::cluster::returning::Probation;
+use blockdb::cluster::{GroupLog, TypeConfig};
 use blockdb::database::leader::{CommonEnd, Leader};
 use blockdb::document::Document;
 use blockdb::shard::member::Identity;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
-use tokio::time::sleep;
 
 use super::contact::Contact;
-use crate::tls::Tls;
+use crate::beat;
 
 /// How often a node checks whether it should take or give up the lead.
 const LOOK: Duration = Duration::from_secs(2);
@@ -27,9 +27,10 @@ const LOOK: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Way {
     identity: Identity,
-    group: u32,
     node: Node<TypeConfig>,
-    tls: Arc<Tls>,
+    peers: Peers,
+    /// The log with the votes of this node, and whether they are complete.
+    votes: (GroupLog, Arc<Probation>),
     runtime: Handle,
 }
 
@@ -41,8 +42,13 @@ impl fmt::Debug for Way {
 
 impl Way {
     /// Must be called on the Tokio runtime.
-    pub fn new(identity: Identity, group: u32, node: Node<TypeConfig>, tls: Arc<Tls>) -> Self {
-        Way { identity, group, node, tls, runtime: Handle::current() }
+    pub fn new(
+        identity: Identity,
+        node: Node<TypeConfig>,
+        peers: Peers,
+        votes: (GroupLog, Arc<Probation>),
+    ) -> Self {
+        Way { identity, node, peers, votes, runtime: Handle::current() }
     }
 
     /// The number of the leader and a connection to it. `unavailable` if this node leads, or no leader is known.
@@ -50,19 +56,18 @@ impl Way {
         let leader = members::leader(&self.node).filter(|(node, _)| *node != self.identity.node);
         let (number, member) =
             leader.ok_or_else(|| Error::new(Code::Unavailable, "no node leads the cluster"))?;
-        Ok((
-            number,
-            Peers::new(self.identity, self.tls.node.clone())
-                .of_group(self.group)
-                .peer(number, &member),
-        ))
+        Ok((number, self.peers.peer(number, &member)))
     }
 
-    /// Like [`Way::leader`], but uses the connection in `known` again while the same node leads.
-    pub fn known_leader<'a>(&self, known: &'a mut Option<(u64, Peer)>) -> Result<&'a Peer> {
-        let (number, peer) = self.leader()?;
-        let peer = known.take().filter(|(last, _)| *last == number).map_or(peer, |(_, peer)| peer);
-        Ok(&known.insert((number, peer)).1)
+    /// Asks the leader for its newest entry. Uses the connection in `known` again while the same node leads.
+    pub async fn latest(&self, known: &mut Option<(u64, Peer)>) -> Result<u64> {
+        let leader = members::leader(&self.node).map(|(number, _)| number);
+        let (_, peer) = match known.take().filter(|(last, _)| Some(*last) == leader) {
+            Some(same) => known.insert(same),
+            None => known.insert(self.leader()?),
+        };
+        let (log, probation) = &self.votes;
+        peer.latest(probation.support(self.identity.node, log)).await
     }
 
     /// Blocks until `answer` is ready. Works on every thread, including those of the runtime.
@@ -79,7 +84,7 @@ impl Way {
     /// Takes the lead whenever another node has it and `may_lead` returns true.
     pub async fn prefer_lead(self, may_lead: impl Fn() -> bool) {
         loop {
-            sleep(LOOK).await;
+            beat::next(LOOK).await;
             let Some((_, leader)) = self.leader().ok().filter(|_| may_lead()) else { continue };
             if let Err(error) = leader.want_lead(self.identity.node).await {
                 tracing::debug!(%error, "this node did not get the lead");
@@ -92,7 +97,7 @@ impl Way {
 /// entries, it leads until it can hand over again.
 pub async fn stay_drained(node: Node<TypeConfig>, is_drained: Arc<AtomicBool>, contact: Contact) {
     loop {
-        sleep(LOOK).await;
+        beat::next(LOOK).await;
         if !is_drained.load(Ordering::Relaxed) {
             continue;
         }

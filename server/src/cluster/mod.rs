@@ -17,6 +17,7 @@ mod forward;
 mod joiners;
 mod joining;
 mod leading;
+mod light;
 mod listening;
 mod origin;
 mod raft_thread;
@@ -32,6 +33,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::cluster::consensus::Node;
+use blockdb::cluster::joining::Role;
 use blockdb::cluster::members::{self, WITHOUT_MAJORITY};
 use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
 use blockdb::cluster::rounds::Rounds;
@@ -152,6 +154,7 @@ impl Cluster {
             status.problems = vec![ended.detail().to_owned()];
             return status;
         }
+        self.describe_light_nodes(&mut status);
         status.problems.extend(self.differing.problems());
         status.problems.extend(self.standing.problems());
         status.problems.extend(self.problems_of_groups.load().iter().cloned());
@@ -239,8 +242,8 @@ impl Cluster {
         self.tls.node.load_full()
     }
 
-    /// The nodes of the cluster, each with whether it has joined to vote.
-    pub(crate) fn roles(&self) -> Result<BTreeMap<u64, bool>> {
+    /// The nodes of the cluster with their roles.
+    pub(crate) fn roles(&self) -> Result<BTreeMap<u64, Role>> {
         members::roles(&self.node, &self.database)
     }
 

@@ -19,6 +19,8 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
+use crate::beat;
+
 /// After a longer sync, the disk counts as slow. This is a fraction of the shortest time until an election.
 const SYNC_MAX: Duration = Duration::from_millis(20);
 /// Number of syncs on another thread until the disk is tried again.
@@ -99,6 +101,10 @@ impl Waiting for RaftThread {
 
     fn block_later(&self, act: impl FnOnce() + Send + 'static) {
         self.handle.block_later(act);
+    }
+
+    fn until_next(&self, interval: Duration) -> Duration {
+        beat::until_next(interval)
     }
 
     fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {

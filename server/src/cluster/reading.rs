@@ -193,13 +193,13 @@ impl Cluster {
         }
         if self.leads() {
             let at = Instant::now();
-            let entry = self.rounds.latest().await?;
+            let entry = self.rounds.latest(None).await?;
             latest.note(at, entry);
             return Ok(entry);
         }
         let ask = || async {
             let at = Instant::now();
-            let entry = self.way.known_leader(&mut *latest.leader.lock().await)?.latest().await?;
+            let entry = self.way.latest(&mut *latest.leader.lock().await).await?;
             latest.note(at, entry);
             Ok::<u64, Error>(entry)
         };

@@ -9,7 +9,7 @@ use blockdb::cluster::consensus::Node;
 use blockdb::cluster::ended::Ended;
 use blockdb::cluster::peer::{Peer, Peers, read_known};
 use blockdb::cluster::returning::Known;
-use blockdb::cluster::{Member, NodeId, TypeConfig, members};
+use blockdb::cluster::{NodeId, TypeConfig, members};
 use blockdb::database::Database;
 use blockdb::shard::member::Identity;
 use blockdb_proto::cluster::recall_response::Standing as Found;
@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::contact::Contact;
-use crate::tls::Tls;
 
 /// Interval of the questions. Each one goes to the next member.
 const EVERY: Duration = Duration::from_secs(1);
@@ -30,7 +29,7 @@ pub struct Standing {
     identity: Identity,
     node: Node<TypeConfig>,
     database: Arc<Database>,
-    tls: Arc<Tls>,
+    peers: Peers,
     contact: Contact,
     /// Members whose address belongs to another cluster now, with this address. The other cluster may continue this one.
     unrelated: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -43,11 +42,11 @@ impl Standing {
         identity: Identity,
         node: Node<TypeConfig>,
         database: Arc<Database>,
-        tls: Arc<Tls>,
+        peers: Peers,
         contact: Contact,
     ) -> Self {
         let (unrelated, ending) = (Arc::default(), Arc::default());
-        Standing { identity, node, database, tls, contact, unrelated, ending }
+        Standing { identity, node, database, peers, contact, unrelated, ending }
     }
 
     fn unrelated(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
@@ -69,13 +68,7 @@ impl Standing {
     /// not belong to the cluster any more.
     pub async fn ask(&self, number: NodeId) -> Option<Known> {
         let member = members::others_of(&self.node, self.identity.node).remove(&number)?;
-        self.ask_at(number, member.peer_address(), &self.peer(number, &member)).await
-    }
-
-    fn peer(&self, number: NodeId, member: &Member) -> Peer {
-        Peers::new(self.identity, self.tls.node.clone())
-            .of_group(self.database.shard.env.group)
-            .peer(number, member)
+        self.ask_at(number, member.peer_address(), &self.peers.peer(number, &member)).await
     }
 
     async fn ask_at(&self, number: NodeId, address: &str, peer: &Peer) -> Option<Known> {
@@ -106,7 +99,7 @@ impl Standing {
         }
         let Some((_, own)) = self.database.shard.applied_member() else { return false };
         for (number, member) in members::others_of(&self.node, self.identity.node) {
-            let answer = self.peer(number, &member).recall(&own).await;
+            let answer = self.peers.peer(number, &member).recall(&own).await;
             if answer.is_ok_and(|answer| answer.leads) {
                 return true;
             }
@@ -139,7 +132,7 @@ impl Standing {
             let next = others.range(last + 1..).next().or_else(|| others.first_key_value());
             let Some((number, member)) = next else { continue };
             last = *number;
-            let peer = peers.entry(last).or_insert_with(|| self.peer(last, member));
+            let peer = peers.entry(last).or_insert_with(|| self.peers.peer(last, member));
             self.ask_at(last, member.peer_address(), peer).await;
         }
     }

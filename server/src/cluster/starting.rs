@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::cluster::consensus::{self, Start, Timing};
+use blockdb::cluster::consensus::{self, GROUP, Start, Timing};
 use blockdb::cluster::ended::Ended;
 use blockdb::cluster::members::{self, WITHOUT_MAJORITY};
-use blockdb::cluster::peer::{Notes, PeerService, Peers, Services, Wanted};
+use blockdb::cluster::peer::{Lines, Notes, PeerService, Peers, Services, Wanted};
 use blockdb::cluster::returning::Returning;
 use blockdb::cluster::rounds::Rounds;
-use blockdb::cluster::{Announced, MissingEntries, TypeConfig, founding};
+use blockdb::cluster::{Announced, MissingEntries, TypeConfig, founding, ticks};
 use blockdb::database::Database;
 use blockdb::limits::PROPOSAL_MS_MAX;
 use blockdb::shard::member::Identity;
@@ -45,6 +45,9 @@ pub(super) struct Common {
     pub services: Services,
     pub answering: Answering,
     pub is_drained: Arc<AtomicBool>,
+    /// The connections that further groups share: those of the thread of Raft, and those of all other tasks.
+    raft_lines: Lines,
+    other_lines: Lines,
     /// Connections to the ports of other nodes for clients, and the certificates that they use.
     pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, Forwarding)>>,
 }
@@ -74,6 +77,8 @@ impl Cluster {
             services: Services::default(),
             answering: Answering::new(identity),
             is_drained: Arc::default(),
+            raft_lines: Lines::default(),
+            other_lines: Lines::default(),
             forwarding: Arc::new(ArcSwap::from_pointee(forwarding_with(
                 tls.forwarding.load_full(),
             ))),
@@ -110,10 +115,15 @@ impl Cluster {
         config: &Config,
         election_ms: Option<u32>,
     ) -> Result<Cluster> {
-        let mut settings = ClusterSettings { prefers_lead: false, ..config.cluster.clone() };
-        if let Some(election_ms) = election_ms {
-            (settings.heartbeat_ms, settings.election_ms) = (election_ms / 5, election_ms);
-        }
+        let election_ms = election_ms.unwrap_or(config.cluster.election_ms);
+        // A node can have many groups. Their followers still miss at least seven heartbeats before they ask for votes.
+        let heartbeat_ms = election_ms / 5 * 2;
+        let settings = ClusterSettings {
+            prefers_lead: false,
+            election_ms,
+            heartbeat_ms,
+            ..config.cluster.clone()
+        };
         Cluster::begin(database, self.tls.clone(), self.common.clone(), &settings).await
     }
 
@@ -131,11 +141,15 @@ impl Cluster {
 
         // Start Raft on the log of the database.
         let (announced, shard) = (Announced::default(), database.shard.clone());
-        let network = || Peers::new(identity, tls.node.clone()).of_group(log.group());
+        let network = |lines: &Lines| {
+            let peers = Peers::new(identity, tls.node.clone()).of_group(log.group());
+            if log.group() == GROUP { peers } else { peers.sharing(lines.clone()) }
+        };
+        let peers = network(&common.other_lines);
         let start = Start {
             number: identity.node,
             config: consensus::config(&timing)?,
-            network: network(),
+            network: network(&common.raft_lines),
             announced: announced.clone(),
             log: log.clone(),
             log_bytes_max: shard.env.tuning.log_bytes_max,
@@ -154,7 +168,7 @@ impl Cluster {
             log.clone(),
             database.shard.clone(),
             announced,
-            network(),
+            peers.clone(),
         ));
         let (notes, (give, wanted)) = (Arc::<Notes>::default(), mpsc::channel(1));
         let service = PeerService::new(
@@ -166,24 +180,36 @@ impl Cluster {
             give.clone(),
             settings.prefers_lead,
         );
+        let heard = service.heard();
         common
             .services
             .add(service.with_drained(common.is_drained.clone()).with_notes(notes.clone()));
-        let way = Way::new(identity, log.group(), node.clone(), tls.clone());
+        let way = Way::new(
+            identity,
+            node.clone(),
+            peers.clone(),
+            (log.clone(), returning.probation().clone()),
+        );
         database.set_leader(Arc::new(way.clone()));
 
         // Start the background tasks, which run until the node stops.
         let (differing, conditions, contact) =
             (Differing::default(), Conditions::default(), Contact::begin());
         let standing =
-            Standing::new(identity, node.clone(), database.clone(), tls.clone(), contact.clone());
+            Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();
+        if log.group() != GROUP {
+            common.raft.spawn(
+                &mut tasks,
+                ticks::pause_while_led(node.clone(), heard, common.raft.clone()),
+            );
+        }
         tasks.spawn(pass_probation(returning, standing.clone(), give));
         tasks.spawn(comparing::compare(
             database.clone(),
             identity,
             node.clone(),
-            tls.clone(),
+            peers,
             differing.clone(),
             conditions.clone(),
         ));

@@ -26,7 +26,7 @@ use blockdb::proof::{Note, NoteSignature, VerifierKey};
 use blockdb::shard::signed::Signed;
 use blockdb::{Code, Collection, Db, Error, Result};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::attesting::Attesting;
 use crate::config::WitnessSettings;
@@ -70,7 +70,7 @@ pub async fn run(group: Arc<Attesting>) {
     // Dropping it ends all requests.
     let mut requests = JoinSet::new();
     loop {
-        sleep(LOOK).await;
+        crate::beat::next(LOOK).await;
         let now = group.config.load().witness.clone();
         if now != settings {
             witnesses = match Witnesses::new(&now) {

@@ -11,6 +11,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Groups, locked, replica};
+use crate::beat;
 
 /// Interval of tasks that have work, or that other nodes wait for.
 const OFTEN: Duration = Duration::from_millis(100);
@@ -18,6 +19,9 @@ const OFTEN: Duration = Duration::from_millis(100);
 const REGULARLY: Duration = Duration::from_millis(500);
 /// Interval at which the leader of group 0 asks all nodes, and at which the data of tenants is counted.
 const SELDOM: Duration = Duration::from_secs(2);
+
+/// From this number of replicas on, a node avoids huge pages.
+const MANY_REPLICAS: usize = 8;
 
 /// Runs the replicas and all tasks of the node until it stops.
 pub async fn run(groups: Arc<Groups>) {
@@ -55,6 +59,9 @@ async fn supervise(groups: &Arc<Groups>) {
     while !*groups.is_stopping.borrow() && groups.root.contact().ended().is_none() {
         running.retain(|_, task| !task.is_finished());
         let (directory, wanted) = (groups.hub.directory(), groups.hub.wanted_replicas());
+        if wanted.len() >= MANY_REPLICAS {
+            avoid_huge_pages();
+        }
         for &group in directory.groups.keys() {
             match wanted.get(&group) {
                 _ if running.contains_key(&group) => {}
@@ -82,6 +89,20 @@ async fn supervise(groups: &Arc<Groups>) {
     }
 }
 
+/// Stops Linux from giving this process further pages of 2 MiB. Many threads open the replicas, and the allocator reserves space
+/// for each of them. With huge pages, all this space occupies memory: about 6 MiB per replica.
+fn avoid_huge_pages() {
+    #[cfg(target_os = "linux")]
+    {
+        static ONCE: std::sync::Once = std::sync::Once::new();
+        ONCE.call_once(|| {
+            if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+                tracing::warn!(%error, "huge pages stay in use, so replicas need more memory");
+            }
+        });
+    }
+}
+
 /// Notes the failure of a round. The next round tries again, and lasting causes are reported as problems of the cluster.
 fn passing<T>(task: &str, round: Result<T>) -> Option<T> {
     round.inspect_err(|error| tracing::debug!(task, %error, "a task of the groups has failed")).ok()
@@ -90,7 +111,7 @@ fn passing<T>(task: &str, round: Result<T>) -> Option<T> {
 async fn keep_branches(groups: &Groups) {
     loop {
         groups.hub.keep_branches();
-        sleep(REGULARLY).await;
+        beat::next(REGULARLY).await;
     }
 }
 
@@ -103,7 +124,7 @@ async fn expire(groups: &Groups) {
             Ok(())
         });
         passing("expire", round.await);
-        sleep(REGULARLY).await;
+        beat::next(REGULARLY).await;
     }
 }
 
@@ -111,7 +132,7 @@ async fn expire(groups: &Groups) {
 pub async fn settle(groups: &Groups, group: u32) {
     let mut seen = BTreeMap::new();
     loop {
-        sleep(REGULARLY).await;
+        beat::next(REGULARLY).await;
         if groups.hub.has_unsettled(group) {
             let hub = groups.hub.clone();
             let round = spawn_blocking(move || {
@@ -131,7 +152,7 @@ pub async fn keep_members(groups: &Groups, group: u32) {
             && passing("members", groups.blocking(move |hub| hub.keep_members(group)).await)
                 == Some(true);
         if !has_changed {
-            sleep(if is_changing { OFTEN } else { REGULARLY }).await;
+            beat::next(if is_changing { OFTEN } else { REGULARLY }).await;
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
+use blockdb::cluster::joining::Role;
 use blockdb::cluster::members;
 use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
 use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
@@ -207,7 +208,12 @@ impl Links for Network {
     }
 
     fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
-        self.root.roles()
+        Ok(self
+            .root
+            .roles()?
+            .into_iter()
+            .map(|(node, role)| (node, role != Role::Learner))
+            .collect())
     }
 
     fn facts(&self) -> NodeFacts {

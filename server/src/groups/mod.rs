@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use blockdb::groups::Hub;
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Db, Error, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
@@ -31,6 +31,7 @@ use crate::app::App;
 use crate::attesting::Attesting;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::running::Running;
 use links::Network;
 
 pub use links::Answering;
@@ -44,6 +45,23 @@ pub struct Replica {
     attesting: Arc<Attesting>,
 }
 
+/// The running replicas of a node by group, without that of group 0. Clones share them.
+pub type Replicas = Arc<ArcSwap<ByGroup>>;
+type ByGroup = BTreeMap<u32, Arc<Replica>>;
+
+impl Replica {
+    /// The node in its group.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+}
+
+/// Returns `root`, which is group 0, and the databases of the further `replicas`.
+pub fn databases(root: &Db, replicas: &Replicas) -> Vec<Db> {
+    let replicas = replicas.load();
+    std::iter::once(root).chain(replicas.values().map(|replica| &replica.app.db)).cloned().collect()
+}
+
 /// The groups of a running node.
 #[derive(Debug)]
 pub struct Groups {
@@ -55,7 +73,7 @@ pub struct Groups {
     /// Answers requests for the whole database.
     whole: App,
     config: Arc<ArcSwap<Config>>,
-    replicas: ArcSwap<BTreeMap<u32, Arc<Replica>>>,
+    replicas: Replicas,
     /// Why replicas do not run, by group.
     failures: Mutex<BTreeMap<u32, String>>,
     /// Why moves do not advance, by collection.
@@ -73,12 +91,9 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Groups {
-    /// Starts the replicas that the directory lists for the node `root`, now and later. `app` serves its group 0.
-    pub fn start(
-        root: Arc<Cluster>,
-        app: &App,
-        config: Arc<ArcSwap<Config>>,
-    ) -> Result<Arc<Groups>> {
+    /// Starts the replicas that the directory lists for the node `root`, now and later. `running` serves its group 0.
+    pub fn start(root: Arc<Cluster>, running: &Running) -> Result<Arc<Groups>> {
+        let (app, config) = (&running.app, running.config.clone());
         let slot = Arc::<OnceLock<Weak<Groups>>>::default();
         let links = Arc::new(Network::new(root.clone(), slot.clone()));
         let hub = Hub::new(root.identity().node, app.engine.clone(), root.lead(&root), links);
@@ -88,7 +103,7 @@ impl Groups {
             hub,
             root,
             config,
-            replicas: ArcSwap::default(),
+            replicas: running.replicas.clone(),
             failures: Mutex::default(),
             obstacles: Mutex::default(),
             tokens_at: Mutex::default(),

@@ -16,8 +16,9 @@ use blockdb::{Code, Db, Error, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;
 
-use super::{Groups, Replica, chores, locked};
+use super::{ByGroup, Groups, Replica, chores, locked};
 use crate::attesting::Attesting;
+use crate::beat;
 use crate::cluster::{self, Cluster};
 
 /// Interval at which a replica checks whether it is still wanted and healthy.
@@ -42,8 +43,6 @@ pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
     locked(&life.groups.failures).remove(&group);
 }
 
-type Replicas = BTreeMap<u32, Arc<Replica>>;
-
 struct Life {
     groups: Arc<Groups>,
     group: u32,
@@ -65,7 +64,7 @@ impl Life {
     async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let unwanted = async {
             while self.is_wanted() {
-                sleep(LOOK).await;
+                beat::next(LOOK).await;
             }
         };
         tokio::select! {
@@ -164,7 +163,7 @@ impl Life {
         let attesting = Attesting::new(db.clone(), groups.config.clone());
         let replica =
             Arc::new(Replica { cluster: cluster.clone(), app, attesting: attesting.clone() });
-        let change = |change: &dyn Fn(&mut Replicas)| {
+        let change = |change: &dyn Fn(&mut ByGroup)| {
             groups.replicas.rcu(|replicas| {
                 let mut replicas = BTreeMap::clone(replicas);
                 change(&mut replicas);
@@ -204,6 +203,6 @@ async fn broken(database: &Database, cluster: &Cluster) -> Error {
         {
             return error;
         }
-        sleep(LOOK).await;
+        beat::next(LOOK).await;
     }
 }

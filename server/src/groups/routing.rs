@@ -208,7 +208,8 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
             }
         };
         let request = held.request();
-        let mut response = match Wish::of(&request, false)? {
+        let has_data = app.engine.shard.current().light.is_none();
+        let mut response = match Wish::of(&request, false)?.filter(|_| has_data) {
             Some(wish) => {
                 cluster::read(cluster, protocol, wish.without_session(), request, answer).await
             }

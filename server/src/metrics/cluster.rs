@@ -9,10 +9,11 @@ use prometheus_client::metrics::MetricType;
 
 use super::engine::Page;
 use crate::cluster::Cluster;
+use crate::groups::Replicas;
 
 /// Reads the metrics from the node at each scrape.
 #[derive(Debug)]
-pub struct Figures(pub Arc<Cluster>);
+pub struct Figures(pub Arc<Cluster>, pub Replicas);
 
 impl Collector for Figures {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -48,6 +49,25 @@ impl Collector for Figures {
         let silent =
             nodes().filter_map(|(label, node)| Some((label, node.silent_ms? as f64 / 1e3)));
         let about = "Time since the last answer of a node";
-        page.family("cluster_silent_seconds", about, MetricType::Gauge, silent)
+        page.family("cluster_silent_seconds", about, MetricType::Gauge, silent)?;
+        self.groups(&mut page)
+    }
+}
+
+impl Figures {
+    /// The metrics of each further group of which this node has a running replica.
+    fn groups(&self, page: &mut Page<'_>) -> fmt::Result {
+        let replicas = self.1.load();
+        if replicas.is_empty() {
+            return Ok(());
+        }
+        let numbers: Vec<String> = replicas.keys().map(u32::to_string).collect();
+        let all = || numbers.iter().map(|number| [("group", &**number)]).zip(replicas.values());
+        let leads = all().map(|(label, replica)| (label, f64::from(replica.cluster().leads())));
+        page.family("group_leads", "1 if this node leads the group", MetricType::Gauge, leads)?;
+        let lost =
+            all().map(|(label, replica)| (label, replica.cluster().contact().lost().as_secs_f64()));
+        let about = "Time without contact to a leader of the group";
+        page.family("group_lost_seconds", about, MetricType::Gauge, lost)
     }
 }

@@ -2,6 +2,8 @@
 //! for monitoring systems. So only the largest collections have metrics of their own. The others are summed under a
 //! name that no collection can have.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,15 +11,17 @@ use arc_swap::ArcSwap;
 use blockdb::Db;
 use blockdb::access::Usage;
 use blockdb::database::stats::{CollectionStats, DatabaseStats};
+use blockdb::groups::stats_of_node;
 use blockdb::shard::operations::{EffortStats, Operation};
 use blockdb::shard::state::View;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use crate::access::{Access, Counts};
 use crate::app::App;
 use crate::config::Config;
+use crate::groups::{self, Replicas};
 
 /// The label for the sum of the smaller collections.
 const OTHERS: &str = "(others)";
@@ -26,35 +30,44 @@ const OTHERS: &str = "(others)";
 #[derive(Debug)]
 pub struct Figures {
     db: Db,
+    replicas: Replicas,
     access: Arc<Access>,
     panics: Arc<std::sync::atomic::AtomicU64>,
     config: Arc<ArcSwap<Config>>,
 }
 
 impl Figures {
-    /// Reads from the engine behind `app`.
-    pub fn new(app: &App, config: &Arc<ArcSwap<Config>>) -> Self {
-        let access = app.access.clone();
-        Figures { db: app.db.clone(), access, panics: app.panics.clone(), config: config.clone() }
+    /// Reads from the engine behind `app`, and from the `replicas` of further groups.
+    pub fn new(app: &App, config: &Arc<ArcSwap<Config>>, replicas: &Replicas) -> Self {
+        let (db, access, panics) = (app.db.clone(), app.access.clone(), app.panics.clone());
+        Figures { db, replicas: replicas.clone(), access, panics, config: config.clone() }
     }
 
     /// The statistics of each of the largest collections, and the sum of the others.
-    fn collections(&self) -> Vec<CollectionStats> {
-        let state = self.db.database().shard.snapshot();
-        let live = state.names.values().filter_map(|id| state.collections.get(id));
-        let mut views: Vec<&View> = live.collect();
-        views.sort_by(|a, b| (b.records, &a.descriptor.name).cmp(&(a.records, &b.descriptor.name)));
+    fn collections(&self, databases: &[Db]) -> Vec<CollectionStats> {
+        let states: Vec<_> = databases.iter().map(|db| db.database().shard.snapshot()).collect();
+        // While a collection moves, two replicas can show it for a moment.
+        let mut by_name = BTreeMap::new();
+        for (db, state) in databases.iter().zip(&states) {
+            let live = state
+                .names
+                .iter()
+                .filter_map(|(name, id)| Some((name, (db, state.collections.get(id)?))));
+            by_name.extend(live);
+        }
+        let mut views: Vec<(&Db, &View)> = by_name.into_values().collect();
+        views.sort_by_key(|(_, view)| Reverse(view.records));
         let own = (self.config.load().metrics.collections_max as usize).min(views.len());
         let (largest, others) = views.split_at(own);
         // Skips collections that were dropped in the meantime.
         let mut stats: Vec<CollectionStats> = largest
             .iter()
-            .filter_map(|view| self.db.collection(&view.descriptor.name).stats().ok())
+            .filter_map(|(db, view)| db.collection(&view.descriptor.name).stats().ok())
             .collect();
         if !others.is_empty() {
             stats.push(others.iter().fold(
                 CollectionStats { collection: OTHERS.to_owned(), ..Default::default() },
-                |sum, view| add(sum, view),
+                |sum, (_, view)| add(sum, view),
             ));
         }
         stats
@@ -91,17 +104,18 @@ impl Collector for Figures {
         let panics = self.panics.load(std::sync::atomic::Ordering::Relaxed);
         page.count("panics", "Requests that ended in a panic", panics)?;
         // A closed database has no statistics.
-        let Ok(stats) = self.db.stats() else { return Ok(()) };
+        let databases = groups::databases(&self.db, &self.replicas);
+        let Ok(stats) = stats_of_node(&databases) else { return Ok(()) };
         self.database(&mut page, &stats)?;
+        counters(&mut page, &databases)?;
         self.tenants(&mut page)?;
-        collections(&mut page, &self.collections())
+        collections(&mut page, &self.collections(&databases))
     }
 }
 
 impl Figures {
     fn database(&self, page: &mut Page<'_>, stats: &DatabaseStats) -> fmt::Result {
         page.gauge("collections", "Live collections", stats.collections)?;
-        page.count("entries", "Log entries applied", stats.applied)?;
         page.gauge("log_bytes", "Size of the write-ahead log", stats.log_bytes)?;
         page.gauge("memory_bytes_max", "The memory budget", stats.memory_bytes_max)?;
         page.gauge("cache_bytes", "Bytes in the block cache", stats.cache_bytes)?;
@@ -115,24 +129,7 @@ impl Figures {
         page.gauge("level0_tables_max", about, stats.level0_tables_max)?;
         let about = "Milliseconds by which commit times are ahead of the clock";
         page.difference("times_ahead_ms", about, stats.times_ahead_ms)?;
-        page.effort(["log_syncs", "log_sync"], "synced the log", &stats.log_syncs)?;
-        page.effort(["flushes", "flush"], "flushed memtables", &stats.flushes)?;
-        page.effort(["compactions", "compaction"], "compacted tables", &stats.compactions)?;
-        page.effort(["stalls", "stall"], "stopped writers", &stats.stalls)?;
-        let about = "slowed writers because compaction was late";
-        page.effort(["slowdowns", "slowdown"], about, &stats.slowdowns)?;
-        let transactions = &stats.transactions;
-        page.gauge("transactions_open", "Open transactions", transactions.active)?;
-        let ended = [
-            ("committed", transactions.committed),
-            ("rolled_back", transactions.rolled_back),
-            ("expired", transactions.expired),
-            ("deadlock", transactions.deadlocks),
-            ("failed", transactions.failed),
-        ];
-        let ended = ended.map(|(outcome, count)| ([("outcome", outcome)], count as f64));
-        let about = "Transactions ended";
-        page.family("transactions", about, MetricType::Counter, ended.into_iter())?;
+        page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
         let env = &self.db.database().shard.env;
         if let Ok(Some(free)) = env.host.vfs.free_bytes(&env.dir) {
             page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
@@ -176,6 +173,63 @@ impl Figures {
         }
         Ok(())
     }
+}
+
+/// The counters that each group has for itself. A sum would fall when a replica ends. So they have the label `group` on a node
+/// with several replicas.
+fn counters(page: &mut Page<'_>, databases: &[Db]) -> fmt::Result {
+    let of_group =
+        |db: &Db| Some((db.database().shard.env.group.to_string(), db.database().stats().ok()?));
+    let groups: Vec<(String, DatabaseStats)> = databases.iter().filter_map(of_group).collect();
+    let each = || {
+        groups.iter().map(|(group, stats)| {
+            let label = (databases.len() > 1).then_some(("group", &**group));
+            (Vec::from_iter(label), stats)
+        })
+    };
+    page.counts(
+        "entries",
+        "Log entries applied",
+        each().map(|(labels, stats)| (labels, stats.applied)),
+    )?;
+    type Read = fn(&DatabaseStats) -> &EffortStats;
+    let efforts: [([&str; 2], &str, Read); 5] = [
+        (["log_syncs", "log_sync"], "synced the log", |stats| &stats.log_syncs),
+        (["flushes", "flush"], "flushed memtables", |stats| &stats.flushes),
+        (["compactions", "compaction"], "compacted tables", |stats| &stats.compactions),
+        (["stalls", "stall"], "stopped writers", |stats| &stats.stalls),
+        (["slowdowns", "slowdown"], "slowed writers because compaction was late", |stats| {
+            &stats.slowdowns
+        }),
+    ];
+    for ([names, name], did, read) in efforts {
+        let about = format!("How often the engine {did}");
+        page.counts(names, &about, each().map(|(labels, stats)| (labels, read(stats).count)))?;
+        let seconds = each().map(|(labels, stats)| (labels, read(stats).total_us as f64 / 1e6));
+        page.counts(
+            &format!("{name}_seconds"),
+            &format!("Time in which the engine {did}"),
+            seconds,
+        )?;
+        let bytes = each().map(|(labels, stats)| (labels, read(stats).bytes));
+        page.counts(
+            &format!("{name}_bytes"),
+            &format!("Bytes written when the engine {did}"),
+            bytes,
+        )?;
+    }
+    let ended = each().flat_map(|(labels, DatabaseStats { transactions, .. })| {
+        let outcomes = [
+            ("committed", transactions.committed),
+            ("rolled_back", transactions.rolled_back),
+            ("expired", transactions.expired),
+            ("deadlock", transactions.deadlocks),
+            ("failed", transactions.failed),
+        ];
+        outcomes
+            .map(|(outcome, count)| ([&labels[..], &[("outcome", outcome)]].concat(), count as f64))
+    });
+    page.counts("transactions", "Transactions ended", ended)
 }
 
 fn collections(page: &mut Page<'_>, all: &[CollectionStats]) -> fmt::Result {
@@ -258,23 +312,23 @@ impl Page<'_> {
             .encode_gauge(&(value as f64))
     }
 
-    /// Metrics of recurring work: how often it ran, how long it took, and how much it wrote.
-    fn effort(&mut self, [names, name]: [&str; 2], did: &str, effort: &EffortStats) -> fmt::Result {
-        self.count(names, &format!("How often the engine {did}"), effort.count)?;
-        let seconds = effort.total_us as f64 / 1e6;
-        self.0
-            .encode_descriptor(
-                &format!("{name}_seconds"),
-                &format!("Time in which the engine {did}"),
-                None,
-                MetricType::Counter,
-            )?
-            .encode_counter::<NoLabelSet, _, u64>(&seconds, None)?;
-        self.count(
-            &format!("{name}_bytes"),
-            &format!("Bytes written when the engine {did}"),
-            effort.bytes,
-        )
+    /// A counter whose values may have no labels.
+    fn counts<'a, V: EncodeCounterValue>(
+        &mut self,
+        name: &str,
+        about: &str,
+        values: impl Iterator<Item = (Vec<(&'static str, &'a str)>, V)>,
+    ) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, about, None, MetricType::Counter)?;
+        for (labels, value) in values {
+            match labels.is_empty() {
+                true => metric.encode_counter::<NoLabelSet, _, u64>(&value, None)?,
+                false => metric
+                    .encode_family(&labels)?
+                    .encode_counter::<NoLabelSet, _, u64>(&value, None)?,
+            }
+        }
+        Ok(())
     }
 
     pub fn family<'a, const N: usize>(

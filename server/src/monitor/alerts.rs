@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use blockdb::database::opening::times_apart;
+use blockdb::groups::stats_of_node;
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -255,7 +256,7 @@ impl Figures {
             ..Figures::default()
         };
         // This fails only if the engine is closed, which the checks report.
-        if let Ok(stats) = running.database().stats() {
+        if let Ok(stats) = stats_of_node(&running.databases()) {
             let share = |bytes: u64, bytes_max: u64| bytes as f64 / bytes_max.max(1) as f64;
             figures.memory_share = share(stats.memtable_bytes, tuning.memtable_bytes_max())
                 .max(share(stats.pending_bytes, tuning.pending_bytes_max()));

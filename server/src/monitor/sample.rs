@@ -1,4 +1,5 @@
-//! Verifies the database in samples, so that everything is hashed again regularly.
+//! Verifies the database in samples, so that everything is hashed again regularly. A node of a cluster verifies all its
+//! replicas.
 //!
 //! A sample consists of parts of several collections. The collection that has waited longest comes first, and none gets
 //! more than a quarter of a sample while others wait. A pass over a collection ends with the blocks that existed when it
@@ -6,8 +7,9 @@
 //! also compares tables and indexes with the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;
@@ -73,6 +75,8 @@ pub struct Sampler {
     faults: Vec<Fault>,
     /// The damaged files that the engine has found while it used them.
     damages: Vec<Damage>,
+    /// The replicas of further groups in the last round, by folder.
+    replicas: BTreeMap<PathBuf, Weak<Database>>,
     failure: Option<String>,
     /// The sample that is being verified.
     verifying: Option<JoinHandle<Verified>>,
@@ -89,10 +93,11 @@ impl Sampler {
     pub async fn take(&mut self, running: &Arc<Running>) {
         let mut verifying = self.verifying.take().unwrap_or_else(|| {
             let records_max = u64::from(running.config.load().health.sample_records);
-            let (db, mut turns) = (running.app.db.clone(), std::mem::take(&mut self.turns));
+            let (databases, mut turns) = (running.databases(), std::mem::take(&mut self.turns));
             tokio::task::spawn_blocking(move || {
-                let sample = next(&db, &mut turns, records_max);
-                (sample, turns, oldest_check(db.database()))
+                let sample = next(&databases, &mut turns, records_max);
+                let oldest = databases.iter().filter_map(|db| oldest_check(db.database()));
+                (sample, turns, oldest.max_by_key(|oldest| oldest.age_ms))
             })
         });
         let Ok(verified) = timeout(WITHIN, &mut verifying).await else {
@@ -120,8 +125,18 @@ impl Sampler {
         };
     }
 
-    /// Logs newly damaged and newly repaired files, and keeps the list.
-    pub fn follow(&mut self, damages: Vec<Damage>) {
+    /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas that have
+    /// ended: their files are gone, or are verified again.
+    pub fn follow(&mut self, databases: &[Db]) {
+        let envs = || databases.iter().map(|db| (db.database(), &db.database().shard.env));
+        let replicas =
+            envs().skip(1).map(|(database, env)| (env.dir.clone(), Arc::downgrade(database)));
+        for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
+            if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
+                self.faults.retain(|fault| !fault.file.starts_with(&dir));
+            }
+        }
+        let damages: Vec<Damage> = envs().flat_map(|(_, env)| env.pool.damages().list()).collect();
         for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
             let (file, what) = (damage.file.display(), &damage.what);
             match damage.is_repaired {
@@ -226,32 +241,35 @@ fn wall_ms(database: &Database) -> u64 {
 }
 
 /// Verifies the next parts, about `records_max` records.
-fn next(db: &Db, turns: &mut Turns, records_max: u64) -> Result<Sample> {
-    let now_ms = wall_ms(db.database());
-    let state = db.database().shard.snapshot();
-    turns.retain(|id, _| state.live(*id).is_some());
-    let mut waiting: BTreeSet<(u64, &String, CollectionId)> = BTreeSet::new();
-    for (name, id) in &state.names {
-        let Some(view) = state.collections.get(id) else { continue };
-        let mut pass = view.core.operations.pass.lock();
-        if pass.since_ms == 0 {
-            pass.since_ms = now_ms;
+fn next(databases: &[Db], turns: &mut Turns, records_max: u64) -> Result<Sample> {
+    let states: Vec<_> = databases.iter().map(|db| db.database().shard.snapshot()).collect();
+    turns.retain(|id, _| states.iter().any(|state| state.live(*id).is_some()));
+    // The turn, name and id of each collection, and the position of its database.
+    let mut waiting: BTreeSet<(u64, &String, CollectionId, usize)> = BTreeSet::new();
+    for (at, state) in states.iter().enumerate() {
+        let now_ms = wall_ms(databases[at].database());
+        for (name, id) in &state.names {
+            let Some(view) = state.collections.get(id) else { continue };
+            let mut pass = view.core.operations.pass.lock();
+            if pass.since_ms == 0 {
+                pass.since_ms = now_ms;
+            }
+            waiting.insert((turns.get(id).copied().unwrap_or(0), name, *id, at));
         }
-        waiting.insert((turns.get(id).copied().unwrap_or(0), name, *id));
     }
     let mut turn = turns.values().max().copied().unwrap_or(0);
     let mut sample = Sample::default();
     let mut left = records_max;
     while left > 0
-        && let Some((_, name, id)) = waiting.pop_first()
+        && let Some((_, name, id, at)) = waiting.pop_first()
     {
         let share = if waiting.is_empty() { left } else { (records_max / SHARES).clamp(1, left) };
-        let part = verify_part(db, name, id, share)?;
+        let part = verify_part(&databases[at], name, id, share)?;
         left = left.saturating_sub(part.records.max(records_max / PARTS_MAX).max(1));
         turn += 1;
         turns.insert(id, turn);
         if !part.ends_pass {
-            waiting.insert((turn, name, id));
+            waiting.insert((turn, name, id, at));
         }
         sample.collection.clone_from(name);
         sample.records += part.records;
@@ -283,7 +301,11 @@ impl Part {
 fn verify_part(db: &Db, name: &str, id: CollectionId, records_max: u64) -> Result<Part> {
     let database = db.database();
     let mut part = Part { ends_pass: true, ..Part::default() };
-    let core = || database.shard.snapshot().live(id).map(|view| view.core.clone());
+    let core = || {
+        // A replica is closed and deleted when it moves to another node.
+        database.check_open().ok()?;
+        database.shard.snapshot().live(id).map(|view| view.core.clone())
+    };
     let Some(of_collection) = core() else { return Ok(part) };
     let blocks = || of_collection.ledger.position().blocks;
     let mut pass = *of_collection.operations.pass.lock();
@@ -346,6 +368,8 @@ fn verified(
 
 #[cfg(test)]
 mod tests {
+    use std::slice::from_ref;
+
     use blockdb::{Collection, Durability, Options, doc};
 
     use super::*;
@@ -386,7 +410,7 @@ mod tests {
             if is_over == [true; 2] {
                 break;
             }
-            next(&db, &mut turns, 40).unwrap();
+            next(from_ref(&db), &mut turns, 40).unwrap();
             for (is_over, collection) in is_over.iter_mut().zip([&busy, &quiet]) {
                 *is_over |= pass(collection, &db).end_block == 0;
             }
@@ -403,7 +427,7 @@ mod tests {
         let events = create(&db, "events", 50);
         let mut turns = Turns::new();
         while pass(&events, &db).next_block == 0 {
-            next(&db, &mut turns, 10).unwrap();
+            next(from_ref(&db), &mut turns, 10).unwrap();
         }
         let before = pass(&events, &db);
         db.close().unwrap();
@@ -427,11 +451,11 @@ mod tests {
         let events = create(&db, "events", 3);
         let mut turns = Turns::new();
         while pass(&events, &db).next_block < 2 {
-            next(&db, &mut turns, 1).unwrap();
+            next(from_ref(&db), &mut turns, 1).unwrap();
         }
         db.drop_collection("events", false).unwrap();
         create(&db, "events", 1);
-        let sample = next(&db, &mut turns, 1000).unwrap();
+        let sample = next(from_ref(&db), &mut turns, 1000).unwrap();
         assert!(sample.faults.is_empty(), "block 2 does not exist in the new collection");
         assert_eq!(pass(&events, &db).end_block, 0);
     }

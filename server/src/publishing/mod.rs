@@ -54,7 +54,10 @@ pub async fn run(group: Arc<Attesting>) {
     let mut settings = PublishSettings::default();
     let (mut place, mut sent, mut began) = (None, Sent::new(), None::<Instant>);
     loop {
-        sleep(LOOK.min(ms(settings.interval_ms))).await;
+        match place {
+            Some(_) => sleep(LOOK.min(ms(settings.interval_ms))).await,
+            None => crate::beat::next(LOOK).await,
+        }
         let now = group.config.load().publish.clone();
         if now != settings {
             place = open(&now).unwrap_or_else(|error| {

@@ -22,7 +22,7 @@ use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::attesting::Attesting;
 use crate::config::{Config, TimestampSettings, read_file};
@@ -153,7 +153,7 @@ pub async fn run(group: Arc<Attesting>) {
     let mut settings = TimestampSettings::default();
     let (mut asked, mut stamped) = (None, HashMap::new());
     loop {
-        sleep(LOOK).await;
+        crate::beat::next(LOOK).await;
         let config = group.config.load_full();
         if config.timestamp != settings {
             settings = config.timestamp.clone();

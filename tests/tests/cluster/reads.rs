@@ -15,10 +15,14 @@ impl World {
         self.shown = self.shown.max(newest.unwrap_or(0));
     }
 
-    /// Asks `node` for the newest entry, as a linearizable read does.
-    fn latest(&self, node: NodeId) -> Option<Result<u64>> {
+    /// Asks `node` for the newest entry, as a linearizable read on the node `reader` does.
+    fn latest(&self, node: NodeId, reader: NodeId) -> Option<Result<u64>> {
         let rounds = self.seats[&node].running.as_ref()?.rounds.clone();
-        Some(self.runtime.handle().wait(async move { rounds.latest().await }))
+        let started = self.network.weather().started.get(&reader).cloned();
+        let asks = reader != node && self.seats[&reader].running.is_some();
+        let support =
+            started.filter(|_| asks).and_then(|(log, probation)| probation.support(reader, &log));
+        Some(self.runtime.handle().wait(async move { rounds.latest(support).await }))
     }
 
     /// Reads from a node that evaluates writes. It may have lost the lead without knowing it.
@@ -30,7 +34,8 @@ impl World {
         let node = leaders[self.dice.below(leaders.len() as u64) as usize];
         self.note_shown();
         let shown = self.shown;
-        match self.latest(node) {
+        let reader = NODES[self.dice.below(NODES.len() as u64) as usize];
+        match self.latest(node, reader) {
             Some(Ok(newest)) if newest < shown => Err(format!(
                 "node {node} answers a read as of entry {newest}, but entry {shown} was visible before"
             )),
@@ -57,7 +62,7 @@ impl World {
             self.pass(10)?;
         }
         let old = self.newest_leader().ok_or("the leader is gone")?;
-        match self.latest(old) {
+        match self.latest(old, old) {
             Some(Ok(_)) => {}
             refused => return Err(format!("the leader answers no reads: {refused:?}")),
         }
@@ -74,7 +79,8 @@ impl World {
         }
         self.note_shown();
         self.heal();
-        match self.latest(old) {
+        let reader = NODES[self.dice.below(NODES.len() as u64) as usize];
+        match self.latest(old, reader) {
             Some(Err(error)) if is_of_group(&error) => Ok(true),
             answered => Err(format!("the old leader answers {answered:?}, after {}", self.shown)),
         }

@@ -2,9 +2,11 @@
 
 mod access;
 mod isolation;
+mod light;
 mod moving;
 mod nodes;
 mod scenarios;
+mod watching;
 mod whole;
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! The client side of the connections between nodes. Implements openraft's network.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,93 +13,38 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use parking_lot::Mutex;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity as TlsIdentity};
+use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use super::convert::{self, Recipient};
+use super::lines::{Lines, NodeCertificate};
+use super::questions::Asking;
 use super::sending::Sending;
 use crate::cluster::types::{Member, NodeId, TypeConfig, Vote};
+use crate::collection::CollectionId;
 use crate::error::{Error, Result};
-use crate::limits::MESSAGE_BYTES_MAX;
 use crate::shard::member::Identity;
-
-/// Time limit for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(1);
-/// A connection that does not answer a ping within this time is closed.
-const ALIVE: Duration = Duration::from_secs(2);
 
 /// Time for sending and storing each MiB of entries, in addition to the time for an answer. An entry that does not arrive
 /// in time would be sent again and again, and the group could not commit anything after it.
 const EACH_MIB: Duration = Duration::from_secs(1);
 
-/// The DNS name in the certificates of all nodes. It proves that a node belongs to the cluster, whatever its address
-/// is. Certificates of clients do not contain it.
-pub const NODE_NAME: &str = "node.blockdb";
-
-/// The certificate with which a node identifies itself to other nodes. All parts are in PEM format.
-#[derive(Clone)]
-pub struct NodeCertificate {
-    /// Certificate of the authority that signs the certificates of nodes.
-    pub authority: Vec<u8>,
-    /// Certificate of this node.
-    pub certificate: Vec<u8>,
-    /// Private key of this node.
-    pub key: Vec<u8>,
-}
-
-impl fmt::Debug for NodeCertificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeCertificate").finish_non_exhaustive()
-    }
-}
-
-/// Creates a client for the node at `address`. It connects with the first call. The connection uses TLS if there is a
-/// `certificate`.
-pub fn line(address: &str, certificate: Option<&NodeCertificate>) -> Result<PeerClient<Channel>> {
-    let client = PeerClient::new(channel(address, certificate)?);
-    Ok(client
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX))
-}
-
-/// Creates the connection of such a client.
-pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<Channel> {
-    let scheme = if certificate.is_some() { "https" } else { "http" };
-    let invalid = |error: tonic::transport::Error| {
-        Error::invalid(format!("invalid node address {address:?}: {error}"))
-    };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(invalid)?;
-    if let Some(NodeCertificate { authority, certificate, key }) = certificate {
-        let tls = ClientTlsConfig::new()
-            .domain_name(NODE_NAME)
-            .ca_certificate(Certificate::from_pem(authority))
-            .identity(TlsIdentity::from_pem(certificate, key));
-        endpoint = endpoint.tls_config(tls).map_err(invalid)?;
-    }
-    let endpoint = endpoint
-        .connect_timeout(CONNECT)
-        .http2_keep_alive_interval(ALIVE / 2)
-        .keep_alive_timeout(ALIVE)
-        .tcp_nodelay(true);
-    Ok(endpoint.connect_lazy())
-}
-
 /// Creates the connections to other nodes.
+#[derive(Clone)]
 pub struct Peers {
     own: Recipient,
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
-    votes: VoteLines,
+    /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in a slow
+    /// network, an answer over it would come too late.
+    votes: Lines,
+    /// Whether all other short messages use these connections too.
+    is_sharing: bool,
 }
-
-/// The connections for votes, with their addresses. They stay open between elections. A new connection needs several round
-/// trips, and in a slow network, an answer over it would come too late.
-type VoteLines = Arc<Mutex<BTreeMap<NodeId, (String, Line)>>>;
 
 impl Peers {
     /// Creates the network for the node `own`. New connections use the newest `certificate`.
     pub fn new(own: Identity, certificate: Arc<ArcSwapOption<NodeCertificate>>) -> Self {
-        Peers { own: own.into(), certificate, votes: VoteLines::default() }
+        Peers { own: own.into(), certificate, votes: Lines::default(), is_sharing: false }
     }
 
     /// Sends all messages to the group with this number.
@@ -110,17 +53,24 @@ impl Peers {
         self
     }
 
-    /// Creates a connection to the node `target`.
+    /// Sends everything except log entries over `lines`. If the groups of a node share them, their heartbeats share system
+    /// calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
+    pub fn sharing(self, lines: Lines) -> Self {
+        Peers { votes: lines, is_sharing: true, ..self }
+    }
+
+    /// Creates a connection to the node `target` for short messages.
     pub fn peer(&self, target: NodeId, member: &Member) -> Peer {
         let node = Identity { node: target, ..self.own.node };
-        let address = member.peer_address().to_owned();
         Peer {
             to: Recipient { node, ..self.own },
-            address,
+            address: member.peer_address().to_owned(),
             certificate: self.certificate.clone(),
-            line: Mutex::default(),
+            line: if self.is_sharing { self.votes.clone() } else { Lines::default() },
             votes: self.votes.clone(),
             sending: Sending::default(),
+            asking: Asking::default(),
+            only: None,
         }
     }
 }
@@ -129,6 +79,10 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Peer {
+        Peer { line: Lines::default(), ..self.peer(target, member) }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> Peer {
         self.peer(target, member)
     }
 }
@@ -137,23 +91,13 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 pub struct Peer {
     to: Recipient,
     address: String,
-    certificate: Arc<ArcSwapOption<NodeCertificate>>,
-    line: Mutex<Option<Line>>,
-    votes: VoteLines,
+    pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
+    line: Lines,
+    votes: Lines,
     sending: Sending,
-}
-
-/// A certificate in use.
-pub(super) type Certificates = Option<Arc<NodeCertificate>>;
-/// A client or a call, and the certificate that it uses.
-pub(super) type Used<T> = (Certificates, T);
-type Line = Used<PeerClient<Channel>>;
-
-pub(super) fn is_same(used: &Certificates, newest: &Certificates) -> bool {
-    match (used, newest) {
-        (Some(used), Some(newest)) => Arc::ptr_eq(used, newest),
-        (used, newest) => used.is_none() && newest.is_none(),
-    }
+    pub(super) asking: Asking,
+    /// The only collection that the node stores, if its last answer has named one.
+    only: Option<CollectionId>,
 }
 
 fn unreachable(what: impl ToString) -> Unreachable<TypeConfig> {
@@ -175,29 +119,11 @@ impl Peer {
     }
 
     pub(super) fn line(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        let newest = self.certificate.load_full();
-        let mut line = self.line.lock();
-        if let Some((_, client)) = line.as_ref().filter(|(used, _)| is_same(used, &newest)) {
-            return Ok(client.clone());
-        }
-        let client = self::line(&self.address, newest.as_deref()).map_err(unreachable)?;
-        *line = Some((newest, client.clone()));
-        Ok(client)
+        self.line.to(&self.address, self.certificate.load_full()).map_err(unreachable)
     }
 
-    /// Returns the connection for votes. All connections of this process to the same node share it.
     fn vote_line(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        let newest = self.certificate.load_full();
-        let mut lines = self.votes.lock();
-        if let Some((address, (used, client))) = lines.get(&self.to.node.node)
-            && *address == self.address
-            && is_same(used, &newest)
-        {
-            return Ok(client.clone());
-        }
-        let client = self::line(&self.address, newest.as_deref()).map_err(unreachable)?;
-        lines.insert(self.to.node.node, (self.address.clone(), (newest, client.clone())));
-        Ok(client)
+        self.votes.to(&self.address, self.certificate.load_full()).map_err(unreachable)
     }
 
     async fn ask_vote(
@@ -221,12 +147,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let asked = convert::append(self.to, &request).map_err(|error| failed(&error))?;
+        let mut asked = convert::append(self.to, &request).map_err(|error| failed(&error))?;
+        if let Some(only) = self.only.take() {
+            asked = convert::reduced(asked, only).map_err(|error| failed(&error))?;
+        }
         let bytes: usize = asked.entries.iter().map(|entry| entry.payload.len()).sum();
         let within = option.hard_ttl() + EACH_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let (line, certificate) = (self.line()?, self.certificate.load_full());
         let answer = self.sending.send(line, certificate, asked, within).await;
         let answer = answer.map_err(|status| refused(&status))?;
+        self.only = <[u8; 16]>::try_from(&answer.only[..]).ok().map(CollectionId);
         convert::read_appended(&answer).map_err(|error| failed(&error))
     }
 

@@ -9,7 +9,10 @@ use super::super::consensus::GROUP;
 use super::super::encoding::{decode_payload, encode_payload};
 use super::super::missing::MissingEntries;
 use super::super::types::{Entry, LogId, TypeConfig, Vote};
+use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::shard::agreed::ENTRY_HEAD;
+use crate::shard::light;
 use crate::shard::member::Identity;
 
 /// The recipient of a message: a node, and the number of one of its groups.
@@ -76,7 +79,19 @@ pub fn append(
         previous: request.prev_log_id.as_ref().map(log_id),
         entries,
         committed: request.leader_commit.as_ref().map(log_id),
+        is_reduced: false,
     })
+}
+
+/// Returns the request for a light node, which stores only the collection `only`.
+pub fn reduced(
+    mut request: wire::AppendRequest,
+    only: CollectionId,
+) -> Result<wire::AppendRequest> {
+    for entry in request.entries.iter_mut().filter(|entry| entry.payload.starts_with(&ENTRY_HEAD)) {
+        entry.payload = light::reduce(&entry.payload, only)?;
+    }
+    Ok(wire::AppendRequest { is_reduced: true, ..request })
 }
 
 fn entry(entry: &Entry) -> Result<wire::Entry> {
@@ -112,7 +127,7 @@ pub fn appended(answer: &AppendEntriesResponse<TypeConfig>) -> wire::AppendRespo
             (Outcome::HigherVote, None, Some(vote(higher)))
         }
     };
-    wire::AppendResponse { outcome: outcome.into(), last, vote: higher }
+    wire::AppendResponse { outcome: outcome.into(), last, vote: higher, only: Default::default() }
 }
 
 pub fn read_appended(answer: &wire::AppendResponse) -> Result<AppendEntriesResponse<TypeConfig>> {

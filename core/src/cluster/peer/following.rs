@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use blockdb_proto::cluster as wire;
-use tonic::{Status, Streaming};
+use openraft::raft::AppendEntriesResponse;
+use tonic::Status;
 
 use super::convert::{self, Recipient};
 use super::service::{ON_PROBATION, check, malformed, status};
@@ -11,23 +12,24 @@ use crate::cluster::confirming;
 use crate::cluster::consensus::Node;
 use crate::cluster::group_log::GroupLog;
 use crate::cluster::returning::Probation;
+use crate::cluster::ticks::Heard;
 use crate::cluster::types::{NodeId, TypeConfig};
+use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::error::Error;
 use crate::shard::member::Identity;
 
-/// Appends entries to the log of this node. Clones refer to the same node.
-#[derive(Clone)]
+/// Appends entries to the log of this node.
 pub(super) struct Follower {
     own: Identity,
     node: Node<TypeConfig>,
     probation: Arc<Probation>,
     log: GroupLog,
     database: Arc<Database>,
+    /// The only collection that this node stores, if it is a light one.
+    only: Option<CollectionId>,
+    pub heard: Heard,
 }
-
-/// A call of `AppendEach`, which sends one request after the other.
-pub(super) type Call = (Follower, Streaming<wire::AppendRequest>);
 
 impl Follower {
     pub fn new(
@@ -36,16 +38,37 @@ impl Follower {
         (log, probation): (GroupLog, Arc<Probation>),
         database: Arc<Database>,
     ) -> Self {
-        Follower { own, node, probation, log, database }
+        let only =
+            database.shard.current().light.is_some().then_some(database.shard.env.database_id);
+        Follower { own, node, probation, log, database, only, heard: Heard::default() }
     }
 
     /// Appends the entries of a request.
     pub async fn append(
         &self,
-        request: &wire::AppendRequest,
+        request: wire::AppendRequest,
     ) -> Result<wire::AppendResponse, Status> {
         let own = Recipient { node: self.own, group: self.log.group() };
         check(own, request.target.as_ref())?;
+        match (self.only, request.is_reduced) {
+            (None, false) => self.store(&request).await,
+            (None, true) => {
+                Err(Status::failed_precondition("this node needs complete log entries"))
+            }
+            (Some(only), is_reduced) => {
+                // The leader sends complete entries until it has an answer. Their documents must not reach the disk.
+                let request = if is_reduced {
+                    request
+                } else {
+                    convert::reduced(request, only).map_err(malformed)?
+                };
+                let only = only.0.to_vec().into();
+                Ok(wire::AppendResponse { only, ..self.store(&request).await? })
+            }
+        }
+    }
+
+    async fn store(&self, request: &wire::AppendRequest) -> Result<wire::AppendResponse, Status> {
         let read = convert::read_append(request).map_err(malformed)?;
         if self.probation.fails(&read.vote, &self.node, &self.log) {
             return Err(self.stop(read.vote.leader_id.voted_for));
@@ -58,6 +81,9 @@ impl Follower {
             return Ok(convert::appended(&answer));
         }
         let answer = self.node.append_entries(read).await.map_err(status)?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.heard.note();
+        }
         Ok(convert::appended(&answer))
     }
 
@@ -72,14 +98,5 @@ impl Follower {
         ));
         env.poison(&error);
         Status::unavailable(error.detail())
-    }
-
-    /// Appends the entries of the next request of a call. Returns `None` if the leader has ended the call.
-    pub async fn next(
-        (follower, mut requests): Call,
-    ) -> Result<Option<(wire::AppendResponse, Call)>, Status> {
-        let Some(request) = requests.message().await? else { return Ok(None) };
-        let response = follower.append(&request).await?;
-        Ok(Some((response, (follower, requests))))
     }
 }

@@ -1,10 +1,11 @@
 //! Connections between the nodes of a cluster: gRPC on a separate port, so that client load cannot delay heartbeats. The
 //! protocol is `proto/blockdb/cluster/v1/cluster.proto`.
 
-mod appending;
 mod client;
 mod convert;
+mod dialogue;
 mod following;
+mod lines;
 mod notes;
 mod questions;
 mod recalling;
@@ -12,8 +13,9 @@ mod sending;
 mod service;
 mod services;
 
-pub use client::{NODE_NAME, NodeCertificate, Peer, Peers, channel, line};
+pub use client::{Peer, Peers};
 pub use convert::{Recipient, target as identity_target};
+pub use lines::{Lines, NODE_NAME, NodeCertificate, channel, line};
 pub use notes::Notes;
 pub use recalling::read_known;
 pub use service::{ENCRYPTED, PeerService, Wanted};

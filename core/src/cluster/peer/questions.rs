@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use blockdb_proto::cluster as wire;
 use blockdb_proto::cluster::peer_client::PeerClient;
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::client::Peer;
 use super::convert;
+use super::dialogue::{Open, exchange};
+use crate::cluster::rounds::Support;
 use crate::collection::CollectionId;
 use crate::database::leader::CommonEnd;
 use crate::document::Document;
@@ -22,6 +25,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 fn failed(what: impl Into<String>) -> Error {
     Error::new(Code::Unavailable, what)
+}
+
+/// The questions to a leader for its newest entry.
+#[derive(Default)]
+pub(super) struct Asking {
+    open: Open<wire::LatestRequest, wire::LatestResponse>,
+    /// Whether the leader runs an earlier version, which needs a call for each question.
+    is_unknown: bool,
 }
 
 impl Peer {
@@ -43,8 +54,32 @@ impl Peer {
     }
 
     /// Asks this node for the newest entry that it has applied. The node must be the leader.
-    pub async fn latest(&self) -> Result<u64> {
-        let question = wire::LatestRequest { target: self.target() };
+    pub async fn latest(&mut self, support: Option<Support>) -> Result<u64> {
+        let support = support.map(|Support { node, term }| wire::Support { node, term });
+        let question = wire::LatestRequest { target: self.target(), support };
+        if !self.asking.is_unknown {
+            let mut line = self.line().map_err(|error| failed(error.to_string()))?;
+            let begin = move |questions| async move { line.latest_each(questions).await };
+            // If the caller is cancelled, the call ends. So an answer never belongs to an earlier question.
+            let asked = exchange(
+                self.asking.open.take(),
+                self.certificate.load_full(),
+                question.clone(),
+                begin,
+            );
+            let (open, answer) = timeout(LATEST_WITHIN, asked)
+                .await
+                .map_err(|_| failed("the leader has not answered in time"))?;
+            self.asking.open = open;
+            match answer {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    self.asking.is_unknown = true
+                }
+                answer => {
+                    return answer.map(|it| it.applied).map_err(|status| failed(status.message()));
+                }
+            }
+        }
         let latest = self.ask(question, LATEST_WITHIN, async |mut line, it| line.latest(it).await);
         Ok(latest.await?.applied)
     }

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::appending::Appending;
-use super::client::{Certificates, Used, is_same};
+use super::dialogue::{self, exchange};
+use super::lines::Certificates;
 
 type Answer = Result<wire::AppendResponse, Status>;
 
@@ -28,7 +28,7 @@ pub(super) struct Sending {
     running: Mutex<Option<Running>>,
 }
 
-type Open = Option<Used<Appending>>;
+type Open = dialogue::Open<wire::AppendRequest, wire::AppendResponse>;
 type Running = Pin<Box<dyn Future<Output = (Open, Answer)> + Send>>;
 
 impl Sending {
@@ -36,14 +36,15 @@ impl Sending {
     /// uses `certificates`.
     pub async fn send(
         &mut self,
-        line: PeerClient<Channel>,
+        mut line: PeerClient<Channel>,
         certificates: Certificates,
         request: wire::AppendRequest,
         within: Duration,
     ) -> Answer {
         let answer = timeout(within, async {
             self.finish().await;
-            let running = exchange(self.open.take(), line, certificates, request);
+            let begin = move |requests| async move { line.append_each(requests).await };
+            let running = exchange(self.open.take(), certificates, request, begin);
             *self.running.get_mut() = Some(Box::pin(running));
             self.finish().await.unwrap_or_else(|| Err(Status::internal("the request is gone")))
         });
@@ -64,25 +65,5 @@ impl Sending {
         *running = None;
         self.open = open;
         Some(answer)
-    }
-}
-
-/// Sends a request in the open call, or in a new one. Returns the call if it can be used again.
-async fn exchange(
-    open: Open,
-    line: PeerClient<Channel>,
-    certificates: Certificates,
-    request: wire::AppendRequest,
-) -> (Open, Answer) {
-    // The call has ended if the other node has restarted since the last request. The request is then sent again in
-    // a new call. It has no further effect if it arrives twice.
-    if let Some((_, mut appending)) = open.filter(|(used, _)| is_same(used, &certificates))
-        && let Ok(response) = appending.exchange(request.clone()).await
-    {
-        return (Some((certificates, appending)), Ok(response));
-    }
-    match Appending::begin(line, request).await {
-        Ok((appending, response)) => (Some((certificates, appending)), Ok(response)),
-        Err(status) => (None, Err(status)),
     }
 }

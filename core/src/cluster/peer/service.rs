@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb_proto::cluster as wire;
-use blockdb_proto::cluster::peer_server::Peer;
-use futures_util::stream;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use super::convert::{self, Recipient};
 use super::following::Follower;
@@ -26,7 +24,8 @@ use crate::cluster::joining;
 use crate::cluster::members;
 use crate::cluster::missing::MissingEntries;
 use crate::cluster::returning::Probation;
-use crate::cluster::rounds::Rounds;
+use crate::cluster::rounds::{Rounds, Support};
+use crate::cluster::ticks::Heard;
 use crate::cluster::types::TypeConfig;
 use crate::database::Database;
 use crate::disk::encryption::is_encrypted_folder;
@@ -61,7 +60,7 @@ pub struct PeerService {
     rounds: Arc<Rounds>,
     database: Arc<Database>,
     log: GroupLog,
-    pub(super) follower: Follower,
+    follower: Follower,
     probation: Arc<Probation>,
     wanted: mpsc::Sender<Wanted>,
     prefers_lead: bool,
@@ -116,6 +115,11 @@ impl PeerService {
     pub fn with_notes(mut self, notes: Arc<Notes>) -> Self {
         self.notes = notes;
         self
+    }
+
+    /// Reports the messages of leaders that this service passes to Raft.
+    pub fn heard(&self) -> Heard {
+        self.follower.heard.clone()
     }
 
     /// Runs `act` on a thread that may block.
@@ -179,25 +183,22 @@ pub(super) fn malformed(error: Error) -> Status {
 
 pub(super) type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
-impl Peer for PeerService {
-    async fn append(&self, request: Request<wire::AppendRequest>) -> Answer<wire::AppendResponse> {
-        self.follower.append(&request.into_inner()).await.map(Response::new)
-    }
+/// The responses of a call that stays open.
+pub(super) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-    type AppendEachStream =
-        Pin<Box<dyn Stream<Item = Result<wire::AppendResponse, Status>> + Send>>;
-
-    async fn append_each(
+/// The calls of the protocol. `services.rs` passes them on.
+impl PeerService {
+    pub(super) async fn append(
         &self,
-        requests: Request<Streaming<wire::AppendRequest>>,
-    ) -> Answer<Self::AppendEachStream> {
-        let call = (self.follower.clone(), requests.into_inner());
-        let responses = stream::try_unfold(call, Follower::next);
-        Ok(Response::new(Box::pin(responses)))
+        request: Request<wire::AppendRequest>,
+    ) -> Answer<wire::AppendResponse> {
+        self.follower.append(request.into_inner()).await.map(Response::new)
     }
 
-    async fn vote(&self, request: Request<wire::VoteRequest>) -> Answer<wire::VoteResponse> {
+    pub(super) async fn vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Answer<wire::VoteResponse> {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
         let read = convert::read_ask_vote(&request).map_err(malformed)?;
@@ -214,7 +215,10 @@ impl Peer for PeerService {
         Ok(Response::new(convert::voted(&answer.map_err(status)?)))
     }
 
-    async fn take_lead(&self, request: Request<wire::TakeLeadRequest>) -> Answer<wire::Empty> {
+    pub(super) async fn take_lead(
+        &self,
+        request: Request<wire::TakeLeadRequest>,
+    ) -> Answer<wire::Empty> {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
         let read = convert::read_take_lead(&request).map_err(malformed)?;
@@ -230,14 +234,19 @@ impl Peer for PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
-    async fn latest(&self, request: Request<wire::LatestRequest>) -> Answer<wire::LatestResponse> {
-        self.check(request.into_inner().target.as_ref())?;
+    pub(super) async fn latest(
+        &self,
+        request: Request<wire::LatestRequest>,
+    ) -> Answer<wire::LatestResponse> {
+        let wire::LatestRequest { target, support } = request.into_inner();
+        self.check(target.as_ref())?;
+        let support = support.map(|wire::Support { node, term }| Support { node, term });
         self.rounds.announce().await;
-        let applied = self.rounds.latest().await.map_err(status)?;
+        let applied = self.rounds.latest(support).await.map_err(status)?;
         Ok(Response::new(wire::LatestResponse { applied }))
     }
 
-    async fn note(&self, request: Request<wire::NoteRequest>) -> Answer<wire::Empty> {
+    pub(super) async fn note(&self, request: Request<wire::NoteRequest>) -> Answer<wire::Empty> {
         let wire::NoteRequest { target, event, user } = request.into_inner();
         self.check(target.as_ref())?;
         let event = Document::from_canonical(event).map_err(malformed)?;
@@ -245,7 +254,7 @@ impl Peer for PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
-    async fn end_blocks(
+    pub(super) async fn end_blocks(
         &self,
         request: Request<wire::EndBlocksRequest>,
     ) -> Answer<wire::EndBlocksResponse> {
@@ -260,7 +269,7 @@ impl Peer for PeerService {
         Ok(Response::new(wire::EndBlocksResponse { applied, time_us, ends }))
     }
 
-    async fn sign_logs(
+    pub(super) async fn sign_logs(
         &self,
         request: Request<wire::SignLogsRequest>,
     ) -> Answer<wire::SignLogsResponse> {
@@ -269,7 +278,7 @@ impl Peer for PeerService {
         Ok(Response::new(wire::SignLogsResponse { applied }))
     }
 
-    async fn compare(
+    pub(super) async fn compare(
         &self,
         request: Request<wire::CompareRequest>,
     ) -> Answer<wire::CompareResponse> {
@@ -285,7 +294,10 @@ impl Peer for PeerService {
         Ok(Response::new(wire::CompareResponse { differing, report: Some(report) }))
     }
 
-    async fn want_lead(&self, request: Request<wire::WantLeadRequest>) -> Answer<wire::Empty> {
+    pub(super) async fn want_lead(
+        &self,
+        request: Request<wire::WantLeadRequest>,
+    ) -> Answer<wire::Empty> {
         let wire::WantLeadRequest { target, node } = request.into_inner();
         self.check(target.as_ref())?;
         if self.prefers_lead {
@@ -295,7 +307,10 @@ impl Peer for PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
-    async fn copy_needed(&self, request: Request<wire::CopyNeededRequest>) -> Answer<wire::Empty> {
+    pub(super) async fn copy_needed(
+        &self,
+        request: Request<wire::CopyNeededRequest>,
+    ) -> Answer<wire::Empty> {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
         let missing = convert::read_copy_needed(&request).map_err(malformed)?;
@@ -308,7 +323,10 @@ impl Peer for PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
-    async fn recall(&self, request: Request<wire::RecallRequest>) -> Answer<wire::RecallResponse> {
+    pub(super) async fn recall(
+        &self,
+        request: Request<wire::RecallRequest>,
+    ) -> Answer<wire::RecallResponse> {
         let database = self.database.clone();
         // This waits while a large entry is applied.
         let own = tokio::task::spawn_blocking(move || database.shard.applied_member());
@@ -316,7 +334,10 @@ impl Peer for PeerService {
         recall(&request.into_inner(), &self.node, &self.log, &own).map(Response::new)
     }
 
-    async fn join(&self, request: Request<wire::JoinRequest>) -> Answer<wire::JoinResponse> {
+    pub(super) async fn join(
+        &self,
+        request: Request<wire::JoinRequest>,
+    ) -> Answer<wire::JoinResponse> {
         let request = request.into_inner();
         let _joining = self.joining.lock().await;
         let joined = joining::join(&self.node, &self.database, self.identity, &request).await;
@@ -331,9 +352,10 @@ impl Peer for PeerService {
         Ok(answer)
     }
 
-    type CopyStream = Pin<Box<dyn Stream<Item = Result<wire::CopyPiece, Status>> + Send>>;
-
-    async fn copy(&self, request: Request<wire::CopyRequest>) -> Answer<Self::CopyStream> {
+    pub(super) async fn copy(
+        &self,
+        request: Request<wire::CopyRequest>,
+    ) -> Answer<Responses<wire::CopyPiece>> {
         let target = request.into_inner().target.unwrap_or_default();
         if target.cluster != convert::target(self.identity).cluster {
             return Err(other_cluster());

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use blockdb_proto::cluster as wire;
 use blockdb_proto::cluster::peer_server::Peer;
-use futures_util::stream;
+use futures_util::TryStreamExt;
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::service::{Answer, PeerService, no_replica};
+use super::service::{Answer, PeerService, Responses, no_replica};
 
 /// The services of all replicas on a node. Clones share them.
 #[derive(Clone, Default)]
@@ -32,22 +32,31 @@ impl Services {
     }
 }
 
-/// Implements the calls whose request names the group in the given field.
+/// Implements the calls whose request names the group in the given field. The calls under `each` stay open, and
+/// repeat one of the others.
 macro_rules! by_group {
-    ($($call:ident($request:ident.$field:ident) -> $answer:ty;)*) => {
+    (
+        once { $($call:ident($request:ident.$field:ident) -> $answer:ty;)* }
+        each { $($each:ident($asked:ident) -> $stream:ident<$response:ident> by $one:ident;)* }
+    ) => {
         #[tonic::async_trait]
         impl Peer for Services {
-            type AppendEachStream = <PeerService as Peer>::AppendEachStream;
-            type CopyStream = <PeerService as Peer>::CopyStream;
+            type CopyStream = Responses<wire::CopyPiece>;
+            $(type $stream = Responses<wire::$response>;)*
 
             $(async fn $call(&self, request: Request<wire::$request>) -> Answer<$answer> {
                 self.of(request.get_ref().$field.as_ref())?.$call(request).await
             })*
 
-            async fn append_each(&self, requests: Request<Streaming<wire::AppendRequest>>) -> Answer<Self::AppendEachStream> {
-                let call = (self.clone(), requests.into_inner());
-                Ok(Response::new(Box::pin(stream::try_unfold(call, append_next))))
-            }
+            $(async fn $each(&self, requests: Request<Streaming<wire::$asked>>) -> Answer<Self::$stream> {
+                let services = self.clone();
+                let responses = requests.into_inner().and_then(move |request| {
+                    // The replica is looked up each time, because it may have been stopped or replaced.
+                    let service = services.of(request.target.as_ref());
+                    async move { Ok(service?.$one(Request::new(request)).await?.into_inner()) }
+                });
+                Ok(Response::new(Box::pin(responses)))
+            })*
 
             async fn join(&self, request: Request<wire::JoinRequest>) -> Answer<wire::JoinResponse> {
                 self.of(None)?.join(request).await
@@ -57,27 +66,22 @@ macro_rules! by_group {
 }
 
 by_group! {
-    append(AppendRequest.target) -> wire::AppendResponse;
-    vote(VoteRequest.target) -> wire::VoteResponse;
-    take_lead(TakeLeadRequest.target) -> wire::Empty;
-    latest(LatestRequest.target) -> wire::LatestResponse;
-    note(NoteRequest.target) -> wire::Empty;
-    end_blocks(EndBlocksRequest.target) -> wire::EndBlocksResponse;
-    sign_logs(SignLogsRequest.target) -> wire::SignLogsResponse;
-    compare(CompareRequest.target) -> wire::CompareResponse;
-    want_lead(WantLeadRequest.target) -> wire::Empty;
-    copy_needed(CopyNeededRequest.target) -> wire::Empty;
-    recall(RecallRequest.from) -> wire::RecallResponse;
-    copy(CopyRequest.target) -> Self::CopyStream;
-}
-
-type Appending = (Services, Streaming<wire::AppendRequest>);
-
-/// Answers the next request of a call. The replica is looked up each time, because it may have been stopped or replaced.
-async fn append_next(
-    (services, mut requests): Appending,
-) -> Result<Option<(wire::AppendResponse, Appending)>, Status> {
-    let Some(request) = requests.message().await? else { return Ok(None) };
-    let response = services.of(request.target.as_ref())?.follower.append(&request).await?;
-    Ok(Some((response, (services, requests))))
+    once {
+        append(AppendRequest.target) -> wire::AppendResponse;
+        vote(VoteRequest.target) -> wire::VoteResponse;
+        take_lead(TakeLeadRequest.target) -> wire::Empty;
+        latest(LatestRequest.target) -> wire::LatestResponse;
+        note(NoteRequest.target) -> wire::Empty;
+        end_blocks(EndBlocksRequest.target) -> wire::EndBlocksResponse;
+        sign_logs(SignLogsRequest.target) -> wire::SignLogsResponse;
+        compare(CompareRequest.target) -> wire::CompareResponse;
+        want_lead(WantLeadRequest.target) -> wire::Empty;
+        copy_needed(CopyNeededRequest.target) -> wire::Empty;
+        recall(RecallRequest.from) -> wire::RecallResponse;
+        copy(CopyRequest.target) -> Self::CopyStream;
+    }
+    each {
+        append_each(AppendRequest) -> AppendEachStream<AppendResponse> by append;
+        latest_each(LatestRequest) -> LatestEachStream<LatestResponse> by latest;
+    }
 }

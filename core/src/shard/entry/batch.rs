@@ -10,6 +10,7 @@ use super::reader::{Reader, malformed};
 use super::record::{Slot, decode_slot};
 use super::{TAG_BATCH, TAG_ERASING};
 use crate::collection::CollectionId;
+use crate::disk::fields::Field;
 use crate::error::Result;
 use crate::shard::index::RecordKeys;
 
@@ -58,6 +59,23 @@ pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> R
     let parts = (0..count).map(|_| decode_part(&mut reader)).collect::<Result<Vec<_>>>()?;
     reader.end()?;
     Ok(Batch { time_us, txn, parts, payload: payload.clone() })
+}
+
+/// Returns a batch with only the part of the collection `id`, which must have no erasures. Returns `None` without such a part.
+pub(super) fn only_part(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
+    let mut reader = Reader { bytes: payload, at: 0 };
+    let (_tag, time_us, count): (u8, i64, u16) = reader.get()?;
+    // Most batches have one part, and need not be decoded.
+    if count == 1 {
+        return Ok((reader.get::<CollectionId>()? == id).then(|| payload.clone()));
+    }
+    let parts = decode_batch(payload.clone(), None)?.parts;
+    let Some(at) = parts.iter().position(|part| part.collection == id) else { return Ok(None) };
+    let end = parts.get(at + 1).map_or(payload.len(), |next| next.head_offset);
+    let mut out = Vec::new();
+    (TAG_BATCH, time_us, 1_u16).put(&mut out);
+    out.extend_from_slice(&payload[parts[at].head_offset..end]);
+    Ok(Some(out.into()))
 }
 
 fn decode_part(reader: &mut Reader<'_>) -> Result<Part> {

@@ -13,6 +13,7 @@
 //! - feature 64, the database has several groups: `count u32`, then the number of each other group as `u32`;
 //! - feature 128, the folder is one of these groups: `database id 16, group u32`;
 //! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
+//! - feature 512, a light replica of group 0: no content;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ const FEATURE_GROUPS: u32 = 64;
 const FEATURE_PART: u32 = 128;
 /// The folder is a backup of several groups, or was restored from one.
 const FEATURE_DESCRIBED: u32 = 256;
+/// The folder has only the system collection of group 0.
+const FEATURE_LIGHT: u32 = 512;
 
 /// The place of a folder with one group of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +147,8 @@ pub struct RestartPoint {
     /// In a backup: the collections that were in other groups than 0. The first opening after a restore records them in the
     /// system collection.
     pub described: Vec<Descriptor>,
+    /// Whether this is a light replica of group 0 (`shard/light.rs`).
+    pub is_light: bool,
 }
 
 impl RestartPoint {
@@ -186,6 +191,7 @@ impl RestartPoint {
                 Some(&self.described).filter(|all| !all.is_empty()),
                 &mut body,
             )
+            | if self.is_light { FEATURE_LIGHT } else { 0 }
             | put(FEATURE_TWO_PHASE, two_phase, &mut body);
         let header =
             FileHeader { kind: FileKind::RestartPoint, owner: database_id.0, number: shard };
@@ -205,7 +211,8 @@ impl RestartPoint {
             | FEATURE_ERASED
             | FEATURE_GROUPS
             | FEATURE_PART
-            | FEATURE_DESCRIBED;
+            | FEATURE_DESCRIBED
+            | FEATURE_LIGHT;
         let features = identity.check_with(known, header, path)?;
         let mut rest = body_of(bytes, path)?;
         let point = decode_body(features, &mut rest).filter(|_| rest.is_empty());
@@ -285,6 +292,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
     point.groups = take(has(FEATURE_GROUPS), rest)?.unwrap_or_default();
     point.part_of = take(has(FEATURE_PART), rest)?;
     point.described = take(has(FEATURE_DESCRIBED), rest)?.unwrap_or_default();
+    point.is_light = has(FEATURE_LIGHT);
     point.two_phase = take(has(FEATURE_TWO_PHASE), rest)?.unwrap_or_default();
     let is_possible = point.collections.values().all(LedgerPosition::is_possible);
     is_possible.then_some(point)
