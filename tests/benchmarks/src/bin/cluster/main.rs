@@ -1,6 +1,7 @@
 //! Compares three nodes of BlockDB with three nodes of etcd and with a single BlockDB server. Clients and nodes share
 //! this machine. Every write has a value of 256 bytes and is durable on a majority, and every read returns the newest
-//! write. `ETCD` is the path of the etcd program. Without it, only BlockDB is measured.
+//! write. `ETCD` is the path of the etcd program. Without it, only BlockDB is measured. `OLDER` can be the path of
+//! this program from another commit. Its cluster and its single server then take part too.
 //!
 //! After each workload, the last line calculates how three separate machines would compare with one server. It divides the
 //! processor time that a call needs on the single server by that on the busiest node.
@@ -65,8 +66,8 @@ fn serve(folder: &str, listen: &str) -> Result<()> {
     }
 }
 
-fn start(folder: &Path, listen: &str) -> Result<Process> {
-    let mut command = Command::new(std::env::current_exe()?);
+fn start(folder: &Path, listen: &str, program: &Path) -> Result<Process> {
+    let mut command = Command::new(program);
     command.arg("node").arg(folder).arg(listen).stdout(Stdio::null()).stderr(Stdio::null());
     Process::start(&mut command, listen, "blockdb_log_sync_seconds_total ")
 }
@@ -82,11 +83,21 @@ struct Peer {
     nodes: Vec<Process>,
     write: WriteCall,
     read: ReadCall,
+    /// Reads data that may be a second old. `None` for etcd, which has no such limit.
+    read_recent: Option<ReadCall>,
+}
+
+/// The calls of a workload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Calls {
+    Writes,
+    Reads,
+    RecentReads,
 }
 
 /// Opens the connections for `clients` clients.
-fn connections(urls: &str, clients: usize) -> Result<Vec<Db>> {
-    let options = ConnectOptions::new().reads(Reads::Linearizable);
+fn connections(urls: &str, clients: usize, reads: Reads) -> Result<Vec<Db>> {
+    let options = ConnectOptions::new().reads(reads);
     let begun = Instant::now();
     // The nodes are still starting.
     let connect = || loop {
@@ -101,18 +112,22 @@ fn connections(urls: &str, clients: usize) -> Result<Vec<Db>> {
 }
 
 fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
-    let clients = connections(urls, CLIENTS_MAX)?;
-    let readers = clients.clone();
+    let reading = |readers: Vec<Db>| -> ReadCall {
+        Box::new(move |client, key| {
+            let found = readers[client / SHARING].collection("values").get(key)?;
+            found.map(drop).context("the key is there")
+        })
+    };
+    let clients = connections(urls, CLIENTS_MAX, Reads::Linearizable)?;
+    let recent = connections(urls, CLIENTS_MAX, Reads::Within(Duration::from_secs(1)))?;
     Ok(Peer {
         name,
         nodes,
+        read: reading(clients.clone()),
+        read_recent: Some(reading(recent)),
         write: Box::new(move |client, key, value| {
             let values = clients[client / SHARING].collection("values");
             Ok(values.insert((key, doc! { "v": value })).map(drop)?)
-        }),
-        read: Box::new(move |client, key| {
-            let found = readers[client / SHARING].collection("values").get(key)?;
-            found.map(drop).context("the key is there")
         }),
     })
 }
@@ -124,32 +139,51 @@ fn create(dir: &Path) -> Result<()> {
     Ok(db.close()?)
 }
 
-/// Founds and starts three nodes. The first three `ports` are for clients, the next three for the other nodes. Returns the nodes
-/// and their URLs, in the order of the node numbers.
-fn start_cluster(folder: &Path, ports: &[String]) -> Result<(Vec<Process>, Vec<String>)> {
+/// Founds and starts a cluster. The first half of the `ports` is for clients, and the second one for the other nodes. Returns the
+/// nodes and their URLs, in the order of the node numbers.
+fn start_cluster(
+    folder: &Path,
+    ports: &[String],
+    program: &Path,
+) -> Result<(Vec<Process>, Vec<String>)> {
     let dir = |node: usize| folder.join(format!("node-{node}"));
+    let (clients, peers) = ports.split_at(ports.len() / 2);
     create(&dir(0))?;
-    let members = (0..3)
-        .map(|node| Ok((dir(node), Member::new(ports[node + 3].clone(), ports[node].clone())?)));
-    founding::found_together(&Options::new(), &members.collect::<Result<Vec<_>>>()?)?;
-    let nodes = (0..3).map(|node| start(&dir(node), &ports[node])).collect::<Result<_>>()?;
-    Ok((nodes, ports[..3].iter().map(|port| format!("http://{port}")).collect()))
+    let member = |node: usize| Ok((dir(node), Member::new(&peers[node], &clients[node])?));
+    let members = (0..clients.len()).map(member).collect::<Result<Vec<_>>>()?;
+    founding::found_together(&Options::new(), &members)?;
+    let nodes = (0..clients.len()).map(|node| start(&dir(node), &clients[node], program));
+    let urls = clients.iter().map(|port| format!("http://{port}"));
+    Ok((nodes.collect::<Result<_>>()?, urls.collect()))
 }
 
-/// Starts the systems at the positions [`CLUSTER`] and [`SINGLE`].
-fn cluster_and_single(folder: &Path) -> Result<Vec<Peer>> {
+/// Starts a cluster and a single server with `program`, which is a build of this one.
+fn cluster_and_single(
+    folder: &Path,
+    program: &Path,
+    names: [&'static str; 2],
+) -> Result<Vec<Peer>> {
+    std::fs::create_dir(folder)?;
     let (ports, dir) = (free_ports(7)?, folder.join("single"));
-    let (nodes, urls) = start_cluster(folder, &ports)?;
+    let (nodes, urls) = start_cluster(folder, &ports[..6], program)?;
     create(&dir)?;
-    let single = vec![start(&dir, &ports[6])?];
+    let single = vec![start(&dir, &ports[6], program)?];
     Ok(vec![
-        blockdb("BlockDB", nodes, &urls.join(","))?,
-        blockdb("one server", single, &format!("http://{}", ports[6]))?,
+        blockdb(names[CLUSTER], nodes, &urls.join(","))?,
+        blockdb(names[SINGLE], single, &format!("http://{}", ports[6]))?,
     ])
 }
 
 fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
-    let mut peers = cluster_and_single(folder)?;
+    let own = std::env::current_exe()?;
+    let mut peers = cluster_and_single(&folder.join("own"), &own, ["BlockDB", "one server"])?;
+    if let Some(older) = std::env::var_os("OLDER") {
+        peers.extend(cluster_and_single(
+            &folder.join("older"),
+            older.as_ref(),
+            ["older", "older, one"],
+        )?);
+    }
     if let Ok(program) = std::env::var("ETCD") {
         println!("{}", etcd::version(&program)?);
         let (nodes, urls) = etcd::start(&program, folder)?;
@@ -170,6 +204,7 @@ fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
             read: Box::new(move |client, key| {
                 runtime.block_on(readers[client / SHARING].clone().get(key))
             }),
+            read_recent: None,
         });
     }
     Ok(peers)
@@ -248,26 +283,31 @@ fn main() -> Result<()> {
         let key = format!("w-{:010}", next.fetch_add(1, Ordering::Relaxed));
         (peer.write)(client, &key, &value)
     };
-    let read = |peer: &Peer, client: usize| {
+    let read = |read: &ReadCall, client: usize| {
         let key = next.fetch_add(1, Ordering::Relaxed) % READ;
-        (peer.read)(client, &format!("r-{key}"))
+        read(client, &format!("r-{key}"))
     };
-    for (name, clients, writes) in [
-        ("writes, 1 client", 1, true),
-        ("writes, 16 clients", 16, true),
-        ("writes, 64 clients", 64, true),
-        ("writes, 256 clients", 256, true),
-        ("reads, 64 clients", 64, false),
-        ("reads, 256 clients", 256, false),
+    for (name, clients, calls) in [
+        ("writes, 1 client", 1, Calls::Writes),
+        ("writes, 16 clients", 16, Calls::Writes),
+        ("writes, 64 clients", 64, Calls::Writes),
+        ("writes, 256 clients", 256, Calls::Writes),
+        ("reads, 64 clients", 64, Calls::Reads),
+        ("reads, 256 clients", 256, Calls::Reads),
+        ("1s reads, 64 clients", 64, Calls::RecentReads),
     ] {
+        let can_run = |peer: &&Peer| calls != Calls::RecentReads || peer.read_recent.is_some();
+        let peers: Vec<&Peer> = peers.iter().filter(can_run).collect();
         let mut rates = vec![Vec::new(); peers.len()];
         let mut used = vec![Vec::new(); peers.len()];
         for _ in 0..ROUNDS {
             for (at, peer) in peers.iter().enumerate() {
-                let (rate, each) = match writes {
-                    true => rate(length, &peer.nodes, clients, |client| write(peer, client))?,
-                    false => rate(length, &peer.nodes, clients, |client| read(peer, client))?,
+                let call = |client| match (calls, &peer.read_recent) {
+                    (Calls::Writes, _) => write(peer, client),
+                    (Calls::RecentReads, Some(recent)) => read(recent, client),
+                    _ => read(&peer.read, client),
                 };
+                let (rate, each) = rate(length, &peer.nodes, clients, call)?;
                 rates[at].push(rate);
                 used[at].push(each);
             }

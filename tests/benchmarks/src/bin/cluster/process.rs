@@ -86,8 +86,12 @@ impl Process {
         let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
         let disk_bytes = written.context("write_bytes in /proc/PID/io")?.parse()?;
         let metrics = self.metrics()?;
-        let sync_seconds = metrics.lines().find_map(|line| line.strip_prefix(self.sync_seconds));
-        let sync_seconds: f64 = sync_seconds.context("the time of log syncs")?.trim().parse()?;
+        // A node with several groups has a line for each.
+        let lines = metrics.lines().filter(|line| line.starts_with(self.sync_seconds.trim_end()));
+        let values = lines.map(|line| line.rsplit(' ').next().unwrap_or_default().parse::<f64>());
+        let values = values.collect::<Result<Vec<_>, _>>()?;
+        anyhow::ensure!(!values.is_empty(), "the server does not report the time of log syncs");
+        let sync_seconds: f64 = values.iter().sum();
         Ok(Used { processor_us, disk_us: sync_seconds * 1e6, disk_bytes })
     }
 }

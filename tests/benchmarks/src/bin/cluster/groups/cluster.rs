@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use blockdb::api::remote::Credentials;
-use blockdb::{CollectionOptions, ConnectOptions, Db};
+use blockdb::{CollectionOptions, ConnectOptions, Db, Reads};
 use blockdb_proto::cluster::cluster_client::ClusterClient;
 use blockdb_proto::cluster::{AddGroupsRequest, GroupsRequest, GroupsResponse, MoveRequest};
 use tempfile::TempDir;
@@ -40,9 +40,15 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster that has only group 0, and waits for its leader.
     pub fn start() -> Result<Cluster> {
+        Cluster::of_nodes(3)
+    }
+
+    /// [`Cluster::start`] with `count` nodes.
+    pub fn of_nodes(count: usize) -> Result<Cluster> {
         let (folder, runtime) = (tempfile::tempdir_in(".")?, Runtime::new()?);
-        let (nodes, urls) = start_cluster(folder.path(), &free_ports(6)?)?;
-        let db = connections(&urls.join(","), 1)?.remove(0);
+        let (nodes, urls) =
+            start_cluster(folder.path(), &free_ports(2 * count)?, &std::env::current_exe()?)?;
+        let db = connections(&urls.join(","), 1, Reads::Linearizable)?.remove(0);
         let security = ConnectOptions::new().security()?;
         let channel = {
             let _entered = runtime.enter();
@@ -63,7 +69,7 @@ impl Cluster {
 
     /// Opens the connections for `clients` clients that know all nodes.
     pub fn connections(&self, clients: usize) -> Result<Vec<Db>> {
-        connections(&self.urls.join(","), clients)
+        connections(&self.urls.join(","), clients, Reads::Linearizable)
     }
 
     /// Adds the groups 1 to `count`, and waits until their replicas and leaders are in place.

@@ -31,7 +31,7 @@ pub fn elapsed_ms(begun: Instant) -> f64 {
 }
 
 /// Lets `clients` threads repeat `call` while `work` runs. Returns the result of `work`, and the milliseconds of the longest call.
-pub fn beside<T>(
+pub fn under_load<T>(
     clients: usize,
     call: impl Fn(usize) -> Result<()> + Sync,
     work: impl FnOnce() -> Result<T>,

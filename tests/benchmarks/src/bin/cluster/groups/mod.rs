@@ -1,4 +1,4 @@
-//! Measures clusters with several Raft groups, and prints one Markdown table. Each part starts its own clusters of three nodes,
+//! Measures clusters with several Raft groups, and prints one Markdown table. Each part starts its own clusters,
 //! which share this machine with the clients. Values have 256 bytes.
 //!
 //! ```console
@@ -49,8 +49,8 @@ enum Part {
     Coordinator,
     /// The start of a read-only transaction over three groups
     Cut,
-    /// One group on separate machines, compared with a single server
-    Single,
+    /// Writes to 6 and 12 groups on as many nodes, compared with one group on three
+    Nodes,
 }
 
 /// Runs the parts that `arguments` name. The first argument is the word `groups`.
@@ -69,7 +69,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
             Part::Move => moving::measure(length, move_mb),
             Part::Coordinator => transactions::lost_coordinator(),
             Part::Cut => transactions::cut(length),
-            Part::Single => throughput::single_server(length),
+            Part::Nodes => throughput::more_nodes(length),
         };
         let name = format!("{part:?}").to_lowercase();
         match measured {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::cluster::Cluster;
-use super::load::{beside, document, insert, new_key};
+use super::load::{document, insert, new_key, under_load};
 use super::table::Row;
 use crate::{ROUNDS, SHARING, VALUE_BYTES, median};
 
@@ -27,8 +27,8 @@ pub fn measure(length: Duration, size_mb: usize) -> Result<Vec<Row>> {
             std::thread::sleep(length);
             Ok(())
         };
-        resting_ms = resting_ms.max(beside(WRITERS, write, rest)?.1);
-        let (taken, longest_ms) = beside(WRITERS, write, || {
+        resting_ms = resting_ms.max(under_load(WRITERS, write, rest)?.1);
+        let (taken, longest_ms) = under_load(WRITERS, write, || {
             cluster.begin_move(COLLECTION, to)?;
             let begun = Instant::now();
             cluster.wait_for_move(COLLECTION, to)?;

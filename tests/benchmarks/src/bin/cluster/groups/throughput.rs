@@ -1,95 +1,98 @@
 //! Calls per second of many clients. The figures for separate machines are calculated: if processors are the limit, a cluster
 //! answers as many calls as its busiest node has time for. They are given for one core per node.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
 
 use super::cluster::Cluster;
-use super::load::{VALUE, insert, new_key};
+use super::load::insert;
 use super::table::Row;
-use crate::{CLUSTER, READ, ROUNDS, SHARING, SINGLE, cluster_and_single, median, rate, separate};
+use crate::{ROUNDS, SHARING, median, rate, separate};
 
-const COLLECTIONS: [&str; 3] = ["a", "b", "c"];
-const PER_CORE: &str = "calls/s per core";
+/// How clients choose their collection.
+#[derive(Clone, Copy)]
+enum Choice {
+    /// The clients of a connection write to the same collection, so their inserts share calls.
+    ByConnection,
+    /// The clients of a connection write to different collections.
+    Mixed,
+}
 
-/// Compares writes to three collections in three groups with writes to three collections in a cluster that has only group 0.
-pub fn three_groups(length: Duration) -> Result<Vec<Row>> {
-    let clusters = [Cluster::with_groups(3)?, Cluster::start()?];
-    for (group, name) in (1..).zip(COLLECTIONS) {
-        clusters[0].create(name, group, Default::default())?;
-        clusters[1].create(name, 0, Default::default())?;
+/// A cluster with one collection in each further group, and three nodes that have the same collections in group 0.
+struct Pair {
+    clusters: [Cluster; 2],
+    collections: Vec<String>,
+}
+
+impl Pair {
+    /// Starts the clusters. The first one has `count` nodes and as many further groups, with three replicas each.
+    fn start(count: u32) -> Result<Pair> {
+        let clusters = [Cluster::of_nodes(count as usize)?, Cluster::start()?];
+        clusters[0].add_groups(count)?;
+        let collections: Vec<String> = (1..=count).map(|group| format!("in-{group}")).collect();
+        for (group, name) in (1..).zip(&collections) {
+            clusters[0].create(name, group, Default::default())?;
+            clusters[1].create(name, 0, Default::default())?;
+        }
+        Ok(Pair { clusters, collections })
     }
-    let mut rows = Vec::new();
-    for (clients, target) in [(64, "≥ 0.5"), (192, "≥ 0.9")] {
+
+    /// Returns the rows with the writes per second, and with the calculation for separate machines.
+    fn write(&self, length: Duration, clients: usize, choice: Choice) -> Result<[Row; 2]> {
+        let Pair { clusters, collections } = self;
         let connections = [clusters[0].connections(clients)?, clusters[1].connections(clients)?];
         let (mut rates, mut used) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
         for _ in 0..ROUNDS {
             for (at, cluster) in clusters.iter().enumerate() {
                 let write = |client: usize| {
-                    let collection = COLLECTIONS[client % COLLECTIONS.len()];
-                    insert(&connections[at][client / SHARING], collection)
+                    let chosen = match choice {
+                        Choice::ByConnection => client / SHARING,
+                        Choice::Mixed => client,
+                    };
+                    insert(
+                        &connections[at][client / SHARING],
+                        &collections[chosen % collections.len()],
+                    )
                 };
                 let (rate, each) = rate(length, &cluster.nodes, clients, write)?;
                 rates[at].push(rate);
                 used[at].push(each);
             }
         }
-        let [three, one] = rates.map(median);
+        let [several, one] = rates.map(median);
         let calculated = separate::ratio(&used[0], &used[1]);
-        let (three_us, one_us) = (calculated.busiest_us, calculated.single_us);
-        let name = format!("writes to 3 groups, {clients} clients");
-        rows.extend([
-            Row::new(&name, "calls/s", three).peer("1 group", one).target(target),
-            Row::new(format!("{name}: processor time on the busiest node"), "us", three_us)
-                .peer("1 group", one_us),
-            Row::new(format!("{name}: calculated for separate machines"), PER_CORE, 1e6 / three_us)
-                .peer("1 group", 1e6 / one_us),
-        ]);
+        let mixed = match choice {
+            Choice::ByConnection => "",
+            Choice::Mixed => ", mixed on each connection",
+        };
+        let name =
+            format!("writes, {} groups and nodes, {clients} clients{mixed}", collections.len());
+        let separate = format!("{name}: calculated for separate machines");
+        Ok([
+            Row::new(name, "calls/s", several).peer("1 group", one),
+            Row::new(separate, "calls/s per core", 1e6 / calculated.busiest_us)
+                .peer("1 group", 1e6 / calculated.single_us),
+        ])
     }
+}
+
+/// Compares three groups on three nodes with one group.
+pub fn three_groups(length: Duration) -> Result<Vec<Row>> {
+    let (pair, mut rows) = (Pair::start(3)?, Vec::new());
+    for (clients, target) in [(64, "≥ 0.5"), (192, "≥ 0.9")] {
+        let [measured, calculated] = pair.write(length, clients, Choice::ByConnection)?;
+        rows.extend([measured.target(target), calculated]);
+    }
+    rows.extend(pair.write(length, 192, Choice::Mixed)?);
     Ok(rows)
 }
 
-/// Compares a cluster that has only group 0 with a single server.
-pub fn single_server(length: Duration) -> Result<Vec<Row>> {
-    const CLIENTS: usize = 64;
-    let folder = tempfile::tempdir_in(".")?;
-    let peers = cluster_and_single(folder.path())?;
-    let keys: Vec<String> = (0..READ).map(|_| new_key()).collect();
-    for peer in &peers {
-        keys.iter().try_for_each(|key| (peer.write)(0, key, &VALUE))?;
-    }
-    let next = AtomicUsize::new(0);
-    let old_key = || &keys[next.fetch_add(1, Ordering::Relaxed) % READ];
+/// Compares clusters with more nodes than replicas with three nodes and one group.
+pub fn more_nodes(length: Duration) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for (calls, writes, target) in
-        [("writes", true, "≥ 0.85"), ("linearizable reads", false, "≥ 3")]
-    {
-        let mut used = vec![Vec::new(); peers.len()];
-        for _ in 0..ROUNDS {
-            for (peer, used) in peers.iter().zip(&mut used) {
-                let call = |client: usize| match writes {
-                    true => (peer.write)(client, &new_key(), &VALUE),
-                    false => (peer.read)(client, old_key()),
-                };
-                used.push(rate(length, &peer.nodes, CLIENTS, call)?.1);
-            }
-        }
-        let separate::Ratio { busiest_us, single_us, .. } =
-            separate::ratio(&used[CLUSTER], &used[SINGLE]);
-        let name = format!("{calls}, 1 group, {CLIENTS} clients");
-        rows.extend([
-            Row::new(format!("{name}: processor time on the busiest node"), "us", busiest_us)
-                .peer("single server", single_us),
-            Row::new(
-                format!("{name}: calculated for separate machines"),
-                PER_CORE,
-                1e6 / busiest_us,
-            )
-            .peer("single server", 1e6 / single_us)
-            .target(target),
-        ]);
+    for count in [6, 12] {
+        rows.extend(Pair::start(count)?.write(length, 384, Choice::ByConnection)?);
     }
     Ok(rows)
 }

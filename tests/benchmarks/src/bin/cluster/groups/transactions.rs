@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Transaction, TransactionOptions};
 
 use super::cluster::Cluster;
-use super::load::{beside, document, elapsed_ms, insert, new_key};
+use super::load::{document, elapsed_ms, insert, new_key, under_load};
 use super::table::Row;
 use crate::{ROUNDS, SHARING, median, rate};
 
@@ -95,7 +95,7 @@ pub fn cut(length: Duration) -> Result<Vec<Row>> {
     let take_and_pause = |_| take(&several.db).map(|_| std::thread::sleep(CUT_PAUSE));
     let (mut with, mut without) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        with.push(beside(1, take_and_pause, writes)?.0);
+        with.push(under_load(1, take_and_pause, writes)?.0);
         without.push(writes()?);
     }
     let name = format!("writes of {WRITERS} clients, a cut every {} ms", CUT_PAUSE.as_millis());
@@ -166,7 +166,7 @@ fn kill_leader_of(group: u32) -> Result<(f64, f64)> {
         (0..=CLIENTS).try_for_each(|client| write(&client.to_string()))?;
         Ok((elapsed_ms(killed), others_ms))
     };
-    Ok(beside(CLIENTS, commit, kill_and_write)?.0)
+    Ok(under_load(CLIENTS, commit, kill_and_write)?.0)
 }
 
 /// Writes a key. The write waits for the lock of the key, and is repeated while its group has no leader.
