@@ -25,7 +25,7 @@ impl Ended {
     }
 
     /// Whether a record with this document is ended.
-    #[inline]
+    #[inline(always)]
     pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {
         let Some(field) = &self.0 else { return Ok(false) };
         Ok(!Reached::in_document(document, field)?.is_missing())
