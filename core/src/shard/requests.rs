@@ -8,8 +8,8 @@
 //! for them (`two_phase`).
 //!
 //! A client sends its requests on one or more lanes (`api/request.rs`). One result is stored per lane. It expires after
-//! a time given by the client, measured by commit times. At most `REQUESTS_MAX` results are stored; beyond that, the
-//! one that expires first is removed.
+//! a time given by the client, measured by commit times. At most `REQUESTS_MAX` results are stored; beyond that, an
+//! old one is removed.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub const TAKEN: &str = "another request had this name";
 
 /// Replaces the hash of a request whose documents were erased. Then any request with the same id gets its result.
 const FORGOTTEN: u64 = 0;
+/// Clients keep the results of their lanes for less than this time, and results with a name for longer.
+const SHORT_KEEP_US: i64 = 2 * 3600 * 1_000_000;
 /// Encoded size of a request id in a log frame.
 pub(super) const MARK_BYTES: usize = 36;
 
@@ -148,13 +150,25 @@ impl Requests {
         let Mark { lane, number, digest, keep_seconds } = *mark;
         let keep_until_us = time_us + i64::from(keep_seconds) * 1_000_000;
         self.insert(lane, Answer { number, digest, time_us, keep_until_us, txn, parts });
-        while let Some(&(end_us, lane)) = self.by_end.get_min() {
-            if end_us >= time_us && self.answers.len() <= REQUESTS_MAX {
-                break;
-            }
+        while let Some((end_us, lane)) = self.next_to_remove(time_us) {
             self.by_end.remove(&(end_us, lane));
             self.answers.remove(&lane);
         }
+    }
+
+    /// Returns a result that has expired at `time_us`, or an old one if there are too many.
+    fn next_to_remove(&self, time_us: i64) -> Option<(i64, [u8; 16])> {
+        let first = self.by_end.get_min()?;
+        if first.0 < time_us {
+            return Some(*first);
+        }
+        if self.answers.len() <= REQUESTS_MAX {
+            return None;
+        }
+        // If all others are kept for a day, the one that expires first is the one that was just stored.
+        let lasting = self.by_end.get_next(&(time_us + SHORT_KEEP_US, [0; 16]));
+        let candidates = std::iter::once(first).chain(lasting);
+        candidates.min_by_key(|(_, lane)| self.answers.get(lane).map(|it| it.time_us)).copied()
     }
 
     /// Removes the hashes of requests that wrote some of these records of a collection. Returns whether there were any.
@@ -391,5 +405,31 @@ mod tests {
         requests.note(&mark(3, 1, 9), &batch(1_000_001));
         assert!(requests.find(&mark(1, 1, 1)).unwrap().is_none());
         assert_eq!((requests.len(), requests.iter().count()), (2, 2));
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_store_removes_its_oldest_result_and_not_the_newest() {
+        let mark = |lane: usize, keep_seconds| Mark {
+            lane: (lane as u128).to_be_bytes(),
+            number: 1,
+            digest: 1,
+            keep_seconds,
+        };
+        let mut requests = Requests::default();
+        let named = |lane| mark(lane, 24 * 3600);
+        for lane in 0..REQUESTS_MAX {
+            requests.store(&named(lane), lane as i64, None, Arc::new([]));
+        }
+        let newest = mark(REQUESTS_MAX, 3600);
+        requests.store(&newest, 60_000_000, None, Arc::new([]));
+        let has = |mark| requests.find(&mark).unwrap().is_some();
+        assert_eq!([newest, named(0), named(1)].map(has), [true, false, true]);
+        assert_eq!(requests.len(), REQUESTS_MAX);
     }
 }
