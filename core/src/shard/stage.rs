@@ -250,9 +250,14 @@ impl Shard {
 
     /// Rejects a write that was evaluated in another epoch, and a request that another call has executed since it was
     /// looked up.
-    fn check_proposal(&self, lane: &Lane, stage: &Stage, proposal: &Proposal) -> Result<()> {
+    fn check_proposal(&self, lane: &Lane, stage: &mut Stage, proposal: &Proposal) -> Result<()> {
         self.committer.epoch.check(proposal.permit())?;
-        proposal.request().map_or(Ok(()), |mark| stage.check_request(lane, &mark))
+        match proposal.request() {
+            // Coordinators on two nodes can commit the same request at the same time.
+            Some(mark) if proposal.txn().is_some() => stage.claim_request(lane, mark),
+            Some(mark) => stage.check_request(lane, &mark),
+            None => Ok(()),
+        }
     }
 
     /// Stages a batch and its successors. The result contains the first sequence numbers of all.

@@ -15,18 +15,48 @@ use crate::host::simulated::SimClock;
 use crate::proof::LeafKind;
 use crate::shard::entry::{BatchBuilder, NewRecord, Proposal};
 use crate::shard::epoch::Permit;
+use crate::shard::requests::Mark;
 use crate::{Code, Collection, Options, Tuning};
 
 /// Longest wait for another thread of a test.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn proposal(permit: Permit, collection: CollectionId, key: &str) -> Proposal {
-    let mut batch = BatchBuilder::new(permit, None);
+    proposal_of(None, permit, collection, key)
+}
+
+fn proposal_of(
+    txn: Option<[u8; 16]>,
+    permit: Permit,
+    collection: CollectionId,
+    key: &str,
+) -> Proposal {
+    let mut batch = BatchBuilder::new(permit, txn);
     batch.part(collection);
     let body = doc! { "n": 1 };
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
     batch.record(&NewRecord { key: Some(key.as_bytes()), ..record });
     batch.finish()
+}
+
+#[test]
+fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
+    let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+    let db = Options::new().host(host).open("/db").unwrap();
+    let records = db.create_collection("c", CollectionOptions::new()).unwrap();
+    let shard = &db.database().shard;
+    let id = shard.snapshot().by_name("c").unwrap().core.id;
+    let mark = Mark { lane: [9; 16], number: 1, digest: 1, keep_seconds: 60 };
+    let write = |txn: u8, key| {
+        Work::Write(
+            proposal_of(Some([txn; 16]), shard.permit().unwrap(), id, key).named(Some(mark)),
+        )
+    };
+    let results = shard.commit_group(vec![write(1, "a"), write(2, "b")]);
+    let refusals: Vec<_> =
+        results.into_iter().map(|result| result.err().map(|it| it.code())).collect();
+    assert_eq!(refusals, [None, Some(Code::Conflict)]);
+    assert_eq!(records.count().unwrap(), 1);
 }
 
 #[test]
