@@ -237,12 +237,13 @@ impl Transactions {
         // This waits for calls of the transaction, so other transactions must not be locked.
         let state = own.map(|transaction| transaction.state());
         let ended = || self.all.endings.of(&ending_of(id, &self.caller));
-        if let Some(known) = state.map(word).or_else(ended) {
-            return Ok(known);
-        }
-        // After a restart, only commits that wrote something are still known.
-        if self.all.db.committed(&self.commit_of(id))?.is_some() {
-            return Ok(COMMITTED);
+        let known = state.map(word).or_else(ended);
+        // A commit with an unknown outcome ends like a rollback, and a restart forgets all states. Then only the log knows.
+        let is_in_log = || Ok::<_, Error>(self.all.db.committed(&self.commit_of(id))?.is_some());
+        match known {
+            None | Some(ROLLED_BACK) if is_in_log()? => return Ok(COMMITTED),
+            Some(known) => return Ok(known),
+            None => {}
         }
         let detail =
             format!("transaction {id} is not open, and it committed nothing in the last 24 hours");
@@ -285,12 +286,13 @@ fn ending_of(id: &str, caller: &Option<Arc<str>>) -> String {
 }
 
 const COMMITTED: &str = "committed";
+const ROLLED_BACK: &str = "rolled_back";
 
 fn word(state: TransactionState) -> &'static str {
     match state {
         TransactionState::Active => "active",
         TransactionState::Committed => COMMITTED,
-        TransactionState::RolledBack => "rolled_back",
+        TransactionState::RolledBack => ROLLED_BACK,
     }
 }
 
