@@ -15,6 +15,10 @@ use crate::shard::two_phase::TxnId;
 
 /// A branch is rolled back if its coordinator gives no sign of life for this time.
 const LEASE_US: u64 = 3_000_000;
+/// A coordinator gives a sign of life twice a second. It counts as running for this time afterwards.
+const ALIVE_US: u64 = 1_500_000;
+/// A branch that waits for a cut asks again within this time.
+const ASKS_AGAIN_US: u64 = 50_000;
 /// The rest of a scan is dropped if no one asks for it within this time.
 const CURSOR_US: u64 = 120_000_000;
 /// How long a late commit is refused. Its branch has expired long before.
@@ -41,6 +45,8 @@ struct Branch {
     heard_us: u64,
     /// Whether its commit has begun. A cut waits for its end.
     is_checked: bool,
+    /// Until when it counts as waiting for the end of a cut. Further cuts let it go first.
+    waits_until_us: u64,
     /// The lane of the request that commits it at the moment.
     committing: Option<[u8; 16]>,
 }
@@ -59,6 +65,7 @@ impl Branches {
             session: session.clone(),
             heard_us: now_us,
             is_checked: false,
+            waits_until_us: 0,
             committing: None,
         };
         let _replaced = self.0.lock().open.insert(txn, branch);
@@ -113,6 +120,7 @@ impl Branches {
         let is_held = table.holds.values().any(|(end_us, _)| *end_us > now_us);
         let branch = table.open.get_mut(&txn).ok_or_else(|| gone(txn))?;
         branch.is_checked = !is_held;
+        branch.waits_until_us = if is_held { now_us + ASKS_AGAIN_US } else { 0 };
         Ok(!is_held)
     }
 
@@ -121,9 +129,21 @@ impl Branches {
         self.0.lock().open.values().any(|branch| branch.is_checked)
     }
 
-    /// Lets no further branch pass its check until `end_us`.
-    pub fn hold(&self, cut: TxnId, end_us: u64) {
-        self.0.lock().holds.insert(cut, (end_us, None));
+    /// Whether the commit of `txn` has begun here, and its coordinator still runs.
+    pub fn is_advancing(&self, txn: TxnId, now_us: u64) -> bool {
+        let table = self.0.lock();
+        table.open.get(&txn).is_some_and(|it| it.is_checked && now_us < it.heard_us + ALIVE_US)
+    }
+
+    /// Lets no further branch pass its check for `within_us`. Returns false if branches wait for an earlier cut. Otherwise
+    /// overlapping cuts could keep them waiting for ever.
+    pub fn try_hold(&self, cut: TxnId, now_us: u64, within_us: u64) -> bool {
+        let mut table = self.0.lock();
+        let is_free = table.open.values().all(|branch| branch.waits_until_us <= now_us);
+        if is_free {
+            table.holds.insert(cut, (now_us + within_us, None));
+        }
+        is_free
     }
 
     /// Notes that all commits have ended for which a cut has waited.
@@ -167,5 +187,45 @@ impl Branches {
     /// Takes the rest of a scan.
     pub fn unpark(&self, cursor: u64) -> Option<Records> {
         self.0.lock().cursors.remove(&cursor).map(|(_, records)| records)
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::{Db, TransactionOptions};
+
+    const TXN: TxnId = TxnId([1; 16]);
+
+    fn with_branch(db: &Db) -> Branches {
+        let session =
+            EmbeddedSession::branch(db.database(), TXN.0, TransactionOptions::default(), None);
+        let branches = Branches::default();
+        branches.add(TXN, session.unwrap(), 0);
+        branches
+    }
+
+    #[test]
+    fn a_commit_that_waits_for_a_cut_goes_before_the_next_cut() {
+        let (db, first, second) = (Db::open(":memory:").unwrap(), TxnId([2; 16]), TxnId([3; 16]));
+        let branches = with_branch(&db);
+        assert!(branches.try_hold(first, 0, 1_000_000));
+        assert!(!branches.try_check(TXN, 10).unwrap());
+        assert!(!branches.try_hold(second, 20, 1_000_000));
+        branches.release(first, 30);
+        assert!(branches.try_check(TXN, 40).unwrap());
+        assert!(branches.try_hold(second, 50, 1_000_000));
+    }
+
+    #[test]
+    fn a_commit_advances_as_long_as_its_coordinator_is_heard() {
+        let db = Db::open(":memory:").unwrap();
+        let branches = with_branch(&db);
+        assert!(!branches.is_advancing(TXN, 0));
+        assert!(branches.try_check(TXN, 0).unwrap());
+        branches.keep(&[TXN], 9_000_000);
+        assert!(branches.is_advancing(TXN, 9_000_000 + ALIVE_US - 1));
+        assert!(!branches.is_advancing(TXN, 9_000_000 + ALIVE_US));
     }
 }

@@ -165,8 +165,10 @@ impl Coordinator {
             since_us: 0,
             digest: staged.digest,
         };
-        let (verdict, time_us) =
-            self.hub.call(home.home, &Decide { asking }).map_err(|error| unknown(&error))?;
+        let (verdict, time_us) = self
+            .hub
+            .call(home.home, &Decide { asking, can_wait: false })
+            .map_err(|error| unknown(&error))?;
         if verdict == Verdict::Abort {
             return Ok(None);
         }

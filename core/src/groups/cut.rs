@@ -50,7 +50,9 @@ impl Call for Hold {
 
     fn answer(&self, at: &At<'_>) -> Result<()> {
         let branches = &at.replica.branches;
-        branches.hold(self.cut, at.hub.after(HOLD + HOLD_PER_GROUP * self.later));
+        let within_us = (HOLD + HOLD_PER_GROUP * self.later).as_micros() as u64;
+        let hold = || branches.try_hold(self.cut, at.hub.now_us(), within_us).then_some(());
+        at.hub.wait(HOLD / 2, hold).ok_or_else(disturbed)?;
         // In this order, because a branch is prepared before it ends.
         let is_calm =
             || bug!("cut_without_hold") || (!branches.has_checked() && !at.shard().has_prepared());

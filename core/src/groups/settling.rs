@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::calls::{At, Call, messages};
 use super::hub::Hub;
-use crate::error::Result;
+use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::committer::Committed;
 use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
@@ -20,8 +20,9 @@ const PREPARED_US: u64 = 1_500_000;
 const DECISIONS_AT_ONCE: usize = 10_000;
 
 messages! {
-    /// Returns the decision of the home, and its time. Decides to abort if there is none.
-    struct Decide { asking: PreparedInfo, }
+    /// Returns the decision of the home, and its time. Decides to abort if there is none. If the caller `can_wait`, this fails
+    /// instead while the coordinator is still committing.
+    struct Decide { asking: PreparedInfo, can_wait: bool, }
     /// Ends transactions that are decided, each with its verdict and the time of the decision.
     struct Resolve { decided: Vec<(TxnId, Verdict, i64)>, }
 }
@@ -30,6 +31,14 @@ impl Call for Decide {
     type Reply = (Verdict, i64);
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        // Another participant may need seconds to prepare large writes.
+        if self.can_wait && at.replica.branches.is_advancing(self.asking.terms.txn, at.hub.now_us())
+        {
+            return Err(Error::new(
+                Code::Conflict,
+                "the coordinator of the transaction is still committing it",
+            ));
+        }
         at.shard().decide_for_prepared(&self.asking)
     }
 }
@@ -85,7 +94,9 @@ impl Hub {
         if old.is_empty() {
             return Ok(());
         }
-        let calls = old.iter().map(|asking| (asking.terms.home, Decide { asking: asking.clone() }));
+        let calls = old
+            .iter()
+            .map(|asking| (asking.terms.home, Decide { asking: asking.clone(), can_wait: true }));
         let (mut decided, mut failure) = (Vec::new(), Ok(()));
         for (prepared, answer) in old.iter().zip(self.call_each(calls.collect(), Duration::ZERO)) {
             match answer {
