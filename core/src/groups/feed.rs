@@ -51,8 +51,14 @@ impl Call for LastTime {
 impl Call for Events {
     type Reply = (Vec<(Mark, Record)>, bool);
 
-    // A replica that has reached this time has all commits up to it, even if another replica leads by now.
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        // A deposed leader has all commits up to this time, but not the collections that have arrived since.
+        at.newest(|| self.read(at))
+    }
+}
+
+impl Events {
+    fn read(&self, at: &At<'_>) -> Result<(Vec<(Mark, Record)>, bool)> {
         at.shard().advance_to(self.until_us)?;
         let (mut events, mut bytes) = (Vec::new(), 0);
         for event in follow::events_after(&at.shard().snapshot(), &self.prefix, self.after)? {
