@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   copying ──▶ switching ──▶ cleaning ──▶ done        writers wait only while the collection is switching
-//!      └────────────┴──▶ cancelling ──▶ given up
+//!      │            └──▶ cancelling ──▶ given up
+//!      └──▶ withdrawing ──▶ given up
 //! ```
 
 use std::collections::BTreeMap;
@@ -156,9 +157,14 @@ impl Hub {
                 if is_final(&error)
                     && matches!(moving.phase, Phase::Copying | Phase::Switching) =>
             {
+                let phase = if moving.phase == Phase::Copying {
+                    Phase::Withdrawing
+                } else {
+                    Phase::Cancelling
+                };
                 Some(Place {
                     failure: Some(error.detail().to_owned()),
-                    ..in_phase(place, moving, Phase::Cancelling)
+                    ..in_phase(place, moving, phase)
                 })
             }
             next => next?,
@@ -196,11 +202,11 @@ impl Hub {
                 self.try_call(from, &Forget { order })?;
                 Some(Place { moving: None, ..place.clone() })
             }
-            Phase::Cancelling if self.try_call(to, &Withdraw { order })? => {
+            Phase::Cancelling | Phase::Withdrawing if self.try_call(to, &Withdraw { order })? => {
                 self.try_call(from, &Resume { order })?;
                 Some(Place { moving: None, ..place.clone() })
             }
-            Phase::Cancelling => Some(arrived()),
+            Phase::Cancelling | Phase::Withdrawing => Some(arrived()),
         })
     }
 }

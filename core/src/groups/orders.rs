@@ -102,7 +102,11 @@ impl Hub {
             before = self.advance_move(name)?;
         }
         match before.as_ref().filter(|place| !place.is_settled()).and_then(|place| place.moving) {
-            Some(moving) if moving.to == to && moving.phase != Phase::Cancelling => return Ok(()),
+            Some(moving)
+                if moving.to == to && matches!(moving.phase, Phase::Copying | Phase::Switching) =>
+            {
+                return Ok(());
+            }
             Some(moving) => return Err(busy(name, moving.to)),
             None => {}
         }
@@ -153,7 +157,7 @@ impl Hub {
             )
         };
         let (place, moving) = copying.ok_or_else(is_late)?;
-        let moving = Some(Move { phase: Phase::Cancelling, ..moving });
+        let moving = Some(Move { phase: Phase::Withdrawing, ..moving });
         let next = Place { moving, failure: Some("it was cancelled".to_owned()), ..place.clone() };
         if self.replace_place(name, Some(place), next)? { Ok(()) } else { Err(is_late()) }
     }

@@ -138,8 +138,10 @@ pub enum Phase {
     Switching,
     /// The source deletes its files.
     Cleaning,
-    /// The target deletes its files, and the source continues.
+    /// The move was given up during the switch. Unless the target has taken over, it deletes its files, and the source continues.
     Cancelling,
+    /// The move was given up while the target was copying. The target deletes its files. The source has never stopped.
+    Withdrawing,
 }
 
 /// What operators have asked for.

@@ -184,7 +184,7 @@ fn place_of(survey: &Survey, name: &str) -> PlaceStatus {
         Phase::Copying => "copying",
         Phase::Switching => "switching",
         Phase::Cleaning => "cleaning",
-        Phase::Cancelling => "cancelling",
+        Phase::Cancelling | Phase::Withdrawing => "cancelling",
     });
     PlaceStatus {
         collection: name.to_owned(),

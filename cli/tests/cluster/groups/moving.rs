@@ -155,3 +155,19 @@ fn orders_are_checked_and_names_are_free_after_a_drop() {
     assert!(stage.ok("--output table cluster groups b").contains("collection \"b\" is in group 1"));
     stage.verify();
 }
+
+#[test]
+fn a_move_to_a_group_that_is_down_is_cancelled_without_blocking_the_collection() {
+    let mut stage = Stage::start(&["a"]);
+    stage.ok("cluster add-groups 1 --replicas 1");
+    let keeper = stage.leader_of(3);
+    stage.cluster.kill(keeper);
+    stage.db.collection("a").insert(doc! {}).unwrap();
+    stage.await_groups(|_| stage.run("cluster move a --to 3 --no-wait").status == 0);
+    stage.ok("cluster move a --cancel --no-wait");
+    stage.db.collection("a").insert_many([doc! {}]).unwrap();
+    assert_eq!(stage.db.collections("a").unwrap().len(), 1);
+    stage.cluster.start_node(keeper);
+    stage.await_groups(|status| status.places.is_empty());
+    assert_eq!(stage.db.collection("a").count().unwrap(), 2);
+}
