@@ -17,7 +17,11 @@ use crate::database::others::{OtherGroups, Usage};
 use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
+use crate::proof::LeafKind;
 use crate::shard::two_phase::TxnId;
+
+/// How many cuts one backup takes at most.
+const CUTS_MAX: usize = 8;
 
 messages! {
     /// Takes step 2 of a cut: ends all blocks. Returns the time, and the collections that belong into a backup.
@@ -60,22 +64,38 @@ impl Call for EndBlocks {
 impl Hub {
     fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep) -> Result<BackupReport> {
         let mut mirror = Mirror::of_database(&self.root, dir)?;
-        let cut = self.cut(|cut| EndBlocks { cut })?;
-        let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
-        let (mut originals, mut described) = (Vec::new(), Vec::new());
-        for (group, (_, of_group)) in cut.leaders.into_keys().zip(cut.taken) {
-            for original in of_group {
-                self.fetch(&mut mirror, group, &original)?;
-                described.extend((group != 0).then(|| original.descriptor.clone()));
-                originals.push(original);
+        for _ in 0..CUTS_MAX {
+            let cut = self.cut(|cut| EndBlocks { cut })?;
+            let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
+            let (mut originals, mut described, mut lacks_documents) =
+                (Vec::new(), Vec::new(), false);
+            for (group, (_, of_group)) in cut.leaders.into_keys().zip(cut.taken) {
+                for original in of_group {
+                    lacks_documents |= self.fetch(&mut mirror, group, &original)?;
+                    described.extend((group != 0).then(|| original.descriptor.clone()));
+                    originals.push(original);
+                }
+            }
+            // They may have been erased after the cut. The next cut contains the leaves that say so.
+            if !lacks_documents {
+                return mirror.finish_backup(&originals, described, time_us, keep);
             }
         }
-        mirror.finish_backup(&originals, described, time_us, keep)
+        Err(Error::new(
+            Code::Unavailable,
+            "new records are erased faster than a backup can follow; try again",
+        ))
     }
 
-    /// Adds the leaves of a collection that the backup lacks.
-    fn fetch(self: &Arc<Self>, mirror: &mut Mirror, group: u32, original: &Original) -> Result<()> {
+    /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a document.
+    fn fetch(
+        self: &Arc<Self>,
+        mirror: &mut Mirror,
+        group: u32,
+        original: &Original,
+    ) -> Result<bool> {
         let Descriptor { id, name, .. } = &original.descriptor;
+        let mut lacks_documents = false;
         while mirror.size(*id) < original.end_seq {
             supervision::check_rights()?;
             let call = Leaves { id: *id, first_seq: mirror.size(*id) };
@@ -92,12 +112,14 @@ impl Hub {
                 return Err(Error::new(Code::Unavailable, detail));
             }
             for carried in leaves.into_iter().take((original.end_seq - call.first_seq) as usize) {
+                let leaf = carried.decode()?;
+                lacks_documents |= leaf.kind == LeafKind::Record && carried.opening.is_none();
                 mirror
-                    .put(&carried.decode()?, carried.opening)
+                    .put(&leaf, carried.opening)
                     .map_err(|error| error.note(format!("in collection {name:?}")))?;
             }
         }
-        Ok(())
+        Ok(lacks_documents)
     }
 }
 
