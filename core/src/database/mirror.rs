@@ -8,8 +8,8 @@
 //! last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted, with keys of its
 //! own.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub struct Mirror {
     copy: Copy,
     restart: RestartPoint,
     growing: BTreeMap<CollectionId, Growing>,
+    /// The system collections of further groups that were copied.
+    of_groups: BTreeSet<CollectionId>,
     _lock: Box<dyn VfsLock>,
 }
 
@@ -93,7 +95,16 @@ impl Mirror {
         let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
         let copy = Copy::new(&host, dir, LedgerOptions::default().segment_bytes);
         let (dir, growing) = (dir.to_owned(), BTreeMap::new());
-        Ok(Mirror { database_id, host, dir, copy, restart, growing, _lock: lock })
+        Ok(Mirror {
+            database_id,
+            host,
+            dir,
+            copy,
+            restart,
+            growing,
+            of_groups: BTreeSet::new(),
+            _lock: lock,
+        })
     }
 
     /// The number of leaves that the folder has of a log.
@@ -142,12 +153,52 @@ impl Mirror {
         Ok(())
     }
 
+    /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish`].
+    pub fn note_group(&mut self, id: CollectionId) {
+        self.of_groups.insert(id);
+    }
+
     /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
     pub fn finish(mut self) -> Result<BackupReport> {
         let report = self.sync()?;
+        self.describe_groups()?;
         self.store()?;
         self.finish_encryption()?;
         Ok(report)
+    }
+
+    /// Replaces the system collections of further groups by the descriptors in them, because a backup has the form of one group.
+    /// Fails if no group has described a collection as its own, because it has moved meanwhile. A restore would delete it.
+    fn describe_groups(&mut self) -> Result<()> {
+        if self.of_groups.is_empty() {
+            return Ok(());
+        }
+        self.restart.described.clear();
+        for id in &self.of_groups {
+            let end = self.restart.collections.remove(id).unwrap_or_default();
+            let found = descriptors(&self.copy.ledger(*id, end), u64::MAX)?.into_values();
+            self.restart.described.extend(found.filter(|it| it.id != *id && it.status.is_own()));
+        }
+        let all = self.descriptors()?;
+        let is_copied = |it: &&Descriptor| self.restart.collections.contains_key(&it.id);
+        match all.values().filter(is_copied).find(|it| !it.status.is_own()) {
+            None => Ok(()),
+            Some(Descriptor { name, .. }) => {
+                let detail = format!(
+                    "collection {name:?} has moved between groups while it was copied; the next round tries again"
+                );
+                Err(Error::new(Code::Unavailable, detail))
+            }
+        }
+    }
+
+    /// The newest descriptors of all collections.
+    fn descriptors(&self) -> Result<BTreeMap<CollectionId, Descriptor>> {
+        let system =
+            self.copy.ledger(self.database_id, self.restart.collections[&self.database_id]);
+        let mut descriptors = descriptors(&system, u64::MAX)?;
+        self.restart.describe(&mut descriptors);
+        Ok(descriptors)
     }
 
     /// Like [`Mirror::finish`], for a backup of the state at `time_us`, which consists of `originals`. `described` are those of other
@@ -229,10 +280,7 @@ impl Mirror {
     /// Removes the documents of purged collections. A restore would not return them either.
     fn purge(&self) -> Result<()> {
         let ends = &self.restart.collections;
-        let system = self.copy.ledger(self.database_id, ends[&self.database_id]);
-        let mut descriptors = descriptors(&system, u64::MAX)?;
-        self.restart.describe(&mut descriptors);
-        for (id, descriptor) in descriptors {
+        for (id, descriptor) in self.descriptors()? {
             if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged) {
                 self.copy.purge(id, *end)?;
             }

@@ -176,7 +176,11 @@ impl Running<'_> {
             for info in &missing {
                 self.verify(info)?;
             }
-            let Some(copy) = &self.copy else { return Ok(None) };
+            let Some(copy) = &mut self.copy else { return Ok(None) };
+            let of_group = format!("{SYSTEM_NAME}.");
+            for info in missing.iter().filter(|info| info.name.starts_with(&of_group)) {
+                copy.note_group(id_of(info)?);
+            }
             let mut is_complete = true;
             for info in self.db.collections("")? {
                 is_complete &= copy.size(id_of(&info)?) > 0;

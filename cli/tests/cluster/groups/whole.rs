@@ -144,3 +144,22 @@ fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
         assert_eq!((account.revision, amount(&account.document)), (3, 0));
     }
 }
+
+#[test]
+fn the_copy_of_a_monitor_has_the_collections_of_all_groups() {
+    let stage = open_accounts();
+    std::fs::write(stage.shell.path("auditor.key"), &stage.cluster.key).unwrap();
+    for round in 1..=2 {
+        transfer(&stage.db, 1);
+        let url = stage.cluster.url(1);
+        stage.shell.ok(&format!(
+            "blockdb monitor {url} --verifier-key auditor.key --once --folder seen --copy copy"
+        ));
+        stage.shell.ok(&format!(
+            "blockdb --db again-{round} restore copy && blockdb --db again-{round} verify"
+        ));
+        let again = Db::open(stage.shell.path(&format!("again-{round}"))).unwrap();
+        assert_eq!(again.collection("bank.c").history("account").unwrap().len(), 1 + round);
+        assert_eq!(sum(&again), 0);
+    }
+}
