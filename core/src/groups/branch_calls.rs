@@ -21,8 +21,9 @@ use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::proof::Hash;
+use crate::shard::state::is_elsewhere;
 use crate::shard::two_phase::{PrepareTerms, Share, TxnId};
-use crate::transaction::TransactionOptions;
+use crate::transaction::{TransactionOptions, TransactionState};
 
 /// Records in the first part of a scan. Many callers need only a few.
 const FIRST_RECORDS: usize = 64;
@@ -105,8 +106,23 @@ impl Within {
             |error: &Error| matches!(error.code(), Code::CollectionNotFound | Code::NotLeader);
         if self.begin.is_some() && done.as_ref().is_err_and(is_misdirected) {
             branches.end(self.txn);
+            return done;
         }
-        done
+        done.map_err(|error| match branch.session.state() {
+            TransactionState::Active => error,
+            _ => ended_by(error),
+        })
+    }
+}
+
+/// Translates the error that has ended a branch. If a collection has moved, the coordinator must not follow it, because the
+/// branch has lost its writes and locks. The whole transaction has to run again.
+fn ended_by(error: Error) -> Error {
+    match is_elsewhere(&error) {
+        true => {
+            Error::new(Code::Conflict, "a collection of the transaction has moved to another group")
+        }
+        false => error,
     }
 }
 
@@ -167,7 +183,7 @@ once! {
         let is_late = || Error::new(Code::Conflict, "read-only transactions have delayed the commit for too long");
         at.hub.wait(4 * HOLD, look).ok_or_else(is_late)??;
         branch.session.set_lock_timeout(call.lock_timeout_ms);
-        branch.session.check_branch()
+        branch.session.check_branch().map_err(ended_by)
     }
     Prepare -> Staged: |call, at| {
         let (digest, commit) = last_step(at, call.terms.txn, |branch| {
@@ -205,7 +221,7 @@ fn last_step<T>(
 ) -> Result<T> {
     let done = act(&*at.replica.branches.get(txn)?);
     at.replica.branches.end(txn);
-    done
+    done.map_err(ended_by)
 }
 
 fn query_of(request: &Bytes) -> Result<FindQuery> {

@@ -171,3 +171,23 @@ fn a_move_to_a_group_that_is_down_is_cancelled_without_blocking_the_collection()
     stage.await_groups(|status| status.places.is_empty());
     assert_eq!(stage.db.collection("a").count().unwrap(), 2);
 }
+
+#[test]
+fn transactions_that_have_used_a_moved_collection_end_with_conflict() {
+    let stage = Stage::start(&["a", "b", "c"]);
+    let begin = |names: &[&str]| {
+        let tx = stage.db.begin(Default::default()).unwrap();
+        names.iter().for_each(|name| drop(tx.collection(name).insert(doc! {}).unwrap()));
+        tx
+    };
+    let open = [begin(&["b"]), begin(&["a", "b"]), begin(&["b", "c"]), begin(&["b"])];
+    stage.ok("cluster move b --to 2");
+    let writing = open[3].collection("b").insert(doc! {});
+    assert_eq!(writing.unwrap_err().code(), Code::Conflict);
+    for tx in open {
+        assert_eq!(tx.commit().unwrap_err().code(), Code::Conflict);
+    }
+    for name in ["a", "b", "c"] {
+        assert_eq!(stage.db.collection(name).count().unwrap(), 0);
+    }
+}
