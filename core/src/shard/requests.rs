@@ -406,12 +406,6 @@ mod tests {
         assert!(requests.find(&mark(1, 1, 1)).unwrap().is_none());
         assert_eq!((requests.len(), requests.iter().count()), (2, 2));
     }
-}
-
-#[cfg(test)]
-#[cfg(not(explored))]
-mod tests {
-    use super::*;
 
     #[test]
     fn a_full_store_removes_its_oldest_result_and_not_the_newest() {
@@ -428,7 +422,7 @@ mod tests {
         }
         let newest = mark(REQUESTS_MAX, 3600);
         requests.store(&newest, 60_000_000, None, Arc::new([]));
-        let has = |mark| requests.find(&mark).unwrap().is_some();
+        let has = |mark: Mark| requests.find(&mark).unwrap().is_some();
         assert_eq!([newest, named(0), named(1)].map(has), [true, false, true]);
         assert_eq!(requests.len(), REQUESTS_MAX);
     }
