@@ -1,7 +1,7 @@
 //! Pauses the timer of openraft while a replica has no reason for an election.
 //!
 //! The timer wakes Raft a dozen times a second, and only checks whether the leader has been silent for too long. On a node with
-//! many idle groups, this took more processor time than all their heartbeats.
+//! many idle groups, these wake-ups use processor time for no purpose.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -20,8 +20,8 @@ const PREPARED_US: u64 = 1_500_000;
 const DECISIONS_AT_ONCE: usize = 10_000;
 
 messages! {
-    /// Returns the decision of the home, and its time. Decides to abort if there is none. If the caller `can_wait`, this fails
-    /// instead while the coordinator is still committing.
+    /// Returns the decision of the home, and its time. Aborts a transaction that has no decision yet. If the caller
+    /// `can_wait`, this fails instead while the coordinator is still committing.
     struct Decide { asking: PreparedInfo, can_wait: bool, }
     /// Ends transactions that are decided, each with its verdict and the time of the decision.
     struct Resolve { decided: Vec<(TxnId, Verdict, i64)>, }

@@ -17,8 +17,8 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// A connection that does not answer a ping within this time is closed.
 const ALIVE: Duration = Duration::from_secs(2);
 
-/// The DNS name in the certificates of all nodes. It proves that a node belongs to the cluster, whatever its address
-/// is. Certificates of clients do not contain it.
+/// The DNS name in the certificates of all nodes. It proves that a node belongs to the cluster, regardless of its
+/// address. Certificates of clients do not contain it.
 pub const NODE_NAME: &str = "node.blockdb";
 
 /// The certificate with which a node identifies itself to other nodes. All parts are in PEM format.
