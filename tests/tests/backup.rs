@@ -2,16 +2,19 @@
 //! has the same records, roots and proofs, under new origins. If a crash interrupts a backup, the previous backup stays
 //! intact. If it interrupts a restore, the restore can be repeated, or the next opening completes it.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::host::supervision::{self, MemoryPermit, Supervisor};
 use blockdb::proof::VerifierKeys;
 use blockdb::{
-    BackupReport, Code, CollectionOptions, Db, Durability, Error, IndexOptions, Options, Record,
-    VerifyOptions, check, doc,
+    BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Error, IndexOptions,
+    Options, Record, VerifyOptions, check, doc,
 };
 use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
 
@@ -309,6 +312,61 @@ fn a_purge_in_the_middle_of_a_backup_harms_neither() {
         let report = report.expect("verify runs");
         assert!(report.is_clean(), "{:?}", report.faults);
     }
+}
+
+/// Runs an action before the first block is copied.
+struct Interrupting(Cell<Option<Box<dyn FnOnce()>>>);
+
+impl Supervisor for Interrupting {
+    fn check_rights(&self) -> blockdb::Result<()> {
+        self.0.take().into_iter().for_each(|act| act());
+        Ok(())
+    }
+
+    fn check(&self) -> blockdb::Result<()> {
+        Ok(())
+    }
+
+    fn begin_long_work(&self) -> blockdb::Result<()> {
+        Ok(())
+    }
+
+    fn rest(&self) {}
+
+    fn take_memory(&self) -> blockdb::Result<MemoryPermit> {
+        Ok(Arc::new(()))
+    }
+}
+
+/// Backs up a database in which `act` runs after the blocks were ended, and returns the restored copy.
+fn restored_after_interruption(act: fn(&Db)) -> Db {
+    let machine = machine(6);
+    let db = filled(&machine, 30);
+    let same = db.clone();
+    let supervisor = Interrupting(Cell::new(Some(Box::new(move || act(&same)))));
+    supervision::under(Rc::new(supervisor), || db.backup(BACKUP)).expect("a backup");
+    db.close().expect("closes");
+    machine.options().restore(BACKUP, RESTORED, &[]).expect("restores");
+    restored(&machine)
+}
+
+#[test]
+fn a_backup_has_the_erasure_of_a_record_that_is_erased_while_it_is_copied() {
+    let copy = restored_after_interruption(|db| {
+        db.collection("others").erase(&["k3"], &EraseOptions::default()).expect("erased");
+    });
+    assert_eq!(copy.collection("others").get("k3").expect_err("erased").code(), Code::Erased);
+    assert_eq!(copy.collection("others").count().expect("counts"), 29);
+}
+
+#[test]
+fn a_backup_has_the_purge_of_a_collection_that_is_purged_while_it_is_copied() {
+    let copy = restored_after_interruption(|db| {
+        db.drop_collection("others", true).expect("purged");
+    });
+    let code = copy.collection("others").count().expect_err("dropped").code();
+    assert_eq!(code, Code::CollectionNotFound);
+    assert_eq!(copy.collection("things").count().expect("counts"), 30);
 }
 
 #[test]

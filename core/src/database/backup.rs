@@ -12,6 +12,7 @@
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
 //! `states.rs` keeps earlier states.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use schemars::JsonSchema;
@@ -23,9 +24,13 @@ use crate::database::copy::{Copy, take_folder};
 use crate::database::keep::Keep;
 use crate::database::states;
 use crate::error::{Code, Error, Result};
+use crate::ledger::LedgerPosition;
 use crate::proof::Positions;
 use crate::shard::incarnation::Cut;
 use crate::shard::restart::{Copied, RestartPoint};
+
+/// How many cuts one backup takes at most.
+pub(crate) const CUTS_MAX: usize = 8;
 
 /// The contents of a backup, and the amount of data copied by this call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,7 +55,8 @@ impl Database {
     /// - `integrity_violation`: the backup holds records that this database does not have, because
     ///   the database was rolled back or rewritten;
     /// - `corrupt`: a block of the database or of the backup is damaged; the error names it;
-    /// - `locked`: another backup into the folder is running.
+    /// - `locked`: another backup into the folder is running;
+    /// - `unavailable`: new records are erased all the time while they are copied.
     pub fn backup(&self, dir: &Path) -> Result<BackupReport> {
         self.backup_and_keep(dir, &Keep::default())
     }
@@ -75,38 +81,18 @@ impl Database {
         if let Some(encryption) = encryption {
             encryption.inherit_keys(&env.dir, dir)?;
         }
-        let cut = match self.other_leader() {
-            None => self.shard.cut_everywhere()?,
-            Some(leader) => self.shard.cut_at(leader.end_blocks()?)?,
-        };
-        if cut.state.groups().is_some() {
-            return Err(Error::new(
-                Code::Unavailable,
-                "the cluster has got further groups; try again",
-            ));
-        }
-        if let Some(id) = before.collections.keys().find(|id| !cut.ends.contains_key(id)) {
-            return Err(newer(dir, format!("collection {id} is missing")));
-        }
         let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        let mut report = BackupReport::default();
+        let (cut, collections) = self.copy_one_state(dir, &copy, &before, &mut report)?;
         let mut next = RestartPoint {
+            collections,
             last_time_us: cut.time_us,
             clean: true,
             copied: Some(Copied::Backup),
             ..RestartPoint::default()
         };
-        let mut report = BackupReport::default();
-        for (id, end_seq) in &cut.ends {
+        for (id, end) in &next.collections {
             let view = &cut.state.collections[id];
-            let start = before.collections.get(id).copied().unwrap_or_default();
-            let copied = copy.grow(*id, start, &view.core.ledger, *end_seq);
-            let copied = copied.map_err(|error| match error.code() {
-                Code::IntegrityViolation => {
-                    newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
-                }
-                _ => error,
-            })?;
-            next.collections.insert(*id, copied.end);
             // The leaves of a purged collection have no bodies, and its copy is purged below.
             let is_purged = view.descriptor.status == Status::Purged;
             if !is_purged && !view.core.erasures.load().leaves.is_empty() {
@@ -114,9 +100,7 @@ impl Database {
                 next.removed.insert(*id, before.removed.get(id).copied().unwrap_or(0));
             }
             report.collections += 1;
-            report.records += copied.end.records;
-            report.blocks += copied.blocks;
-            report.bytes += copied.bytes;
+            report.records += end.records;
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
             if let Some(signed) = view.signed.filter(|_| view.descriptor.status != Status::Live) {
                 next.signed.insert(*id, signed);
@@ -142,9 +126,73 @@ impl Database {
         }
         Ok(report)
     }
-}
 
-impl Database {
+    /// Copies the blocks of one state that the backup lacks, and counts them in `report`. Returns this state, and the ends of
+    /// the copied ledgers.
+    ///
+    /// Documents that are erased meanwhile are missing in the copy. It then needs a later state, because a restored
+    /// database must have the erasure of each missing document.
+    fn copy_one_state(
+        &self,
+        dir: &Path,
+        copy: &Copy,
+        before: &RestartPoint,
+        report: &mut BackupReport,
+    ) -> Result<(Cut, BTreeMap<CollectionId, LedgerPosition>)> {
+        let mut ends = before.collections.clone();
+        for _ in 0..CUTS_MAX {
+            let cut = self.cut_for_backup()?;
+            if let Some(id) = ends.keys().find(|id| !cut.ends.contains_key(id)) {
+                return Err(newer(dir, format!("collection {id} is missing")));
+            }
+            let mut lacks_documents = false;
+            for (id, end_seq) in &cut.ends {
+                let view = &cut.state.collections[id];
+                let start = ends.get(id).copied().unwrap_or_default();
+                let copied = copy.grow(*id, start, &view.core.ledger, *end_seq);
+                let copied = copied.map_err(|error| match error.code() {
+                    Code::IntegrityViolation => {
+                        newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
+                    }
+                    _ => error,
+                })?;
+                ends.insert(*id, copied.end);
+                report.blocks += copied.blocks;
+                report.bytes += copied.bytes;
+                lacks_documents |= view.core.is_erased_later(start.end_seq..*end_seq)
+                    || self.is_purged_after(&cut, *id)?;
+            }
+            if !lacks_documents {
+                return Ok((cut, ends));
+            }
+        }
+        Err(erased_too_fast())
+    }
+
+    fn cut_for_backup(&self) -> Result<Cut> {
+        let cut = match self.other_leader() {
+            None => self.shard.cut_everywhere()?,
+            Some(leader) => self.shard.cut_at(leader.end_blocks()?)?,
+        };
+        if cut.state.groups().is_some() {
+            let detail = "the cluster has got further groups; try again";
+            return Err(Error::new(Code::Unavailable, detail));
+        }
+        Ok(cut)
+    }
+
+    /// Whether a collection is purged now, and `cut` may lack the record that says so.
+    fn is_purged_after(&self, cut: &Cut, id: CollectionId) -> Result<bool> {
+        let state = self.shard.snapshot();
+        let view = state.collections.get(&id);
+        let Some(view) = view.filter(|view| view.descriptor.status == Status::Purged) else {
+            return Ok(false);
+        };
+        let system = &state.collections[&state.system];
+        let newest = system.core.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
+        Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
+    }
+
     /// Removes the documents of records from a copy that earlier backups have added, and that were erased since.
     fn erase_in_copy(&self, cut: &Cut, copy: &Copy, next: &mut RestartPoint) -> Result<()> {
         let mut is_changed = false;
@@ -191,4 +239,12 @@ pub(super) fn check_own(
 pub(super) fn newer(dir: &Path, what: String) -> Error {
     let detail = format!("the backup in {} does not match this database: {what}", dir.display());
     Error::new(Code::IntegrityViolation, detail)
+}
+
+/// The error of a backup that lacked documents after each of its cuts.
+pub(crate) fn erased_too_fast() -> Error {
+    Error::new(
+        Code::Unavailable,
+        "new records are erased faster than a backup can follow; try again",
+    )
 }

@@ -10,7 +10,7 @@ use super::calls::{At, Call, messages};
 use super::hub::Hub;
 use super::mover::Leaves;
 use crate::collection::{Descriptor, Status};
-use crate::database::backup::BackupReport;
+use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::keep::Keep;
 use crate::database::mirror::{Mirror, Original};
 use crate::database::others::{OtherGroups, Usage};
@@ -19,9 +19,6 @@ use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::proof::LeafKind;
 use crate::shard::two_phase::TxnId;
-
-/// How many cuts one backup takes at most.
-const CUTS_MAX: usize = 8;
 
 messages! {
     /// Takes step 2 of a cut: ends all blocks. Returns the time, and the collections that belong into a backup.
@@ -81,10 +78,7 @@ impl Hub {
                 return mirror.finish_backup(&originals, described, time_us, keep);
             }
         }
-        Err(Error::new(
-            Code::Unavailable,
-            "new records are erased faster than a backup can follow; try again",
-        ))
+        Err(erased_too_fast())
     }
 
     /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a document.

@@ -16,6 +16,7 @@
 //! written again for one document as for a thousand.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -86,6 +87,13 @@ impl Core {
     pub(super) fn erasures_for_table(&self) -> Arc<Erasures> {
         let _no_erasure_begins = self.removals.lock();
         self.erasures.load_full()
+    }
+
+    /// Whether a leaf after the `copied` ones may have erased one of them.
+    pub fn is_erased_later(&self, copied: Range<u64>) -> bool {
+        let erasures = self.erasures_for_table();
+        let mut later = erasures.leaves.iter().rev().take_while(|leaf| leaf.seq >= copied.end);
+        later.any(|leaf| leaf.first.max(copied.start) < copied.end.min(leaf.last + 1))
     }
 
     fn note_erasure(&self, seq: u64, erasure: &Erasure) {
