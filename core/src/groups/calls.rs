@@ -156,7 +156,7 @@ impl Hub {
             cut { Hold Snap Release }
             feed { LastTime Events CheckCursor }
             gathering { Perform List HasLog Get }
-            mover { Describe Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
+            mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
             outcome { Run Outcome }
             places { Version Locate Reach IsDropped }
             settling { Decide Resolve }

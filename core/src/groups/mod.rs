@@ -25,6 +25,7 @@
 //! Everything here blocks its thread and has no threads of its own. The network and pauses are behind [`Links`]. So a simulation
 //! runs the same code as a server, and repeats it from a seed.
 
+mod backlog;
 mod backup;
 mod branch_calls;
 mod branches;

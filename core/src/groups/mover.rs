@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::backlog::Backlog;
 use super::calls::{At, BRIEF, Call, messages};
 use super::hub::Hub;
 use crate::collection::{CollectionId, Descriptor};
@@ -28,6 +29,8 @@ const CAUGHT_UP_BYTES: u64 = 1 << 20;
 messages! {
     /// Returns the descriptor of a collection in its source.
     struct Describe { id: CollectionId, }
+    /// Returns the number of leaves that a group has of a collection.
+    struct Size { id: CollectionId, }
     /// Returns some leaves of a collection.
     struct Leaves { id: CollectionId, first_seq: u64, }
     /// Makes the target ready for a collection.
@@ -64,6 +67,7 @@ macro_rules! steps {
 
 steps! {
     Describe -> Descriptor: |call, at| at.newest(|| at.shard().describe_source(call.id));
+    Size -> u64: |call, at| Ok(at.shard().current().collections.get(&call.id).map_or(0, |view| view.end_seq));
     Leaves -> Vec<CarriedLeaf>: |call, at| at.shard().carry_leaves(call.id, call.first_seq);
     Expect -> (): |call, at| {
         if at.shard().has_forgotten(call.order.id)? {
@@ -175,6 +179,12 @@ impl Hub {
         Ok(self.directory().places.get(name).cloned())
     }
 
+    /// Returns how many leaves of a moving collection the target lacks.
+    fn lacking(self: &Arc<Self>, id: CollectionId, moving: Move) -> Result<u64> {
+        let copied = self.try_call(moving.to, &Size { id })?;
+        Ok(self.try_call(moving.from, &Size { id })?.saturating_sub(copied))
+    }
+
     /// Returns the next state of the place, if the phase has ended.
     fn step(self: &Arc<Self>, place: &Place, moving: Move) -> Result<Option<Place>> {
         let (Move { from, to, phase }, order) =
@@ -226,7 +236,9 @@ fn is_final(error: &Error) -> bool {
 pub struct Mover {
     /// When the source of each move may delete its files, in monotonic microseconds.
     cleaning: BTreeMap<String, u64>,
-    /// Why the last step of a move has failed.
+    /// The backlog of each move that is copying.
+    backlogs: BTreeMap<String, Backlog>,
+    /// Why a move does not advance.
     pub obstacles: BTreeMap<String, String>,
 }
 
@@ -240,6 +252,7 @@ impl Mover {
             directory.places[name].moving.is_some_and(|it| it.phase == Phase::Cleaning)
         };
         self.cleaning.retain(|name, _| is_moving(name) && is_cleaning(name));
+        self.backlogs.retain(|name, _| is_moving(name));
         let mut is_busy = false;
         for name in directory.moving.iter().filter(|name| is_moving(name)) {
             if is_cleaning(name)
@@ -254,11 +267,28 @@ impl Mover {
                 advanced = hub.advance_move(name);
             }
             is_busy |= advanced.is_ok();
-            match advanced {
-                Ok(_) => self.obstacles.remove(name),
-                Err(error) => self.obstacles.insert(name.clone(), error.detail().to_owned()),
+            let obstacle = advanced.and_then(|place| self.watch_backlog(hub, name, place));
+            match obstacle.unwrap_or_else(|error| Some(error.detail().to_owned())) {
+                None => self.obstacles.remove(name),
+                Some(obstacle) => self.obstacles.insert(name.clone(), obstacle),
             };
         }
         is_busy
+    }
+
+    /// Returns an obstacle if the target of a move falls behind the writers.
+    fn watch_backlog(
+        &mut self,
+        hub: &Arc<Hub>,
+        name: &str,
+        place: Option<Place>,
+    ) -> Result<Option<String>> {
+        let moving = place.and_then(|place| Some((place.id, place.moving?)));
+        let Some((id, moving)) = moving.filter(|(_, moving)| moving.phase == Phase::Copying) else {
+            self.backlogs.remove(name);
+            return Ok(None);
+        };
+        let backlog = self.backlogs.entry(name.to_owned()).or_default();
+        backlog.obstacle(hub.now_us(), || hub.lacking(id, moving))
     }
 }
