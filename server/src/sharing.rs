@@ -53,6 +53,8 @@ pub enum Use {
 /// The permits of all clients, or those of one tenant.
 #[derive(Debug)]
 struct Pool {
+    /// The name of the tenant. Empty for the permits of all clients.
+    name: Arc<str>,
     /// The permits for each [`Use`], with their number.
     permits: [(Arc<Semaphore>, usize); 4],
     turns: Turns,
@@ -61,9 +63,10 @@ struct Pool {
 }
 
 impl Pool {
-    fn new(counts: [usize; 4], turns: usize) -> Arc<Self> {
+    fn new(name: &str, counts: [usize; 4], turns: usize) -> Arc<Self> {
         let permits = counts.map(|count| (Arc::new(Semaphore::new(count)), count));
-        Arc::new(Pool { permits, turns: Turns::new(turns), bodies: Default::default() })
+        let (name, turns) = (name.into(), Turns::new(turns));
+        Arc::new(Pool { name, permits, turns, bodies: Default::default() })
     }
 
     fn of(&self, what: Use) -> &(Arc<Semaphore>, usize) {
@@ -82,6 +85,11 @@ pub struct Share {
 }
 
 impl Share {
+    /// The name of the caller's tenant.
+    pub fn tenant(&self) -> Option<Arc<str>> {
+        self.tenant.as_ref().map(|tenant| tenant.name.clone())
+    }
+
     /// Waits for a permit.
     pub async fn take(&self, what: Use) -> Result<Permit> {
         let take = async |pool: &Arc<Pool>| {
@@ -195,7 +203,7 @@ impl Shares {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Shares {
             limits: limits.clone(),
-            all: Pool::new(counts, calls),
+            all: Pool::new("", counts, calls),
             administration: Arc::new(Semaphore::new(ADMINISTRATION_MAX)),
             tenant_counts: (counts.map(part), part(processors)),
             tenants: Mutex::default(),
@@ -209,23 +217,28 @@ impl Shares {
 
     /// The permits that callers of `tenant` can get, or callers without a tenant.
     pub fn of(&self, tenant: Option<&Tenant>) -> Share {
+        self.of_name(tenant.map(|tenant| tenant.name.as_str()))
+    }
+
+    /// [`Shares::of`] for the name of a tenant.
+    pub fn of_name(&self, tenant: Option<&str>) -> Share {
         Share { tenant: tenant.map(|tenant| self.pool_of(tenant)), all: self.all.clone() }
     }
 
     /// Starts to count the bytes of a request body for its tenant, if the caller has one.
     pub fn body(&self, tenant: Option<&Tenant>, form: BodyForm) -> TenantBody {
-        let tenant = tenant.map(|tenant| self.pool_of(tenant));
+        let tenant = tenant.map(|tenant| self.pool_of(&tenant.name));
         TenantBody { tenant, form, own: AtomicU64::new(0) }
     }
 
-    fn pool_of(&self, tenant: &Tenant) -> Arc<Pool> {
+    fn pool_of(&self, tenant: &str) -> Arc<Pool> {
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
-        match tenants.get(&tenant.name) {
+        match tenants.get(tenant) {
             Some(pool) => pool.clone(),
             None => {
                 let (counts, turns) = self.tenant_counts;
-                let pool = Pool::new(counts, turns);
-                tenants.insert(tenant.name.clone(), pool.clone());
+                let pool = Pool::new(tenant, counts, turns);
+                tenants.insert(tenant.to_owned(), pool.clone());
                 pool
             }
         }
@@ -247,6 +260,7 @@ impl Shares {
 mod tests {
     use blockdb::Db;
     use blockdb::access::{Act, NewTenant, Registry};
+    use blockdb::host::supervision;
 
     use super::*;
 
@@ -275,6 +289,9 @@ mod tests {
         let shares = Shares::new(&limits);
         let [acme, other] = [0, 1].map(|index| shares.of(Some(tenants[index])));
         let none = shares.of(None);
+        // Calls to other nodes name the tenant, and get its permits there.
+        let named = Running::new(acme.clone(), None, false).supervise(None, supervision::tenant);
+        let acme = shares.of_name(named.as_deref());
         let take_all = |share: &Share, what| -> Vec<Permit> {
             std::iter::from_fn(|| share.try_take(what, 1)).collect()
         };

@@ -294,7 +294,8 @@ impl Hub {
 }
 
 fn message<C: Call>(node: u64, group: u32, call: &C) -> Message {
-    Message { node, group, name: C::NAME, body: encode(call), within: C::WITHIN }
+    let tenant = supervision::tenant();
+    Message { node, group, name: C::NAME, body: encode(call), within: C::WITHIN, tenant }
 }
 
 fn can_try_again(call: &impl Call, error: &Error) -> bool {

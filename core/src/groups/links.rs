@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub struct Message {
     pub body: Bytes,
     /// Time limit for the answer.
     pub within: Duration,
+    /// The tenant of the client that has caused the call.
+    pub tenant: Option<Arc<str>>,
 }
 
 /// What a node reports about itself.

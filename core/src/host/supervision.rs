@@ -30,6 +30,10 @@ pub trait Supervisor {
     fn rest(&self);
     /// Waits for a permit to use much memory. It is returned when all clones are dropped.
     fn take_memory(&self) -> Result<MemoryPermit>;
+    /// The tenant whose share the operation uses, if it has one.
+    fn tenant(&self) -> Option<Arc<str>> {
+        None
+    }
 }
 
 /// A permit to use much memory.
@@ -86,6 +90,11 @@ pub fn rest() {
     if let Some(supervisor) = supervisor() {
         supervisor.rest();
     }
+}
+
+/// The tenant of the operation on the current thread. Work that other nodes do for it uses the share of this tenant there.
+pub fn tenant() -> Option<Arc<str>> {
+    supervisor()?.tenant()
 }
 
 fn supervisor() -> Option<Rc<dyn Supervisor>> {

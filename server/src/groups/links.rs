@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
 use blockdb::cluster::joining::Role;
 use blockdb::cluster::members;
@@ -25,15 +26,19 @@ use tonic::{Request, Response, Status};
 
 use super::{Groups, locked};
 use crate::cluster::Cluster;
+use crate::sharing::{Running, Shares};
 
 /// The most calls of other nodes that can wait for locks. The calls of clients leave more threads than this.
 const WAITING_MAX: usize = 768;
+
+/// The groups of this node, and the permits of its clients.
+type Connected = (Weak<Hub>, Arc<ArcSwap<Shares>>);
 
 /// Answers the calls of other nodes. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Answering {
     identity: Identity,
-    hub: Arc<OnceLock<Weak<Hub>>>,
+    node: Arc<OnceLock<Connected>>,
     /// The runtime of the server. Calls must not use the threads that sync the Raft logs, because they wait for them.
     runtime: Handle,
     /// Limits the calls that can wait for locks.
@@ -45,21 +50,22 @@ impl Answering {
     pub fn new(identity: Identity) -> Self {
         Answering {
             identity,
-            hub: Arc::default(),
+            node: Arc::default(),
             runtime: Handle::current(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
         }
     }
 
-    /// Passes all further calls to `hub`.
-    pub fn connect(&self, hub: &Arc<Hub>) {
-        self.hub.get_or_init(|| Arc::downgrade(hub));
+    /// Passes all further calls to `hub`. Those that a tenant has caused get its part of `shares`.
+    pub fn connect(&self, hub: &Arc<Hub>, shares: Arc<ArcSwap<Shares>>) {
+        self.node.get_or_init(|| (Arc::downgrade(hub), shares));
     }
 
-    async fn answer(&self, group: u32, name: String, body: Bytes) -> Result<Bytes> {
-        let hub = self.hub.get().and_then(Weak::upgrade);
-        let hub =
-            hub.ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
+    async fn answer(&self, group: u32, name: String, body: Bytes, tenant: &str) -> Result<Bytes> {
+        let node = self.node.get().and_then(|(hub, shares)| Some((hub.upgrade()?, shares)));
+        let (hub, shares) =
+            node.ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
+        let share = (!tenant.is_empty()).then(|| shares.load().of_name(Some(tenant)));
         let turn = may_wait(&name).then(|| self.waiting.clone().try_acquire_owned()).transpose();
         let turn = turn.map_err(|_| {
             Error::new(
@@ -69,7 +75,11 @@ impl Answering {
         })?;
         let answer = move || {
             let _turn = turn;
-            hub.answer(group, &name, &body)
+            let answer = || hub.answer(group, &name, &body);
+            match share {
+                Some(share) => Running::new(share, None, false).supervise(None, answer),
+                None => answer(),
+            }
         };
         let answered = self.runtime.spawn_blocking(answer).await;
         answered.map_err(|_| {
@@ -81,12 +91,12 @@ impl Answering {
 #[tonic::async_trait]
 impl Calls for Answering {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let CallRequest { target, name, body } = request.into_inner();
+        let CallRequest { target, name, body, tenant } = request.into_inner();
         let group = target.as_ref().map_or(0, |target| target.group);
         // The id of the cluster is a secret of its nodes.
         let answer = match target == Some(identity_target(Recipient { node: self.identity, group }))
         {
-            true => self.answer(group, name, body).await,
+            true => self.answer(group, name, body, &tenant).await,
             false => Err(Error::new(Code::NotLeader, "the address belongs to another node")),
         };
         answer.map(|body| Response::new(CallResponse { body })).map_err(|error| status_of(&error))
@@ -130,11 +140,12 @@ impl Network {
     }
 
     async fn deliver(&self, message: Message) -> Result<Bytes> {
-        let Message { node, group, name, body, within } = message;
+        let Message { node, group, name, body, within, tenant } = message;
+        let tenant = tenant.as_deref().unwrap_or_default();
         let own = self.root.identity();
         let answer = async {
             if node == own.node {
-                return self.root.answering().answer(group, name.to_owned(), body).await;
+                return self.root.answering().answer(group, name.to_owned(), body, tenant).await;
             }
             if body.len() > MESSAGE_BYTES_MAX - 1024 {
                 return Err(Error::too_large(
@@ -144,8 +155,8 @@ impl Network {
                 ));
             }
             let target = Some(identity_target(Recipient { node: Identity { node, ..own }, group }));
-            let answer =
-                self.line(node)?.call(CallRequest { target, name: name.to_owned(), body }).await;
+            let (name, tenant) = (name.to_owned(), tenant.to_owned());
+            let answer = self.line(node)?.call(CallRequest { target, name, body, tenant }).await;
             answer.map(|answer| answer.into_inner().body).map_err(|status| failure(node, &status))
         };
         let late = |_| {

@@ -112,7 +112,7 @@ impl Groups {
             tasks: tokio::sync::Mutex::default(),
         });
         slot.get_or_init(|| Arc::downgrade(&groups));
-        groups.root.answering().connect(&groups.hub);
+        groups.root.answering().connect(&groups.hub, app.shares.clone());
         groups
             .tasks
             .try_lock()

@@ -121,4 +121,8 @@ impl Supervisor for Running {
         self.memory.replace(Arc::downgrade(&permit));
         Ok(permit)
     }
+
+    fn tenant(&self) -> Option<Arc<str>> {
+        self.share.tenant()
+    }
 }
