@@ -171,7 +171,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Lint => checks::run(&[Part::Lint]),
         Task::Bench { args } => {
             let manifest = "tests/benchmarks/Cargo.toml";
-            let program = ["--bin", "blockdb-benchmarks", "--features", "peers"];
+            let program = ["--bin", "blockdb-benchmarks", "--features", bench_feature(&args)];
             Step::cargo("bench", ["run", "--release", "--manifest-path", manifest])
                 .args(program.map(str::to_owned))
                 .arg("--")
@@ -190,6 +190,14 @@ fn run(task: Task) -> anyhow::Result<()> {
             if write { step.arg("--ignored").run() } else { step.run() }
         }
     }
+}
+
+/// The feature of the benchmarks for these arguments. RocksDB takes 20 minutes to build, so it is left out unless the
+/// engines include it.
+fn bench_feature(args: &[String]) -> &'static str {
+    let chooses = args.iter().any(|word| word.starts_with("--engines"));
+    let names_rocksdb = args.iter().any(|word| word.contains("rocksdb"));
+    if chooses && !names_rocksdb { "peers" } else { "rocksdb" }
 }
 
 /// Builds the release packages for a language.
@@ -251,6 +259,15 @@ mod tests {
         let door = Door::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
         let Task::Bench { args } = door.task else { panic!("not a bench") };
         assert_eq!(args, ["--rounds", "3", "--markdown"]);
+    }
+
+    #[test]
+    fn rocksdb_is_built_only_for_benchmarks_that_measure_it() {
+        let feature =
+            |line: &str| bench_feature(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(feature("--rounds 3"), "rocksdb");
+        assert_eq!(feature("--engines blockdb,rocksdb+check"), "rocksdb");
+        assert_eq!(feature("--engines=blockdb,fjall"), "peers");
     }
 
     #[test]

@@ -7,6 +7,7 @@
 #[cfg(feature = "blockdb")]
 mod blockdb;
 mod fjall;
+#[cfg(feature = "rocksdb")]
 mod rocksdb;
 mod sqlite;
 
@@ -14,6 +15,9 @@ use anyhow::Result;
 use std::path::Path;
 
 use crate::data::{Item, Key};
+
+#[cfg(not(feature = "rocksdb"))]
+const NO_ROCKSDB: &str = "this program was built without the feature `rocksdb`";
 
 /// Settings that all engines share.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -106,8 +110,12 @@ impl Kind {
         match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => blockdb::options(settings),
-            Self::Rocksdb => rocksdb::options(settings, false),
-            Self::RocksdbCheck => rocksdb::options(settings, true),
+            #[cfg(feature = "rocksdb")]
+            Self::Rocksdb | Self::RocksdbCheck => {
+                rocksdb::options(settings, self == Self::RocksdbCheck)
+            }
+            #[cfg(not(feature = "rocksdb"))]
+            Self::Rocksdb | Self::RocksdbCheck => NO_ROCKSDB.to_owned(),
             Self::Fjall => fjall::options(settings),
             Self::Sqlite => sqlite::options(settings),
         }
@@ -118,8 +126,12 @@ impl Kind {
         Ok(match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => Box::new(blockdb::Blockdb::open(dir, settings)?),
-            Self::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, false)?),
-            Self::RocksdbCheck => Box::new(rocksdb::Rocksdb::open(dir, settings, true)?),
+            #[cfg(feature = "rocksdb")]
+            Self::Rocksdb | Self::RocksdbCheck => {
+                Box::new(rocksdb::Rocksdb::open(dir, settings, self == Self::RocksdbCheck)?)
+            }
+            #[cfg(not(feature = "rocksdb"))]
+            Self::Rocksdb | Self::RocksdbCheck => anyhow::bail!(NO_ROCKSDB),
             Self::Fjall => Box::new(fjall::Fjall::open(dir, settings)?),
             Self::Sqlite => Box::new(sqlite::Sqlite::open(dir, settings)?),
         })

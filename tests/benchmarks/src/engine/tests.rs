@@ -7,6 +7,12 @@ use clap::ValueEnum;
 
 const SETTINGS: Settings = Settings { memory_bytes: 64 << 20, readers: 1 };
 
+/// The engines of this build.
+fn built() -> impl Iterator<Item = &'static Kind> {
+    let is_built = |kind: &&Kind| cfg!(feature = "rocksdb") || kind.package() != "librocksdb-sys";
+    Kind::value_variants().iter().filter(is_built)
+}
+
 fn values(engine: &dyn Engine, start: &[u8], limit: usize) -> Vec<Vec<u8>> {
     let mut seen = Vec::new();
     let mut reader = engine.reader().unwrap();
@@ -16,7 +22,7 @@ fn values(engine: &dyn Engine, start: &[u8], limit: usize) -> Vec<Vec<u8>> {
 
 #[test]
 fn what_is_written_in_any_way_is_read_back_in_order_also_after_reopening() {
-    for kind in Kind::value_variants() {
+    for kind in built() {
         let dir = tempfile::tempdir().unwrap();
         let items: Vec<Item> = (0..3_000).map(|index| data::item(Order::Time, index)).collect();
         let engine = kind.open(dir.path(), &SETTINGS).unwrap();
@@ -46,7 +52,7 @@ fn what_is_written_in_any_way_is_read_back_in_order_also_after_reopening() {
 
 #[test]
 fn engines_that_check_for_duplicates_refuse_them() {
-    for kind in Kind::value_variants() {
+    for kind in built() {
         let checks = !matches!(kind, Kind::Rocksdb | Kind::Fjall);
         let dir = tempfile::tempdir().unwrap();
         let engine = kind.open(dir.path(), &SETTINGS).unwrap();
