@@ -22,30 +22,46 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 //!
-//! `docs/architecture.md` describes the modules.
+//! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases. All
+//! other modules are internal, and can change at any time. The feature `internals` shows them in this documentation, and
+//! `docs/architecture.md` describes them.
 
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod access;
 pub mod api;
 #[cfg(test)]
 #[cfg_attr(explored, allow(dead_code))]
 mod cases;
 #[cfg(feature = "cluster")]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod cluster;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod collection;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod database;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod disk;
 pub mod document;
 pub mod error;
 #[cfg(all(feature = "cluster", feature = "client"))]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod groups;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod host;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod ledger;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod limits;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod log;
 pub mod proof;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod shard;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod table;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod text;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod transaction;
 
 #[cfg(all(test, explored))]
@@ -63,18 +79,20 @@ pub use api::{
 #[cfg(feature = "client")]
 pub use api::{ConnectOptions, Reads, aio};
 pub use collection::CollectionOptions;
-pub use collection::query::{Aggregate, Period};
+pub use collection::descriptor::Tombstone;
+pub use collection::query::{Aggregate, Aggregation, Period};
 pub use database::backup::BackupReport;
 pub use database::encrypt::EncryptionStatus;
 pub use database::erase::EraseOptions;
 pub use database::export_tlog::TlogExport;
 pub use database::keep::Keep;
-pub use database::keyring::KeySource;
+pub use database::keyring::{KeyPair, KeySource};
 pub use database::model::IndexOptions;
 pub use database::proofs::ProveOptions;
 pub use database::repair::RepairReport;
 pub use database::restore::{RestoreReport, RestoredCollection, restore, restore_at};
 pub use database::schedule::ScheduledBackups;
+pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
 pub use database::subjects::{ErasedFrom, ErasureEntry, SubjectReport};
 pub use database::verify::{
     ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyOptions, VerifyReport,
@@ -84,4 +102,5 @@ pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
 pub use error::{Code, Error, Result, Violation};
 pub use shard::environment::{Durability, Tuning};
+pub use shard::read::KeyRange;
 pub use transaction::{ErasedRevisions, OnError, TransactionOptions, TransactionState};

@@ -22,7 +22,7 @@ const VARIANTS: [Variant; 2] = [
     Variant {
         name: "blockdb",
         is_program: false,
-        features: &["client", "cluster", "simulated"],
+        features: &["client", "cluster", "internals", "simulated"],
         dependencies: &[
             "blockdb_proto",
             "futures_util",

@@ -5,6 +5,7 @@
 //! [`Db`], [`Collection`] and [`Transaction`] call an [`engine::Engine`], which is either the embedded
 //! database or a connection to a server. [`operation`] describes each operation once, and [`catalogue`] lists them all.
 
+pub mod access;
 mod against;
 mod aggregate;
 #[cfg(feature = "client")]
