@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::Node;
+use blockdb::cluster::consensus::{GROUP, Node};
 use blockdb::cluster::ended::Ended;
 use blockdb::cluster::peer::{Peer, Peers, read_known};
 use blockdb::cluster::returning::Known;
@@ -31,8 +31,9 @@ pub struct Standing {
     database: Arc<Database>,
     peers: Peers,
     contact: Contact,
-    /// Members whose address belongs to another cluster now, with this address. The other cluster may continue this one.
-    unrelated: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    /// Members whose address belongs to another cluster now, each with a message for operators. The other cluster may
+    /// continue this one.
+    foreign: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// Locked while the end of the membership is stored.
     ending: Arc<tokio::sync::Mutex<()>>,
 }
@@ -45,23 +46,26 @@ impl Standing {
         peers: Peers,
         contact: Contact,
     ) -> Self {
-        let (unrelated, ending) = (Arc::default(), Arc::default());
-        Standing { identity, node, database, peers, contact, unrelated, ending }
+        let (foreign, ending) = (Arc::default(), Arc::default());
+        Standing { identity, node, database, peers, contact, foreign, ending }
     }
 
-    fn unrelated(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
-        self.unrelated.lock().unwrap_or_else(PoisonError::into_inner)
+    fn foreign(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
+        self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A message for operators about each member whose address another cluster uses.
     pub fn problems(&self) -> Vec<String> {
-        let problem = |(node, address): (&NodeId, &String)| {
-            format!(
-                "another cluster uses the address of node {node} ({address}): if this cluster was replaced, stop its nodes and \
-                 delete their folders. Otherwise remove the node with `blockdb cluster remove {node}`"
-            )
-        };
-        self.unrelated().iter().map(problem).collect()
+        self.foreign().values().cloned().collect()
+    }
+
+    /// Notes that another cluster uses the address of the member `number`. Logs `problem` if it is new.
+    fn note_foreign(&self, number: NodeId, problem: String) {
+        let before = self.foreign().insert(number, problem.clone());
+        // All groups of a node find the same problem, so only the first group logs it.
+        if before.as_ref() != Some(&problem) && self.database.shard.env.group == GROUP {
+            tracing::warn!("{problem}");
+        }
     }
 
     /// Asks the member `number` what it knows about this node. Returns `None` if it does not answer, or if this node does
@@ -79,14 +83,13 @@ impl Standing {
         let is_led = found == Found::Continued && self.is_led().await;
         match found {
             Found::Member => {
-                self.unrelated().remove(&number);
+                self.foreign().remove(&number);
                 return read_known(&answer).ok();
             }
             Found::Removed => self.end(Ended::Removed).await,
             Found::Continued if !is_led => self.end(Ended::Continued).await,
-            Found::Continued | Found::Unrelated => {
-                self.unrelated().insert(number, address.to_owned());
-            }
+            Found::Continued => self.note_foreign(number, continued_problem(number, address)),
+            Found::Unrelated => self.note_foreign(number, unrelated_problem(number, address)),
         }
         None
     }
@@ -128,7 +131,7 @@ impl Standing {
             sleep(EVERY).await;
             let others = members::others_of(&self.node, self.identity.node);
             peers.retain(|number, _| others.contains_key(number));
-            self.unrelated().retain(|number, _| others.contains_key(number));
+            self.foreign().retain(|number, _| others.contains_key(number));
             let next = others.range(last + 1..).next().or_else(|| others.first_key_value());
             let Some((number, member)) = next else { continue };
             last = *number;
@@ -163,4 +166,23 @@ impl Standing {
             self.database.shard.env.poison(&error);
         }
     }
+}
+
+/// The message for a member that was recovered, although this cluster still has a leader.
+fn continued_problem(node: NodeId, address: &str) -> String {
+    format!(
+        "a newer cluster continues this database, because `blockdb cluster recover` was run for node {node} ({address}). \
+         This cluster still has a leader, so both accept writes, and each lacks the writes of the other. To keep this \
+         cluster, stop all nodes of the newer one, and run `blockdb cluster remove {node}`. To keep the newer cluster, stop \
+         all nodes of this one. Keep a copy of a stopped node's folder if you need its writes. Then delete the folders of \
+         the stopped nodes, and let them join with `blockdb --db FOLDER serve --join ADDRESS`"
+    )
+}
+
+/// The message for a member whose address is used by a cluster that does not continue this one.
+fn unrelated_problem(node: NodeId, address: &str) -> String {
+    format!(
+        "another cluster uses the address of node {node} ({address}): if this cluster was replaced, stop its nodes and \
+         delete their folders. Otherwise remove the node with `blockdb cluster remove {node}`"
+    )
 }

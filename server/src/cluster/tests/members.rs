@@ -1,15 +1,16 @@
 //! Tests of changes of the members: nodes that join, get a vote, are removed or are lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
 use blockdb::cluster::peer::line;
-use blockdb::cluster::{members, recovering};
+use blockdb::cluster::{Member, Membership, founding, members, recovering};
 use blockdb_proto::cluster as wire;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use super::{Alone, PATIENCE, free_address};
@@ -162,6 +163,47 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
     db.create_collection("events", Default::default()).unwrap();
     assert_eq!(cluster.status().nodes.len(), 1);
     node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_recovered_node() {
+    // Node 1 is the only voter, so it leads without node 2.
+    let [own, other] = [free_address(), free_address()];
+    let member = |address: &str| Member::new(address, "127.0.0.1:0").unwrap();
+    let nodes = BTreeMap::from([(1, member(&own)), (2, member(&other))]);
+    let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
+    let [old, recovered] = [(1, own), (2, other)].map(|(number, peer_address)| {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        founding::found(&data, &Options::new(), number, [7; 16], &membership).unwrap();
+        Alone { folder, peer_address, runtime: Runtime::new().unwrap() }
+    });
+    recovering::continue_alone(&recovered.folder.path().join("data"), &Options::new()).unwrap();
+    let (db, server) = old.lead();
+    let cluster = server.running().cluster.clone().unwrap();
+    let begun = Instant::now();
+    while !cluster.contact().is_present() {
+        assert!(begun.elapsed() < PATIENCE, "the lead is not confirmed");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+
+    let newer = recovered.serve(recovered.open(), "127.0.0.1:0").unwrap();
+    let expected = "a newer cluster continues this database";
+    let begun = Instant::now();
+    let problem = loop {
+        let problems = cluster.status().problems;
+        if let Some(problem) = problems.iter().find(|problem| problem.contains(expected)) {
+            break problem.clone();
+        }
+        assert!(begun.elapsed() < PATIENCE, "{problems:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert!(problem.contains(&format!("node 2 ({})", recovered.peer_address)), "{problem}");
+    assert!(problem.contains("`blockdb cluster remove 2`"), "{problem}");
+    assert!(cluster.contact().ended().is_none());
+    db.create_collection("events", Default::default()).unwrap();
+    recovered.runtime.block_on(newer.stop()).unwrap();
+    old.runtime.block_on(server.stop()).unwrap();
 }
 
 #[test]
