@@ -1,6 +1,8 @@
 //! Tests of changes of the members: nodes that join, get a vote, are removed or are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use blockdb::Options;
@@ -14,7 +16,19 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use super::{Alone, PATIENCE, free_address};
+use crate::Config;
 use crate::cluster::{Question, ask, join};
+
+/// Returns the whole HTTP response of the server at `address` for `/health/ready`.
+fn readiness(address: SocketAddr) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let request = "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
 
 #[test]
 fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
@@ -73,7 +87,11 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     };
     node.runtime.block_on(joined).expect("the node joins in time").unwrap();
     let db = Options::new().as_member().open(&dir).unwrap();
-    let learner = node.serve(db, "127.0.0.1:0").unwrap();
+    let mut config = Config::default();
+    config.health.interval_ms = 100;
+    // The disk of the test machine may be nearly full.
+    config.alerts.disk_free_bytes_min = 1;
+    let learner = node.serve_with(db, "127.0.0.1:0", config).unwrap();
     let refused = node.runtime.block_on(async {
         line(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
     });
@@ -94,6 +112,16 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
         status.nodes.len() == 1 && status.problems[0].contains("node 2 was removed"),
         "{status:?}"
     );
+    // A load balancer must not send requests to the removed node.
+    let begun = Instant::now();
+    loop {
+        let answer = readiness(learner.address());
+        if answer.starts_with("HTTP/1.1 503") && answer.contains("node 2 was removed") {
+            break;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{answer}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
     node.runtime.block_on(learner.stop()).unwrap();
     node.runtime.block_on(server.stop()).unwrap();
 }

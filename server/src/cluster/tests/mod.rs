@@ -87,7 +87,11 @@ impl Alone {
 
     /// Starts a server that listens on `address` for clients.
     fn serve(&self, db: Db, address: &str) -> Result<Server> {
-        let mut config = Config::default();
+        self.serve_with(db, address, Config::default())
+    }
+
+    /// [`Alone::serve`] with other settings than the default ones.
+    fn serve_with(&self, db: Db, address: &str, mut config: Config) -> Result<Server> {
         config.server.listen = address.to_owned();
         let started = async { timeout(PATIENCE, Server::start(db, config)).await };
         self.runtime.block_on(started).expect("the server starts in time")
