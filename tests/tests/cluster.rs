@@ -10,10 +10,11 @@ mod world;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
-use blockdb::Db;
 use blockdb::cluster::joining::{self, NewNode};
 use blockdb::cluster::{Member, NodeId};
+use blockdb::{Code, Db};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 use world::faults::{DELAYS_MS, Direction, Trouble};
@@ -123,6 +124,18 @@ fn a_leader_that_was_cut_off_confirms_no_reads_after_others_have_elected_its_suc
         world.finish().unwrap();
     }
     assert!(asked > 0, "all old leaders had given up");
+}
+
+#[test]
+fn a_round_without_an_end_does_not_block_later_reads() {
+    let mut world = World::with_patient_clients(mixed(0, 0)).unwrap();
+    // A round asks silent voters again and again, so only its time limit ends it. The limit is two seconds.
+    let [first, later] = world.confirm_without_voters(Duration::from_secs(3)).unwrap();
+    let first = first.expect("the round ends in time").unwrap_err();
+    assert_eq!(first.code(), Code::NotLeader);
+    assert!(first.detail().contains("not confirmed within"), "{first}");
+    assert_eq!(later.expect("the next read ends in time").unwrap_err().code(), Code::NotLeader);
+    world.finish().unwrap();
 }
 
 /// All kinds of trouble that one node can have while the others go on.

@@ -1,10 +1,13 @@
 //! Linearizable reads. A read must not return older data than any node has shown before.
 
+use std::time::Duration;
+
 use blockdb::Result;
 use blockdb::cluster::NodeId;
 use blockdb::cluster::consensus::Waiting;
+use openraft::type_config::TypeConfigExt;
 
-use super::{HEALED_MS, NODES, World, is_of_group, text};
+use super::{HEALED_MS, NODES, Types, World, is_of_group, text};
 
 impl World {
     /// Notes the newest entry that a node has applied. Its clients may have seen the effects.
@@ -51,9 +54,8 @@ impl World {
         }
     }
 
-    /// Cuts off the leader until another node leads and has written something. Then the old leader is asked for a read,
-    /// before it can learn of its successor. Returns false if the election took so long that the old leader has given up.
-    pub fn read_after_succession(&mut self) -> Result<bool, String> {
+    /// Waits until a leader has acknowledged a write, and returns this leader.
+    fn first_leader(&mut self) -> Result<NodeId, String> {
         self.network.weather().late = None;
         while !self.write_next()? {
             if self.now_us > HEALED_MS * 1000 {
@@ -61,7 +63,33 @@ impl World {
             }
             self.pass(10)?;
         }
-        let old = self.newest_leader().ok_or("the leader is gone")?;
+        self.newest_leader().ok_or_else(|| "the leader is gone".to_owned())
+    }
+
+    /// Cuts off the leader, and lets it confirm its lead for two reads, one after the other. Returns both results. A result
+    /// is `None` if the read still waits after the simulated time `patience`.
+    pub fn confirm_without_voters(
+        &mut self,
+        patience: Duration,
+    ) -> Result<[Option<Result<()>>; 2], String> {
+        let leader = self.first_leader()?;
+        self.cut_off(leader);
+        let running = self.seats[&leader].running.as_ref().ok_or("the leader is gone")?;
+        let permit = running.db.database().shard.permit().map_err(text)?;
+        let results = [(); 2].map(|()| {
+            let rounds = running.rounds.clone();
+            let confirmed =
+                async move { Types::timeout(patience, rounds.confirm(permit)).await.ok() };
+            self.runtime.handle().wait(confirmed)
+        });
+        self.look()?;
+        Ok(results)
+    }
+
+    /// Cuts off the leader until another node leads and has written something. Then the old leader is asked for a read,
+    /// before it can learn of its successor. Returns false if the election took so long that the old leader has given up.
+    pub fn read_after_succession(&mut self) -> Result<bool, String> {
+        let old = self.first_leader()?;
         match self.latest(old, old) {
             Some(Ok(_)) => {}
             refused => return Err(format!("the leader answers no reads: {refused:?}")),
