@@ -8,10 +8,11 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use blockdb::{Code, CollectionOptions, Db, IndexOptions, doc};
+use blockdb::{Code, CollectionOptions, Db, IndexOptions, Options, Tuning, doc};
 use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;
 use tonic_health::pb::HealthCheckRequest;
@@ -334,6 +335,73 @@ fn a_flipped_byte_is_found_by_the_samples_and_raises_an_alert_while_the_server_s
     // No other server could answer for the undamaged collections.
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     assert_eq!(grpc_health(&served), ServingStatus::Serving);
+}
+
+/// Returns the first file in `dir` whose name begins with `prefix`, or the first file in the folder with such a name.
+fn first_file(dir: &Path, prefix: &str) -> PathBuf {
+    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
+    let matching = entries.filter(|entry| entry.file_name().to_str().unwrap().starts_with(prefix));
+    let first = matching.map(|entry| entry.path()).min();
+    let first = first.unwrap_or_else(|| panic!("{} has no {prefix}", dir.display()));
+    if first.is_dir() { first_file(&first, "") } else { first }
+}
+
+#[test]
+fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_the_others_are_still_served() {
+    // With this tuning, closing writes the tables and indexes of small collections too.
+    let tuning = Tuning { close_flush_entries_min: 1, ..Tuning::for_memory(64 << 20) };
+    let original = tempfile::tempdir().unwrap();
+    let data = original.path().join("data");
+    let db = Options::new().tuning(tuning).open(&data).unwrap();
+    let damaged = db.create_collection("damaged", Default::default()).unwrap();
+    damaged.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
+    damaged.insert_many((0..600).map(|n| (format!("k-{n}"), doc! { "n": n }))).unwrap();
+    damaged.checkpoint().unwrap();
+    let folder = format!("col_{}", damaged.describe().unwrap().id);
+    db.create_collection("other", Default::default()).unwrap().insert(("old", doc! {})).unwrap();
+    db.close().unwrap();
+
+    for kind in
+        ["blockchain_", "tiles", "sstable_", "indexes", "MANIFEST", "checkpoint", "metadata.toml"]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let copy = dir.path().join("data");
+        assert!(Command::new("cp").arg("-r").arg(&data).arg(&copy).status().unwrap().success());
+        let file = first_file(&copy.join("collections").join(&folder), kind);
+        let mut bytes = std::fs::read(&file).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(&file, bytes).unwrap();
+        let mut served = Served::over(dir, |config| config.health.interval_ms = 200);
+
+        // An alert names the file, also if the server has already rebuilt it.
+        let names_file = |alert: &serde_json::Value| {
+            let detail = alert["detail"].as_str().unwrap();
+            detail.contains(&folder) && detail.contains(kind)
+        };
+        // The file for people is written again at each opening, without an alert.
+        let is_rendered = kind == "metadata.toml";
+        let begun = Instant::now();
+        let answer = loop {
+            let answer = served.get("/health/ready");
+            let body: serde_json::Value =
+                serde_json::from_str(answer.lines().last().unwrap()).unwrap();
+            if is_rendered || body["alerts"].as_array().unwrap().iter().any(names_file) {
+                break answer;
+            }
+            assert!(begun.elapsed() < PATIENCE, "{kind}: {answer}");
+            std::thread::sleep(Duration::from_millis(20));
+        };
+        assert!(answer.starts_with("HTTP/1.1 200"), "{kind}: {answer}");
+
+        let client = Db::connect(&format!("http://{}", served.address())).unwrap();
+        let other = client.collection("other");
+        assert!(other.get("old").unwrap().is_some(), "{kind}");
+        other.insert(("new", doc! {})).unwrap();
+        assert_eq!(other.count().unwrap(), 2, "{kind}");
+        client.close().unwrap();
+        served.stop();
+    }
 }
 
 /// Returns the gRPC health status, as a load balancer sees it.
