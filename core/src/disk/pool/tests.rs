@@ -99,6 +99,51 @@ fn a_file_is_opened_once_and_then_served_from_the_pool() {
 }
 
 #[test]
+fn a_quick_read_uses_open_files_and_opens_none() {
+    let bench = bench(4, 1);
+    let get = |access| quick::attempt(|| bench.pool.get(&bench.paths[0], access).is_ok());
+    assert_eq!((get(Access::Read), bench.opens()), (None, 0));
+    // The caller repeats the read on a thread that may wait.
+    bench.read(0);
+    assert_eq!((get(Access::Read), bench.opens()), (Some(true), 1));
+    assert_eq!((get(Access::ReadWrite), bench.opens()), (None, 1));
+}
+
+/// Only Linux reports whether data is in memory, and not for all file systems.
+#[cfg(target_os = "linux")]
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the test asks the system what it supports")]
+fn a_quick_read_does_not_wait_for_the_disk() {
+    use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+    let bench = bench(4, 1);
+    let file = bench.pool.get(&bench.paths[0], Access::ReadWrite).unwrap();
+    // The system only evicts pages that are written, and that are not being read.
+    file.sync_data().unwrap();
+    let evict = || {
+        bench.read(0);
+        file.drop_cache();
+    };
+    let plain = std::fs::File::open(&bench.paths[0]).unwrap();
+    let system_refuses = |_| {
+        evict();
+        let mut byte = [0];
+        let buffers = &mut [io::IoSliceMut::new(&mut byte)];
+        preadv2(&plain, buffers, 0, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+    };
+    if !(0..5).all(system_refuses) {
+        // The folder is in memory, or its file system does not support the flag.
+        return;
+    }
+    // The system may keep a page, or load it at once, so one refusal is enough.
+    let gives_up = |_| {
+        evict();
+        quick::attempt(|| file.read_exact_at(&mut [0], 0)).is_none()
+    };
+    assert!((0..100).any(gives_up));
+}
+
+#[test]
 fn the_least_recently_used_idle_handle_is_closed_first() {
     let bench = bench(2, 3);
     [0, 1, 0, 2].into_iter().for_each(|number| bench.read(number));
