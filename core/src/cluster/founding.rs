@@ -111,8 +111,13 @@ pub fn found(
 
 /// Opens the Raft log of a node whose database is open.
 pub fn open_log(database: &Database) -> Result<GroupLog> {
+    let (log, _) = RaftLog::open(&log_options(database))?;
+    Ok(GroupLog::new(log, database.shard.env.group))
+}
+
+/// Returns the location and the sizes of the Raft log of `database`.
+fn log_options(database: &Database) -> RaftLogOptions {
     let env = &database.shard.env;
-    let group = env.group;
     let dir = log_folder(&env.dir);
     let segment_bytes = env.tuning.log_segment_bytes;
     let options = RaftLogOptions::new(env.host.vfs.clone(), dir, env.database_id.0);
@@ -120,9 +125,7 @@ pub fn open_log(database: &Database) -> Result<GroupLog> {
     // A node can have many groups.
     let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
     let env = Some(env.clone());
-    let options = RaftLogOptions { segment_bytes, cache_bytes, env, ..options };
-    let (log, _) = RaftLog::open(&options)?;
-    Ok(GroupLog::new(log, group))
+    RaftLogOptions { segment_bytes, cache_bytes, env, ..options }
 }
 
 /// Opens the Raft log of a stopped node, or creates it. The caller must hold the lock of the folder `dir`.
@@ -205,5 +208,24 @@ fn copy_file(vfs: &dyn Vfs, from: &Path, to: &Path) -> std::io::Result<()> {
         }
         target.write_all_at(&bytes[..count], offset)?;
         offset += count as u64;
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::Tuning;
+
+    #[test]
+    fn the_cache_of_the_raft_log_takes_at_most_a_sixteenth_of_the_memory_budget() {
+        // A large budget does not raise the cache above its default size.
+        for (memory_mb, cache_mb) in [(64, 4), (1024, 16)] {
+            let folder = tempfile::tempdir().unwrap();
+            let options = Options::new().tuning(Tuning::for_memory(memory_mb << 20));
+            let db = options.open(folder.path()).unwrap();
+            assert_eq!(log_options(db.database()).cache_bytes, cache_mb << 20, "{memory_mb} MiB");
+            db.close().unwrap();
+        }
     }
 }
