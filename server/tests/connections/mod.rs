@@ -130,12 +130,13 @@ fn connecting_waits_for_a_server_that_is_starting() {
 #[test]
 fn one_time_limit_holds_for_all_addresses() {
     // These ports accept connections and never answer, like paused processes.
-    let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let silent = [(); 16].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let urls = silent.each_ref().map(|port| format!("http://{}", port.local_addr().unwrap()));
     let begun = Instant::now();
     let error = ConnectOptions::new().timeout_ms(1000).connect(&urls.join(",")).unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
-    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
+    // With a limit for each address, this would take 16 seconds.
+    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
 }
 
 #[test]
@@ -252,7 +253,8 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     }
     let begun = Instant::now();
     served.stop();
-    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
+    // The server needs up to two seconds to notice a client that pauses. Docker kills a server after ten.
+    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
     for (mut stream, reason) in
         [(waiting, "database is closing"), (importing, "server is stopping")]
     {
