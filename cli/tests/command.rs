@@ -174,6 +174,21 @@ fn commands_that_write_at_once_wait_for_each_other() {
     assert_eq!(shell.ok("blockdb count events").trim(), "6");
 }
 
+#[test]
+fn a_command_waits_for_another_writer_by_default() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events");
+    let holder = blockdb::Db::open(shell.path("data")).unwrap();
+    let mut insert = shell.blockdb("insert events {}").stdout(Stdio::null()).spawn().unwrap();
+    // A command that does not wait fails within this time. The default wait is five seconds.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let ended_early = insert.try_wait().unwrap();
+    holder.close().unwrap();
+    let status = insert.wait().unwrap();
+    assert!(ended_early.is_none() && status.success(), "{ended_early:?} {status}");
+    assert_eq!(shell.ok("blockdb count events").trim(), "1");
+}
+
 #[cfg(unix)]
 #[test]
 fn files_follow_the_umask_and_signing_keys_are_private() {
