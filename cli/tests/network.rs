@@ -70,6 +70,20 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     plain.read_to_string(&mut answer).unwrap();
     assert!(answer.contains("begin the address with https://"), "{answer}");
 
+    // A call without a token is refused and logged.
+    let refused = shell.run(&format!("blockdb --db {url} --ca certs/ca.crt stats"));
+    assert!(refused.stderr.contains("needs a token"), "{refused:?}");
+    let is_refusal = |line: &str| {
+        ["a client was refused", "needs a token", "127.0.0.1"]
+            .into_iter()
+            .all(|part| line.contains(part))
+    };
+    let begun = Instant::now();
+    while !server.log().lines().any(is_refusal) {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+
     // No output may contain a token's secret.
     let secret = token.trim().rsplit('_').next().unwrap();
     let admin = String::from_utf8(shell.read("data/global_metadata/admin.token")).unwrap();
