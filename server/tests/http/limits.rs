@@ -113,6 +113,25 @@ fn the_limit_for_a_body_applies_to_its_decompressed_size() {
 }
 
 #[test]
+fn a_compressed_line_is_refused_at_the_limit_and_not_at_its_end() {
+    const LINE_MIB: usize = 65;
+    let (server, events) = Server::with_events();
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(b"{\"document\":{}}\n").unwrap();
+    let part = vec![b'x'; 1 << 20];
+    (0..LINE_MIB).for_each(|_| encoder.write_all(&part).unwrap());
+    let headers = [("content-type", NDJSON), ("content-encoding", "gzip")];
+    let answer = server.send("POST", RECORDS, &headers, &encoder.finish().unwrap());
+    let (code, detail) = answer.problem(413);
+    assert_eq!(code, "too_large");
+    // The message contains the length that the server had read when it refused the line.
+    let (_, rest) = detail.split_once("limited to 67108864, found ").expect(&detail);
+    let found: String = rest.chars().take_while(char::is_ascii_digit).collect();
+    assert!(found.parse::<usize>().unwrap() < (LINE_MIB << 20), "{detail}");
+    assert_eq!(events.count().unwrap(), 1);
+}
+
+#[test]
 fn a_larger_limit_for_bodies_than_64_mib_acts_like_64_mib_and_the_log_says_so() {
     let mut config = Config::default();
     assert_eq!(config.warnings(), [""; 0]);
