@@ -312,3 +312,37 @@ impl Drop for Using {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use blockdb::doc;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_whose_commit_is_in_the_log_is_not_reported_as_rolled_back() {
+        let db = Db::open(":memory:").unwrap();
+        db.create_collection("events", Default::default()).unwrap();
+        let transactions = Transactions::new(db.clone());
+        let begin = || db.begin(Default::default()).unwrap();
+        let ids = [begin(), begin()].map(|transaction| transactions.hold(transaction).unwrap());
+        let outcomes = || ids.each_ref().map(|id| transactions.outcome(id).unwrap());
+
+        // A commit with an unknown outcome leaves the state `RolledBack`, and its entry can still reach the log. Here
+        // another transaction writes this entry for the first id.
+        for id in &ids {
+            transactions.using(id).unwrap().rollback();
+        }
+        let late = begin();
+        late.collection("events").insert(doc! {}).unwrap();
+        late.commit_once(&transactions.commit_of(&ids[0])).unwrap();
+        assert_eq!(outcomes(), [COMMITTED, ROLLED_BACK]);
+
+        // Now only `Endings` has their states.
+        for id in &ids {
+            transactions.rollback(id);
+        }
+        assert_eq!(transactions.count(), 0);
+        assert_eq!(outcomes(), [COMMITTED, ROLLED_BACK]);
+    }
+}
