@@ -11,6 +11,8 @@ mod chores;
 mod clients;
 #[path = "groups/faults.rs"]
 mod faults;
+#[path = "groups/feeds.rs"]
+mod feeds;
 #[path = "groups/founding.rs"]
 mod founding;
 #[path = "groups/moves.rs"]
