@@ -5,6 +5,8 @@
 //! change and lose their branches, former leaders go on answering for a while, and crashed nodes open their folders again.
 //! A wait for a lock fails at once.
 
+#[path = "groups/backups.rs"]
+mod backups;
 #[path = "groups/chores.rs"]
 mod chores;
 #[path = "groups/clients.rs"]
