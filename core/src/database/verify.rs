@@ -237,19 +237,8 @@ impl Database {
             return;
         }
         let state = self.shard.snapshot();
-        // The files of a collection that was purged or has moved may have been deleted while they were read.
-        let collections = env.dir.join("collections");
-        let is_kept = |file: &Path| match state
-            .collections
-            .values()
-            .find(|view| file.starts_with(&view.core.dir))
-        {
-            Some(view) => !view.descriptor.status.is_emptied(),
-            None => {
-                file.starts_with(&env.dir)
-                    && file.parent().is_none_or(|it| !it.starts_with(&collections))
-            }
-        };
+        let is_kept =
+            |file: &Path| file.starts_with(&env.dir) && !state.is_discarded(&env.dir, file);
         for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
             env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));

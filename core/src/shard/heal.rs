@@ -96,24 +96,13 @@ impl Heals {
     fn sort_damages(&self, shard: &Shard) {
         while let Some(damage) = shard.env.pool.damages().take_new() {
             let state = shard.snapshot();
-            let owner =
-                state.collections.values().find(|view| damage.file.starts_with(&view.core.dir));
-            let Some(view) = owner else {
-                // A collection that has moved was deleted while its files were read.
-                if damage
-                    .file
-                    .parent()
-                    .is_some_and(|it| it.starts_with(shard.env.dir.join("collections")))
-                {
-                    shard.env.pool.damages().forget(|file| file == damage.file);
-                }
-                continue;
-            };
-            let core = &view.core;
-            if view.descriptor.status.is_emptied() {
-                // Its files were deleted while they were read.
+            if state.is_discarded(&shard.env.dir, &damage.file) {
                 shard.env.pool.damages().forget(|file| file == damage.file);
-            } else if is_derived(core, &damage.file) {
+                continue;
+            }
+            let Some(view) = state.owner_of(&damage.file) else { continue };
+            let core = &view.core;
+            if is_derived(core, &damage.file) {
                 self.note_tables(&shard.env, core);
             } else if damage.file.starts_with(core.dir.join("tiles"))
                 && !core.are_tiles_rebuilt.load(Ordering::Acquire)

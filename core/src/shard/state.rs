@@ -5,6 +5,7 @@
 //! later set of tables contains everything that an older snapshot may see. Readers skip sequence numbers at or after
 //! the end of their view.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -145,6 +146,21 @@ impl ShardState {
     /// Returns the view of a collection if it exists and is live.
     pub fn live(&self, id: CollectionId) -> Option<&View> {
         self.collections.get(&id).filter(|view| view.descriptor.status == Status::Live)
+    }
+
+    /// Returns the collection whose folder contains `file`.
+    pub(super) fn owner_of(&self, file: &Path) -> Option<&View> {
+        self.collections.values().find(|view| file.starts_with(&view.core.dir))
+    }
+
+    /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it is
+    /// read, so an error about it is not damage. `dir` is the folder of this shard.
+    pub(crate) fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
+        match self.owner_of(file) {
+            Some(view) => view.descriptor.status.is_emptied(),
+            // A collection that has moved is removed from the state before its folder is deleted.
+            None => file.parent().is_some_and(|folder| folder.starts_with(dir.join("collections"))),
+        }
     }
 }
 
