@@ -8,29 +8,26 @@
 //!                  └─────▶ sums ◀── entries       folder_check: all other files
 //! ```
 //!
+//! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.
 //! `signature_check.rs` checks signatures, `key_check.rs` their keys, and `claim_check.rs` data of the caller.
 
-use std::path::{Path, PathBuf};
+mod collection;
+mod report;
+
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::collection::Status;
-use crate::collection::render::hex;
+use crate::database::Database;
 use crate::database::claim_check::{Claims, Held};
-use crate::database::erasure_check::ErasureCheck;
-use crate::database::pending_check::{HashedPending, PendingCheck};
 use crate::database::signature_check::KnownKeys;
-use crate::database::table_check::KeyCheck;
-use crate::database::{Database, index_check};
-use crate::error::{Code, Error, Result};
+use crate::error::{Error, Result};
 use crate::host::supervision;
-use crate::ledger::{self, FaultKind, StoredLeaf, VerifyScope, VerifySummary};
-use crate::limits::LEDGER_FAULTS_MAX;
 use crate::proof::VerifierKeys;
 use crate::shard::state::View;
+
+pub use report::{ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyReport};
+pub(super) use report::{add_error, is_damage, of_error};
 
 /// Options of a verification.
 #[derive(Clone, Debug, Default)]
@@ -59,115 +56,6 @@ impl VerifyOptions {
     fn stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
             || supervision::check_now().is_err()
-    }
-}
-
-/// A fault and its place.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Fault {
-    /// The file.
-    pub file: PathBuf,
-    /// The offset of the fault, or of the smallest checksummed piece around it.
-    pub offset: Option<u64>,
-    /// The affected collection.
-    pub collection: Option<String>,
-    /// The affected block.
-    pub block: Option<u64>,
-    /// The affected leaf, or the first of several.
-    pub seq: Option<u64>,
-    /// A readable description.
-    pub what: String,
-}
-
-impl Fault {
-    /// A fault of a whole file that belongs to no collection.
-    pub(super) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
-        let (file, what) = (file.into(), what.into());
-        Fault { file, offset: None, collection: None, block: None, seq: None, what }
-    }
-
-    /// A fault of a whole file of a collection, or of its entry for the leaf `seq`.
-    pub(super) fn of_file(view: &View, file: PathBuf, seq: Option<u64>, what: String) -> Self {
-        Fault { collection: Some(view.descriptor.name.clone()), seq, ..Fault::new(file, what) }
-    }
-}
-
-/// The data that was read from one collection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct VerifiedCollection {
-    /// Its name, or the last name of a dropped collection.
-    pub name: String,
-    /// `live`, `dropped` or `purged`.
-    #[schemars(extend("enum" = ["live", "dropped", "purged"]))]
-    pub status: String,
-    /// Blocks read.
-    pub blocks: u64,
-    /// Leaves in blocks, including headers, up to the end or to the interruption.
-    pub leaves: u64,
-    /// Leaves under a checkpoint with a valid signature and root; absent without one.
-    pub signed_size: Option<u64>,
-    /// Records hashed, including those that are in no block yet.
-    pub records: u64,
-    /// Bytes of their documents.
-    pub bytes: u64,
-    /// Entries of its tables.
-    pub table_entries: u64,
-    /// Entries of its indexes' tables.
-    pub index_entries: u64,
-    /// Merkle root over these leaves, hexadecimal.
-    pub root: String,
-    /// Hash of the newest block header, hexadecimal; absent before the first block.
-    pub head: Option<String>,
-}
-
-/// The outcome of a verification.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct VerifyReport {
-    /// What was read, by collection.
-    pub collections: Vec<VerifiedCollection>,
-    /// The faults. If ledgers have more than a million, the last entry of a collection counts the others.
-    pub faults: Vec<Fault>,
-    /// Sentences that describe what was not checked.
-    pub not_checked: Vec<String>,
-    /// The point at which the run was interrupted.
-    pub interrupted: Option<Interrupted>,
-    /// The erasure of the record in the receipt `expect`. Null if the record was not erased.
-    #[serde(default)]
-    pub erased_by: Option<ErasedBy>,
-    /// Duration in seconds.
-    pub seconds: f64,
-    /// Records read per second.
-    pub records_per_second: f64,
-}
-
-/// The point at which a run was interrupted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Interrupted {
-    /// The collection.
-    pub collection: String,
-    /// The block with which to continue.
-    pub from_block: u64,
-}
-
-/// The erasure of a record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct ErasedBy {
-    /// The position of the leaf that orders it.
-    pub seq: u64,
-    /// Its commit time.
-    pub time: String,
-    /// Why the record was erased.
-    pub reason: String,
-}
-
-impl VerifyReport {
-    /// Whether no faults were found.
-    pub fn is_clean(&self) -> bool {
-        self.faults.is_empty()
     }
 }
 
@@ -335,192 +223,8 @@ impl Database {
         Ok(())
     }
 
-    fn verify_collection(
-        &self,
-        view: &View,
-        run: &Run<'_>,
-        report: &mut VerifyReport,
-        progress: &dyn Fn(u64),
-    ) -> Result<VerifiedCollection> {
-        let core = &view.core;
-        let name = &view.descriptor.name;
-        let mut faults = Vec::new();
-        // Read the signatures and the manifest first, so that the ledger contains everything to
-        // which they refer.
-        let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
-        signatures.promised(run.held.roots(view));
-        let (mut key_check, mut index_checks, mut erasures) = {
-            let work = core.table_work.lock();
-            let checks = index_check::checks(view, &work.manifest);
-            let watermark_seq = work.manifest.watermark_seq;
-            let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
-            (KeyCheck::new(view, watermark_seq), checks, erasures)
-        };
-        let pending = PendingCheck::begin(view);
-        let position = core.ledger.position();
-        let beside_writer = self.shard.env.beside_writer;
-        let sizes = signatures.sizes();
-        let mut each = |leaf: &StoredLeaf| {
-            key_check.add_leaf(leaf);
-            index_check::add_leaf(&mut index_checks, leaf);
-            erasures.add_leaf(leaf);
-            signatures.add_leaf(leaf);
-        };
-        let mut live_tail = false;
-        let (listed_before, mut unlisted) = (report.faults.len(), 0_u64);
-        let mut found = |fault: ledger::Fault| {
-            // After a crash, the log restores everything beyond the restart point.
-            let ours = self.writes_live() || beside_writer || !self.is_untouched();
-            match fault.kind {
-                FaultKind::Trailing if ours => live_tail = true,
-                _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted += 1,
-                _ => faults.push(of_ledger(name, fault)),
-            }
-        };
-        let scope = VerifyScope {
-            threads: run.threads,
-            from_block: run.options.from_block.unwrap_or(0),
-            sizes: &sizes,
-            stop: &|| run.options.stopped(),
-        };
-        let summary = ledger::verify(&core.ledger, &scope, &mut each, &mut found, progress)?;
-        if unlisted > 0 {
-            let what = format!("{unlisted} more faults of the ledger, which are not listed");
-            faults.push(Fault::of_file(view, core.dir.clone(), None, what));
-        }
-        run.held.check_leaf(view, &mut faults)?;
-        match run.held.erased_by(view) {
-            Ok(erased_by) => report.erased_by = erased_by,
-            Err(error) => add_error(name, &core.dir, error, &mut faults)?,
-        }
-        // A purge that was recorded meanwhile removes documents without such leaves.
-        let state = self.shard.snapshot();
-        let is_purged = state
-            .collections
-            .get(&core.id)
-            .is_some_and(|view| view.descriptor.status == Status::Purged);
-        if !is_purged {
-            erasures.finish(view, &summary, &mut faults)?;
-        }
-        let signed_size =
-            signatures.finish(self, view, &run.keys, &summary, &mut faults, report)?;
-        let (mut entries, mut index_entries) = (0, 0);
-        if summary.next_block.is_none() {
-            self.verify_manifest(view, &mut faults, report)?;
-        }
-        // A purge is recorded before it deletes data. Tables that it may have deleted meanwhile are
-        // not compared.
-        let state = self.shard.snapshot();
-        let now = state.collections.get(&core.id).unwrap_or(view);
-        if summary.next_block.is_none() && now.descriptor.status != Status::Purged {
-            let from_seq = summary.from_seq;
-            entries = key_check.finish(from_seq, &mut faults)?;
-            for check in index_checks {
-                index_entries += check.finish(view, from_seq, &mut faults)?;
-            }
-        }
-        note_limits(view, &scope, &summary, report);
-        let hashed = match summary.next_block {
-            None => pending.finish(self, view, summary.leaves, &mut faults)?,
-            Some(_) => HashedPending::default(),
-        };
-        if hashed.records > 0 {
-            report.not_checked.push(format!(
-                "{name}: {} records at the end were hashed, but no Merkle root covers them yet, because they \
-                 are in no block",
-                hashed.records
-            ));
-        }
-        if let Err(error) = self.note_future(view, report) {
-            add_error(name, &core.dir, error, &mut faults)?;
-        }
-        if live_tail {
-            report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
-        }
-        report.faults.extend(faults);
-        Ok(VerifiedCollection {
-            name: name.clone(),
-            status: view.descriptor.status.as_str().to_owned(),
-            blocks: summary.blocks,
-            leaves: summary.leaves,
-            signed_size,
-            records: summary.records + hashed.records,
-            bytes: summary.body_bytes + hashed.bytes,
-            table_entries: entries,
-            index_entries,
-            root: hex(&summary.root),
-            head: (position.blocks > 0).then(|| hex(&position.head)),
-        })
-    }
-
     /// Whether this process has the database open for writing.
     pub(super) fn writes_live(&self) -> bool {
         !self.shard.env.read_only
     }
-}
-
-/// Reports what was skipped because the run started at a later block or was interrupted.
-fn note_limits(
-    view: &View,
-    scope: &VerifyScope<'_>,
-    summary: &VerifySummary,
-    report: &mut VerifyReport,
-) {
-    let name = &view.descriptor.name;
-    let (from_block, from_seq) = (scope.from_block, summary.from_seq);
-    if from_seq > 0 {
-        report.not_checked.push(format!(
-            "{name}: blocks 0 to {} (leaves 0 to {}) were not read, so their hashes were taken \
-             from the tiles, and their entries in tables and indexes were not compared",
-            from_block - 1,
-            from_seq - 1
-        ));
-    }
-    if let Some(next_block) = summary.next_block {
-        report.not_checked.push(format!(
-            "{name}: interrupted; blocks from {next_block} on, tables and indexes were not read"
-        ));
-        report.interrupted = Some(Interrupted { collection: name.clone(), from_block: next_block });
-    }
-}
-
-fn of_ledger(collection: &str, fault: ledger::Fault) -> Fault {
-    Fault {
-        file: fault.path,
-        offset: Some(fault.offset),
-        collection: Some(collection.to_owned()),
-        block: fault.block,
-        seq: fault.seq,
-        what: fault.what,
-    }
-}
-
-/// Adds the fault of [`of_error`], unless `faults` has one of the same file. For files that are also checked as a whole.
-pub(super) fn add_error(
-    collection: &str,
-    path: &Path,
-    error: Error,
-    faults: &mut Vec<Fault>,
-) -> Result<()> {
-    let fault = of_error(collection, path, error)?;
-    // Most repeated faults are among the last ones.
-    if faults.iter().rev().all(|known| known.file != fault.file) {
-        faults.push(fault);
-    }
-    Ok(())
-}
-
-/// Whether the error is about stored bytes. `unsupported` means that a file has a newer format.
-pub(super) fn is_damage(error: &Error) -> bool {
-    matches!(error.code(), Code::Corrupt | Code::Unsupported)
-}
-
-/// Converts damage or a failed read into a fault. Any other error ends the verification.
-pub(super) fn of_error(collection: &str, path: &Path, error: Error) -> Result<Fault> {
-    if !is_damage(&error) && error.code() != Code::StorageFailed {
-        return Err(error);
-    }
-    let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
-    let collection = Some(collection.to_owned());
-    Ok(Fault { offset, collection, ..Fault::new(file, error.detail()) })
 }

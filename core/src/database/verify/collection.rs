@@ -1,0 +1,171 @@
+//! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
+//! tables and indexes.
+
+use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
+use crate::collection::Status;
+use crate::collection::render::hex;
+use crate::database::erasure_check::ErasureCheck;
+use crate::database::pending_check::{HashedPending, PendingCheck};
+use crate::database::table_check::KeyCheck;
+use crate::database::{Database, index_check};
+use crate::error::Result;
+use crate::ledger::{self, FaultKind, StoredLeaf, VerifyScope, VerifySummary};
+use crate::limits::LEDGER_FAULTS_MAX;
+use crate::shard::state::View;
+
+impl Database {
+    /// Verifies one collection, and adds its faults to `report`. Calls `progress` with the number of leaves that were read.
+    pub(super) fn verify_collection(
+        &self,
+        view: &View,
+        run: &Run<'_>,
+        report: &mut VerifyReport,
+        progress: &dyn Fn(u64),
+    ) -> Result<VerifiedCollection> {
+        let core = &view.core;
+        let name = &view.descriptor.name;
+        let mut faults = Vec::new();
+        // Read the signatures and the manifest first, so that the ledger contains everything to
+        // which they refer.
+        let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
+        signatures.promised(run.held.roots(view));
+        let (mut key_check, mut index_checks, mut erasures) = {
+            let work = core.table_work.lock();
+            let checks = index_check::checks(view, &work.manifest);
+            let watermark_seq = work.manifest.watermark_seq;
+            let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
+            (KeyCheck::new(view, watermark_seq), checks, erasures)
+        };
+        let pending = PendingCheck::begin(view);
+        let position = core.ledger.position();
+        let beside_writer = self.shard.env.beside_writer;
+        let sizes = signatures.sizes();
+        let mut each = |leaf: &StoredLeaf| {
+            key_check.add_leaf(leaf);
+            index_check::add_leaf(&mut index_checks, leaf);
+            erasures.add_leaf(leaf);
+            signatures.add_leaf(leaf);
+        };
+        let mut live_tail = false;
+        let (listed_before, mut unlisted) = (report.faults.len(), 0_u64);
+        let mut found = |fault: ledger::Fault| {
+            // After a crash, the log restores everything beyond the restart point.
+            let ours = self.writes_live() || beside_writer || !self.is_untouched();
+            match fault.kind {
+                FaultKind::Trailing if ours => live_tail = true,
+                _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted += 1,
+                _ => faults.push(of_ledger(name, fault)),
+            }
+        };
+        let scope = VerifyScope {
+            threads: run.threads,
+            from_block: run.options.from_block.unwrap_or(0),
+            sizes: &sizes,
+            stop: &|| run.options.stopped(),
+        };
+        let summary = ledger::verify(&core.ledger, &scope, &mut each, &mut found, progress)?;
+        if unlisted > 0 {
+            let what = format!("{unlisted} more faults of the ledger, which are not listed");
+            faults.push(Fault::of_file(view, core.dir.clone(), None, what));
+        }
+        run.held.check_leaf(view, &mut faults)?;
+        match run.held.erased_by(view) {
+            Ok(erased_by) => report.erased_by = erased_by,
+            Err(error) => add_error(name, &core.dir, error, &mut faults)?,
+        }
+        // A purge that was recorded meanwhile removes documents without such leaves.
+        let state = self.shard.snapshot();
+        let is_purged = state
+            .collections
+            .get(&core.id)
+            .is_some_and(|view| view.descriptor.status == Status::Purged);
+        if !is_purged {
+            erasures.finish(view, &summary, &mut faults)?;
+        }
+        let signed_size =
+            signatures.finish(self, view, &run.keys, &summary, &mut faults, report)?;
+        let (mut entries, mut index_entries) = (0, 0);
+        if summary.next_block.is_none() {
+            self.verify_manifest(view, &mut faults, report)?;
+        }
+        // A purge is recorded before it deletes data. Tables that it may have deleted meanwhile are
+        // not compared.
+        let state = self.shard.snapshot();
+        let now = state.collections.get(&core.id).unwrap_or(view);
+        if summary.next_block.is_none() && now.descriptor.status != Status::Purged {
+            let from_seq = summary.from_seq;
+            entries = key_check.finish(from_seq, &mut faults)?;
+            for check in index_checks {
+                index_entries += check.finish(view, from_seq, &mut faults)?;
+            }
+        }
+        note_limits(view, &scope, &summary, report);
+        let hashed = match summary.next_block {
+            None => pending.finish(self, view, summary.leaves, &mut faults)?,
+            Some(_) => HashedPending::default(),
+        };
+        if hashed.records > 0 {
+            report.not_checked.push(format!(
+                "{name}: {} records at the end were hashed, but no Merkle root covers them yet, because they \
+                 are in no block",
+                hashed.records
+            ));
+        }
+        if let Err(error) = self.note_future(view, report) {
+            add_error(name, &core.dir, error, &mut faults)?;
+        }
+        if live_tail {
+            report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
+        }
+        report.faults.extend(faults);
+        Ok(VerifiedCollection {
+            name: name.clone(),
+            status: view.descriptor.status.as_str().to_owned(),
+            blocks: summary.blocks,
+            leaves: summary.leaves,
+            signed_size,
+            records: summary.records + hashed.records,
+            bytes: summary.body_bytes + hashed.bytes,
+            table_entries: entries,
+            index_entries,
+            root: hex(&summary.root),
+            head: (position.blocks > 0).then(|| hex(&position.head)),
+        })
+    }
+}
+
+/// Reports what was skipped because the run started at a later block or was interrupted.
+fn note_limits(
+    view: &View,
+    scope: &VerifyScope<'_>,
+    summary: &VerifySummary,
+    report: &mut VerifyReport,
+) {
+    let name = &view.descriptor.name;
+    let (from_block, from_seq) = (scope.from_block, summary.from_seq);
+    if from_seq > 0 {
+        report.not_checked.push(format!(
+            "{name}: blocks 0 to {} (leaves 0 to {}) were not read, so their hashes were taken \
+             from the tiles, and their entries in tables and indexes were not compared",
+            from_block - 1,
+            from_seq - 1
+        ));
+    }
+    if let Some(next_block) = summary.next_block {
+        report.not_checked.push(format!(
+            "{name}: interrupted; blocks from {next_block} on, tables and indexes were not read"
+        ));
+        report.interrupted = Some(Interrupted { collection: name.clone(), from_block: next_block });
+    }
+}
+
+fn of_ledger(collection: &str, fault: ledger::Fault) -> Fault {
+    Fault {
+        file: fault.path,
+        offset: Some(fault.offset),
+        collection: Some(collection.to_owned()),
+        block: fault.block,
+        seq: fault.seq,
+        what: fault.what,
+    }
+}

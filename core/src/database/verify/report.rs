@@ -1,0 +1,153 @@
+//! The report of a verification, and the conversion of errors into its faults.
+
+use std::path::{Path, PathBuf};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Code, Error, Result};
+use crate::shard::state::View;
+
+/// A fault and its place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Fault {
+    /// The file.
+    pub file: PathBuf,
+    /// The offset of the fault, or of the smallest checksummed piece around it.
+    pub offset: Option<u64>,
+    /// The affected collection.
+    pub collection: Option<String>,
+    /// The affected block.
+    pub block: Option<u64>,
+    /// The affected leaf, or the first of several.
+    pub seq: Option<u64>,
+    /// A readable description.
+    pub what: String,
+}
+
+impl Fault {
+    /// A fault of a whole file that belongs to no collection.
+    pub(in crate::database) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
+        let (file, what) = (file.into(), what.into());
+        Fault { file, offset: None, collection: None, block: None, seq: None, what }
+    }
+
+    /// A fault of a whole file of a collection, or of its entry for the leaf `seq`.
+    pub(in crate::database) fn of_file(
+        view: &View,
+        file: PathBuf,
+        seq: Option<u64>,
+        what: String,
+    ) -> Self {
+        Fault { collection: Some(view.descriptor.name.clone()), seq, ..Fault::new(file, what) }
+    }
+}
+
+/// The data that was read from one collection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct VerifiedCollection {
+    /// Its name, or the last name of a dropped collection.
+    pub name: String,
+    /// `live`, `dropped` or `purged`.
+    #[schemars(extend("enum" = ["live", "dropped", "purged"]))]
+    pub status: String,
+    /// Blocks read.
+    pub blocks: u64,
+    /// Leaves in blocks, including headers, up to the end or to the interruption.
+    pub leaves: u64,
+    /// Leaves under a checkpoint with a valid signature and root; absent without one.
+    pub signed_size: Option<u64>,
+    /// Records hashed, including those that are in no block yet.
+    pub records: u64,
+    /// Bytes of their documents.
+    pub bytes: u64,
+    /// Entries of its tables.
+    pub table_entries: u64,
+    /// Entries of its indexes' tables.
+    pub index_entries: u64,
+    /// Merkle root over these leaves, hexadecimal.
+    pub root: String,
+    /// Hash of the newest block header, hexadecimal; absent before the first block.
+    pub head: Option<String>,
+}
+
+/// The outcome of a verification.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VerifyReport {
+    /// What was read, by collection.
+    pub collections: Vec<VerifiedCollection>,
+    /// The faults. If ledgers have more than a million, the last entry of a collection counts the others.
+    pub faults: Vec<Fault>,
+    /// Sentences that describe what was not checked.
+    pub not_checked: Vec<String>,
+    /// The point at which the run was interrupted.
+    pub interrupted: Option<Interrupted>,
+    /// The erasure of the record in the receipt `expect`. Null if the record was not erased.
+    #[serde(default)]
+    pub erased_by: Option<ErasedBy>,
+    /// Duration in seconds.
+    pub seconds: f64,
+    /// Records read per second.
+    pub records_per_second: f64,
+}
+
+/// The point at which a run was interrupted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Interrupted {
+    /// The collection.
+    pub collection: String,
+    /// The block with which to continue.
+    pub from_block: u64,
+}
+
+/// The erasure of a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ErasedBy {
+    /// The position of the leaf that orders it.
+    pub seq: u64,
+    /// Its commit time.
+    pub time: String,
+    /// Why the record was erased.
+    pub reason: String,
+}
+
+impl VerifyReport {
+    /// Whether no faults were found.
+    pub fn is_clean(&self) -> bool {
+        self.faults.is_empty()
+    }
+}
+
+/// Adds the fault of [`of_error`], unless `faults` has one of the same file. For files that are also checked as a whole.
+pub(in crate::database) fn add_error(
+    collection: &str,
+    path: &Path,
+    error: Error,
+    faults: &mut Vec<Fault>,
+) -> Result<()> {
+    let fault = of_error(collection, path, error)?;
+    // Most repeated faults are among the last ones.
+    if faults.iter().rev().all(|known| known.file != fault.file) {
+        faults.push(fault);
+    }
+    Ok(())
+}
+
+/// Whether the error is about stored bytes. `unsupported` means that a file has a newer format.
+pub(in crate::database) fn is_damage(error: &Error) -> bool {
+    matches!(error.code(), Code::Corrupt | Code::Unsupported)
+}
+
+/// Converts damage or a failed read into a fault. Any other error ends the verification.
+pub(in crate::database) fn of_error(collection: &str, path: &Path, error: Error) -> Result<Fault> {
+    if !is_damage(&error) && error.code() != Code::StorageFailed {
+        return Err(error);
+    }
+    let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
+    let collection = Some(collection.to_owned());
+    Ok(Fault { offset, collection, ..Fault::new(file, error.detail()) })
+}
