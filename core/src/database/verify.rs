@@ -228,3 +228,7 @@ impl Database {
         !self.shard.env.read_only
     }
 }
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

@@ -459,4 +459,34 @@ mod tests {
         assert!(sample.faults.is_empty(), "block 2 does not exist in the new collection");
         assert_eq!(pass(&events, &db).end_block, 0);
     }
+
+    #[test]
+    fn a_replica_that_was_closed_is_left_out_of_a_sample() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        create(&db, "events", 1);
+        db.close().unwrap();
+        let sample = next(from_ref(&db), &mut Turns::new(), 1000).unwrap();
+        assert_eq!((sample.records, sample.faults.len()), (0, 0));
+    }
+
+    #[test]
+    fn the_faults_of_a_replica_are_forgotten_when_it_leaves_the_node() {
+        let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let databases = folders.each_ref().map(open);
+        let mut sampler = Sampler::default();
+        sampler.follow(&databases);
+        sampler.note(&Fault {
+            file: databases[1].database().shard.env.dir.join("deleted"),
+            offset: None,
+            collection: None,
+            block: None,
+            seq: None,
+            what: "the file is missing".to_owned(),
+        });
+        sampler.follow(&databases);
+        assert!(!sampler.check().ok);
+        sampler.follow(&databases[..1]);
+        assert!(sampler.check().ok);
+    }
 }

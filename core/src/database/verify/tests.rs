@@ -1,0 +1,45 @@
+//! Which faults of a verification count as damage.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{Fault, VerifyReport};
+use crate::disk::simulated::SimDisk;
+use crate::error::Error;
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::shard::moving::Order;
+use crate::{Options, doc};
+
+#[test]
+fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
+    let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+    let db = Options::new().host(host).open("/db").unwrap();
+    let (database, shard) = (db.database(), &db.database().shard);
+    let [kept, moved] = ["kept", "moved"].map(|name| {
+        db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
+        shard.snapshot().by_name(name).unwrap().clone()
+    });
+    let order = Order { id: moved.core.id, stamp: 1 };
+    shard.stop(order, &moved.descriptor).unwrap();
+    shard.forget(order).unwrap();
+
+    let files = [kept, moved].map(|view| view.core.dir.join("blockchain_000001.dat"));
+    let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
+    let report = VerifyReport { faults, ..VerifyReport::default() };
+    let damages = shard.env.pool.damages();
+    let listed = || -> Vec<PathBuf> { damages.list().into_iter().map(|it| it.file).collect() };
+    let check = || {
+        database.note_damages(&report);
+        assert_eq!(listed(), files[..1]);
+        // Other readers note every damaged file, and a worker removes this one from the list.
+        damages.note(&Error::corrupt(&files[1], 0, "the file is missing"));
+        shard.run_background().unwrap();
+        assert_eq!(listed(), files[..1]);
+    };
+    // At first the collection has the status `moved`. After its deletion, the shard does not know it.
+    check();
+    shard.delete_departed().unwrap();
+    assert!(shard.has_no_trace_of(order.id));
+    check();
+}
