@@ -1,21 +1,22 @@
-//! Tests that tokens and the limits of tenants, which group 0 keeps, hold in all groups.
+//! Tests that tokens and the limits of tenants, which group 0 keeps, hold in all groups and on light nodes.
 
 use std::time::{Duration, Instant};
 
 use blockdb::access::{Act, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, doc};
 
+use super::light::join_as;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
 
 #[test]
-fn tokens_and_tenants_hold_in_all_groups() {
+fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
     let shell = Shell::new();
     shell.ok("blockdb certs certs");
     let certs = shell.path("certs");
     let ca = certs.join("ca.crt").to_str().unwrap().to_owned();
     let mut admin = String::new();
-    let cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
+    let mut cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
         let new = NewToken {
             name: "boss".to_owned(),
             roles: ["admin", "operator", "auditor", "writer"].map(str::to_owned).to_vec(),
@@ -28,17 +29,19 @@ fn tokens_and_tenants_hold_in_all_groups() {
         ConnectOptions::new().token(&issued.token).ca(&ca)
     });
     cluster.leader();
+    let urls = cluster.urls();
     let line = |token: &str, arguments: &str| {
-        let mut command =
-            shell.blockdb(&format!("--db {} --ca certs/ca.crt {arguments}", cluster.urls()));
+        let mut command = shell.blockdb(&format!("--db {urls} --ca certs/ca.crt {arguments}"));
         command.env("BLOCKDB_TOKEN", token).output().unwrap()
     };
+    let added = line(&admin, "cluster add-groups 2");
+    assert!(added.status.success(), "{added:?}\n{}", cluster.logs());
+    let [_, _, light] = ["voter", "voter", "light"].map(|role| join_as(&mut cluster, role));
     let ok = |arguments: &str| {
         let ran = line(&admin, arguments);
         assert!(ran.status.success(), "{arguments}: {ran:?}\n{}", cluster.logs());
         String::from_utf8(ran.stdout).unwrap().trim().to_owned()
     };
-    ok("cluster add-groups 2");
     for (name, group) in [("acme.a", 1), ("acme.b", 2), ("other", 1)] {
         ok(&format!("create {name} --group {group}"));
     }
@@ -48,7 +51,7 @@ fn tokens_and_tenants_hold_in_all_groups() {
     let connect = |node: u64| {
         ConnectOptions::new().token(&token).ca(&ca).connect(&cluster.url(node)).unwrap()
     };
-    let clients: Vec<Db> = (1..=3).map(connect).collect();
+    let clients: [Db; 4] = [1, 2, 3, light].map(connect);
     for db in &clients {
         assert_eq!(db.collection("acme.a").insert(doc! {}).unwrap().actor.as_deref(), Some("app"));
         assert_eq!(
@@ -72,8 +75,8 @@ fn tokens_and_tenants_hold_in_all_groups() {
         assert_eq!(names, ["acme.a", "acme.b"]);
     }
 
-    // The groups learn within seconds what the others have.
-    clients[0].collection("acme.a").insert_many((0..11).map(|_| doc! {})).unwrap();
+    // These records reach the limit. The groups learn within seconds what the others have.
+    clients[0].collection("acme.a").insert_many((0..8).map(|_| doc! {})).unwrap();
     let (begun, mut accepted) = (Instant::now(), 0);
     let refusal = loop {
         std::thread::sleep(Duration::from_secs(2));
@@ -86,10 +89,19 @@ fn tokens_and_tenants_hold_in_all_groups() {
     assert_eq!(refusal.code(), Code::StorageFull);
 
     ok("token revoke app");
-    for db in &clients {
+    let [voters @ .., on_light] = &clients;
+    for db in voters {
         for name in ["acme.a", "acme.b"] {
             assert_eq!(db.collection(name).count().unwrap_err().code(), Code::Unauthenticated);
         }
+    }
+    // The light node coordinates this transaction, so no other node checks the token. On a busy machine, the revocation can
+    // reach it after the command has ended.
+    let begun = Instant::now();
+    let read = || on_light.transaction(|tx| tx.collection("acme.a").get("missing"));
+    while !read().is_err_and(|error| error.code() == Code::Unauthenticated) {
+        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}\n{}", read(), cluster.logs());
+        std::thread::sleep(Duration::from_millis(100));
     }
     let audit = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
     assert_eq!(audit.find(doc! { "operation": "add_groups" }).unwrap().count().unwrap(), 1);

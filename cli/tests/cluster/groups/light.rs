@@ -1,11 +1,13 @@
 //! Tests light nodes, which have only the system collection of group 0.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use blockdb::{ConnectOptions, Db, doc};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::cluster::{Question, ask_as};
 
 use super::Stage;
+use crate::shell::cluster::Cluster;
 
 const SECRET: &str = "text of a document in group 0";
 
@@ -24,13 +26,17 @@ fn has_secret(dir: &Path) -> bool {
 }
 
 /// Lets a node join, and waits until it has `role`.
-fn join_as(stage: &mut Stage, role: &str) -> u64 {
-    let node = stage.cluster.join(&[]);
-    stage.await_groups(|_| {
-        let status = ask(&stage.cluster.url(node), Question::Status);
-        status.is_ok_and(|it| it.nodes.iter().any(|own| own.node == it.node && own.role == role))
-    });
-    node
+pub(super) fn join_as(cluster: &mut Cluster, role: &str) -> u64 {
+    let (node, begun) = (cluster.join(&[]), Instant::now());
+    loop {
+        match ask_as(&cluster.url(node), Question::Status, &cluster.options) {
+            Ok(it) if it.nodes.iter().any(|own| own.node == it.node && own.role == role) => {
+                return node;
+            }
+            other => assert!(begun.elapsed() < Duration::from_secs(90), "{other:?}"),
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 /// Uses all groups through `db`.
@@ -51,12 +57,12 @@ fn work(db: &Db, key: &str) {
 fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
     let mut stage = Stage::start(&["a", "b"]);
     work(&stage.db, "before");
-    join_as(&mut stage, "voter");
-    join_as(&mut stage, "voter");
+    join_as(&mut stage.cluster, "voter");
+    join_as(&mut stage.cluster, "voter");
     let place = stage.shell.path("backup");
     stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
     stage.cluster.variables.push(("BLOCKDB_CLUSTER_REGION", "west".to_owned()));
-    let light = join_as(&mut stage, "light");
+    let light = join_as(&mut stage.cluster, "light");
     let (url, dir) = (stage.cluster.url(light), format!("node-{light}/data"));
     let db = Db::connect(&url).unwrap();
     work(&db, "joined");
@@ -82,7 +88,7 @@ fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
     // A lost voter is replaced by the next new node, because the light one lacks the data.
     stage.cluster.kill(1);
     stage.await_groups(|_| stage.run("cluster remove 1").status == 0);
-    join_as(&mut stage, "voter");
+    join_as(&mut stage.cluster, "voter");
     work(&db, "replaced");
     for node in [2, 3] {
         stage.await_groups(|_| stage.run(&format!("cluster remove {node}")).status == 0);
