@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::calls::{At, Call, LONG, PART_BYTES, messages};
 use super::feed::groups_of;
 use super::hub::Hub;
@@ -21,22 +19,8 @@ use crate::database::subjects::SubjectReport;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::Document;
 use crate::error::Result;
-
-/// The figures of the statistics that each group has for itself. The others belong to a node.
-const OF_GROUPS: [&str; 12] = [
-    "collections",
-    "applied",
-    "log_bytes",
-    "memtable_bytes",
-    "pending_bytes",
-    "level0_tables_max",
-    "log_syncs",
-    "flushes",
-    "compactions",
-    "stalls",
-    "slowdowns",
-    "transactions",
-];
+use crate::shard::operations::EffortStats;
+use crate::shard::sessions::TransactionStats;
 
 messages! {
     /// Executes an operation whose rights were checked. Returns its answer as JSON.
@@ -166,7 +150,12 @@ impl Hub {
     pub(super) fn stats(self: &Arc<Self>, perform: &Perform) -> Result<String> {
         let parts =
             self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
-        add_stats(&parts)
+        let (root, others) = parts.split_first().expect("group 0 is among them");
+        let mut whole: DatabaseStats = from_json(root)?;
+        for json in others {
+            add_stats(&mut whole, &from_json(json)?);
+        }
+        to_json(&whole)
     }
 
     /// Erases the records about a person in all groups.
@@ -236,35 +225,39 @@ impl Hub {
 /// closed meanwhile.
 pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
     let (root, others) = replicas.split_first().expect("every node has group 0");
-    let root = root.database().stats()?;
-    if others.is_empty() {
-        return Ok(root);
+    let mut whole = root.database().stats()?;
+    for part in others.iter().filter_map(|db| db.database().stats().ok()) {
+        add_stats(&mut whole, &part);
     }
-    let others = others.iter().filter_map(|db| db.database().stats().ok());
-    let parts = std::iter::once(root).chain(others).map(|stats| to_json(&stats));
-    from_json(&add_stats(&parts.collect::<Result<Vec<_>>>()?)?)
+    Ok(whole)
 }
 
-/// Adds the statistics of groups, which are given as JSON. The figures that belong to a node are those of the first.
-fn add_stats(parts: &[String]) -> Result<String> {
-    let mut parts = parts.iter().map(|json| from_json::<Value>(json));
-    let mut whole = parts.next().expect("group 0 is among them")?;
-    for part in parts {
-        let part = part?;
-        OF_GROUPS.iter().for_each(|name| add(name, &mut whole[name], &part[name]));
+/// Adds the figures that each group has for itself. The other figures belong to a node, and stay those of `whole`.
+pub fn add_stats(whole: &mut DatabaseStats, part: &DatabaseStats) {
+    whole.collections += part.collections;
+    whole.applied += part.applied;
+    whole.log_bytes += part.log_bytes;
+    whole.memtable_bytes += part.memtable_bytes;
+    whole.pending_bytes += part.pending_bytes;
+    whole.level0_tables_max = whole.level0_tables_max.max(part.level0_tables_max);
+    for (sum, EffortStats { count, total_us, bytes }) in [
+        (&mut whole.log_syncs, part.log_syncs),
+        (&mut whole.flushes, part.flushes),
+        (&mut whole.compactions, part.compactions),
+        (&mut whole.stalls, part.stalls),
+        (&mut whole.slowdowns, part.slowdowns),
+    ] {
+        sum.count += count;
+        sum.total_us += total_us;
+        sum.bytes += bytes;
     }
-    to_json(&whole)
-}
-
-/// Adds the figure `name` of a group to that of the others.
-fn add(name: &str, sum: &mut Value, part: &Value) {
-    if let Some(figures) = sum.as_object_mut() {
-        return figures.iter_mut().for_each(|(name, sum)| add(name, sum, &part[name]));
-    }
-    let is_max = name.split('_').any(|word| ["max", "longest", "oldest"].contains(&word));
-    match (sum.as_u64().zip(part.as_u64()), sum.as_f64().zip(part.as_f64())) {
-        (Some((a, b)), _) => *sum = if is_max { a.max(b) } else { a + b }.into(),
-        (None, Some((a, b))) => *sum = if is_max { a.max(b) } else { a + b }.into(),
-        (None, None) => {}
-    }
+    let TransactionStats { active, committed, rolled_back, expired, deadlocks, failed } =
+        part.transactions;
+    let sum = &mut whole.transactions;
+    sum.active += active;
+    sum.committed += committed;
+    sum.rolled_back += rolled_back;
+    sum.expired += expired;
+    sum.deadlocks += deadlocks;
+    sum.failed += failed;
 }

@@ -52,7 +52,7 @@ mod wire;
 
 pub use calls::may_wait;
 pub use coordinator::coordinator_of;
-pub use gathering::stats_of_node;
+pub use gathering::{add_stats, stats_of_node};
 pub use hub::Hub;
 pub use links::{Change, Lead, Links, Members, Message, NodeFacts};
 pub use mover::Mover;

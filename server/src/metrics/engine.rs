@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use blockdb::Db;
 use blockdb::access::Usage;
 use blockdb::database::stats::{CollectionStats, DatabaseStats};
-use blockdb::groups::stats_of_node;
+use blockdb::groups::add_stats;
 use blockdb::shard::operations::{EffortStats, Operation};
 use blockdb::shard::state::View;
 use prometheus_client::collector::Collector;
@@ -104,10 +104,16 @@ impl Collector for Figures {
         let panics = self.panics.load(std::sync::atomic::Ordering::Relaxed);
         page.count("panics", "Requests that ended in a panic", panics)?;
         // A closed database has no statistics.
+        let Ok(mut whole) = self.db.database().stats() else { return Ok(()) };
         let databases = groups::databases(&self.db, &self.replicas);
-        let Ok(stats) = stats_of_node(&databases) else { return Ok(()) };
-        self.database(&mut page, &stats)?;
-        counters(&mut page, &databases)?;
+        let mut of_groups = vec![("0".to_owned(), whole.clone())];
+        for db in &databases[1..] {
+            let Ok(part) = db.database().stats() else { continue };
+            add_stats(&mut whole, &part);
+            of_groups.push((db.database().shard.env.group.to_string(), part));
+        }
+        self.database(&mut page, &whole)?;
+        counters(&mut page, &of_groups, databases.len() > 1)?;
         self.tenants(&mut page)?;
         collections(&mut page, &self.collections(&databases))
     }
@@ -177,13 +183,14 @@ impl Figures {
 
 /// The counters that each group has for itself. A sum would fall when a replica ends. So they have the label `group` on a node
 /// with several replicas.
-fn counters(page: &mut Page<'_>, databases: &[Db]) -> fmt::Result {
-    let of_group =
-        |db: &Db| Some((db.database().shard.env.group.to_string(), db.database().stats().ok()?));
-    let groups: Vec<(String, DatabaseStats)> = databases.iter().filter_map(of_group).collect();
+fn counters(
+    page: &mut Page<'_>,
+    groups: &[(String, DatabaseStats)],
+    has_several: bool,
+) -> fmt::Result {
     let each = || {
         groups.iter().map(|(group, stats)| {
-            let label = (databases.len() > 1).then_some(("group", &**group));
+            let label = has_several.then_some(("group", &**group));
             (Vec::from_iter(label), stats)
         })
     };
