@@ -236,14 +236,17 @@ impl Mirror {
         Ok(report)
     }
 
-    /// Makes the new blocks durable, and enters them in the restart point without storing it.
+    /// Makes the new blocks durable, and enters them in the restart point without storing it. The report leaves out the system
+    /// collections of further groups, because the backup does not keep them.
     fn sync(&mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
         for (id, growing) in &self.growing {
             let before = self.restart.collections.get(id).copied().unwrap_or_default();
             let end = growing.ledger.sync()?;
-            report.blocks += end.blocks - before.blocks;
-            report.bytes += growing.bytes;
+            if !self.of_groups.contains(id) {
+                report.blocks += end.blocks - before.blocks;
+                report.bytes += growing.bytes;
+            }
             self.restart.collections.insert(*id, end);
             if let Some(seq) = growing.first_erasure {
                 self.restart.removed.entry(*id).or_insert(seq);
@@ -254,9 +257,13 @@ impl Mirror {
             let detail = "a copy needs the collection _system, which describes all others";
             return Err(Error::invalid(detail));
         }
+        for (_, end) in
+            self.restart.collections.iter().filter(|(id, _)| !self.of_groups.contains(*id))
+        {
+            report.collections += 1;
+            report.records += end.records;
+        }
         let ends = self.restart.collections.values();
-        report.collections = ends.len() as u64;
-        report.records = ends.clone().map(|end| end.records).sum();
         self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
         (self.restart.clean, self.restart.copied) = (true, Some(Copied::Backup));
         Ok(report)
