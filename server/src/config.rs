@@ -144,7 +144,8 @@ settings! {
     }
     /// A node of a cluster. See `docs/cluster.md`.
     cluster: ClusterSettings {
-        /// Interval at which the leader contacts the other nodes. All nodes need the same value.
+        /// Interval at which the leader contacts the other nodes. All nodes need the same value. Further groups do
+        /// not use it: their interval is two fifths of their `election_ms`.
         start heartbeat_ms: u32 = 100;
         /// A node asks for votes after three to four times this time without a message from the leader. A message to
         /// another node and back must take less than four fifths of it. Use at least five times `heartbeat_ms`. All nodes
