@@ -5,12 +5,16 @@
 //! change and lose their branches, former leaders go on answering for a while, and crashed nodes open their folders again.
 //! A wait for a lock fails at once.
 
+#[path = "groups/backups.rs"]
+mod backups;
 #[path = "groups/chores.rs"]
 mod chores;
 #[path = "groups/clients.rs"]
 mod clients;
 #[path = "groups/faults.rs"]
 mod faults;
+#[path = "groups/feeds.rs"]
+mod feeds;
 #[path = "groups/founding.rs"]
 mod founding;
 #[path = "groups/moves.rs"]
