@@ -279,11 +279,18 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
     let nextest = tools::tool("cargo-nextest")?;
     // This includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
     // of the Python and Node packages, which have no tests.
-    let words = ["--tests", "--no-tests", "fail", "-E", filter];
+    let threads = tests_at_once().to_string();
+    let words = ["--tests", "--no-tests", "fail", "--test-threads", &threads, "-E", filter];
     Step::tree(name, ["nextest", "run"], words)
         .program(nextest)
         .env("BLOCKDB_SEED", seed().to_string())
         .run()
+}
+
+/// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.
+fn tests_at_once() -> usize {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    processors + processors.div_ceil(2)
 }
 
 /// The seed for random cases and thread schedules. It is derived from the git hash of the engine's sources: each version
