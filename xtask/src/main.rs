@@ -1,8 +1,8 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors|reports`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
-//! are only changed by `golden --write` and `vectors --write`.
+//! are only changed by `golden --write`, `vectors --write` and `reports`.
 
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
@@ -26,6 +26,7 @@ mod platforms;
 mod products;
 mod python;
 mod release;
+mod reports;
 mod schema;
 mod server;
 mod soak;
@@ -128,6 +129,8 @@ enum Task {
         #[arg(long)]
         write: bool,
     },
+    /// Generate the report types of Python, TypeScript, Kotlin and Swift from server/openapi.json
+    Reports,
 }
 
 /// A language with a release package, or the command.
@@ -189,6 +192,7 @@ fn run(task: Task) -> anyhow::Result<()> {
             let step = checks::suite("vectors");
             if write { step.arg("--ignored").run() } else { step.run() }
         }
+        Task::Reports => reports::write(),
     }
 }
 

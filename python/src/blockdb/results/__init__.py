@@ -1,7 +1,8 @@
 """Reports about a database as plain values. Field names are the same in every interface.
 
 The engine returns reports as JSON, which `read` converts to these classes. Times are `datetime` in
-UTC.
+UTC. The module `generated` has the classes that the OpenAPI document describes. The other modules
+group them by topic, and add methods and the remaining classes.
 """
 
 from __future__ import annotations

@@ -3,10 +3,37 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Literal
 
 from blockdb._native import Record
+from blockdb.results.generated import (
+    BackupReport,
+    ErasedBy,
+    Fault,
+    Interrupted,
+    VerifiedCollection,
+    VerifyReportFields,
+)
+
+__all__ = [
+    "AgainstReport",
+    "BackupReport",
+    "Checked",
+    "ConsistencyProof",
+    "Cosigned",
+    "ErasedBy",
+    "Fault",
+    "Interrupted",
+    "Lost",
+    "PublishedReport",
+    "RepairReport",
+    "RepairedCollection",
+    "RestoreReport",
+    "RestoredCollection",
+    "VerifiedCollection",
+    "VerifyReport",
+    "WitnessFailure",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,79 +113,13 @@ class PublishedReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
-    """A fault found by a verification, and its location."""
-
-    file: str
-    offset: int | None
-    collection: str | None
-    block: int | None
-    seq: int | None
-    what: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VerifiedCollection:
-    """The data found by a verification in one collection."""
-
-    name: str
-    status: str
-    blocks: int
-    leaves: int
-    signed_size: int | None
-    records: int
-    bytes: int
-    table_entries: int
-    index_entries: int
-    root: str
-    head: str | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Interrupted:
-    """The position at which a verification was interrupted."""
-
-    collection: str
-    from_block: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ErasedBy:
-    """The erasure of a record."""
-
-    seq: int
-    """The position of the leaf that orders it."""
-    time: datetime
-    reason: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VerifyReport:
+class VerifyReport(VerifyReportFields):
     """The result of a verification."""
-
-    collections: list[VerifiedCollection]
-    faults: list[Fault]
-    not_checked: list[str]
-    interrupted: Interrupted | None
-    erased_by: ErasedBy | None
-    """The erasure of the record in the receipt `expect`; `None` if the record was not erased."""
-    seconds: float
-    records_per_second: float
 
     @property
     def is_clean(self) -> bool:
         """Whether no fault was found."""
         return not self.faults
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupReport:
-    """The content of a backup, and the number of bytes copied."""
-
-    collections: int
-    records: int
-    blocks: int
-    bytes: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,0 +1,250 @@
+//! Reads the reports of one language from the OpenAPI document, and applies the exceptions of the table.
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+
+use super::table::{Row, Rule};
+
+/// A language with generated report types.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Language {
+    Python,
+    TypeScript,
+    Kotlin,
+    Swift,
+}
+
+/// One report type.
+pub struct Report {
+    pub name: &'static str,
+    pub doc: String,
+    /// Whether the language declares a type with this name.
+    pub is_declared: bool,
+    /// The field that hand-written members read, if the type has such members.
+    pub extended: Option<&'static str>,
+    /// The fields in the order of the constructor.
+    pub fields: Vec<Field>,
+}
+
+/// One field of a report.
+pub struct Field {
+    /// The name in JSON.
+    pub name: String,
+    /// The description; empty if there is none.
+    pub doc: String,
+    pub kind: Kind,
+    pub is_nullable: bool,
+    /// Whether the current engine may leave the field out.
+    pub is_optional: bool,
+    /// Whether the field is optional, or missing in the answers of older servers.
+    pub has_default: bool,
+}
+
+/// The type of a field.
+pub enum Kind {
+    Boolean,
+    Integer,
+    Float,
+    Text,
+    /// One of these strings.
+    Choice(Vec<String>),
+    Time,
+    /// An object with arbitrary content.
+    Json,
+    List(Box<Kind>),
+    /// An object with arbitrary names, and values of one type.
+    Map(Box<Kind>),
+    /// The report at this index.
+    Report(usize),
+    /// A type that the table gives in the syntax of the language.
+    Verbatim(&'static str),
+}
+
+/// Returns one report for each row, in the same order.
+pub fn read(document: &Value, rows: &[Row], language: Language) -> anyhow::Result<Vec<Report>> {
+    let located = rows.iter().map(|(_, location, _)| {
+        locate(document, location).with_context(|| format!("no object schema at {location}"))
+    });
+    let schemas = Schemas { document, reports: located.collect::<anyhow::Result<_>>()? };
+    let reports = rows.iter().zip(&schemas.reports).map(|(&(name, _, rules), schema)| {
+        let mut report = schemas.report(name, schema)?;
+        for rule in rules {
+            report.apply(rule, language)?;
+        }
+        ensure!(!report.doc.is_empty(), "{name} has no description; add a rule `Doc`");
+        Ok(report)
+    });
+    reports.collect()
+}
+
+/// Finds the object schema at a location of the table.
+fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
+    let mut steps = location.split('.');
+    let first = steps.next()?;
+    let mut schema = document["components"]["schemas"].get(first).or_else(|| {
+        let paths = document["paths"].as_object()?.values();
+        let mut operations = paths.filter_map(Value::as_object).flat_map(|path| path.values());
+        let operation = operations.find(|operation| operation["operationId"] == first)?;
+        operation.pointer("/responses/200/content/application~1json/schema")
+    })?;
+    for step in steps {
+        let field = schema["properties"].get(step)?;
+        schema = field.get("items").or(field.get("additionalProperties")).unwrap_or(field);
+    }
+    schema["properties"].is_object().then_some(schema)
+}
+
+/// The document, and the schema of each row.
+struct Schemas<'d> {
+    document: &'d Value,
+    reports: Vec<&'d Value>,
+}
+
+impl Schemas<'_> {
+    fn report(&self, name: &'static str, schema: &Value) -> anyhow::Result<Report> {
+        let mut fields = Vec::new();
+        for (field, property) in schema["properties"].as_object().into_iter().flatten() {
+            let is_optional = !list(&schema["required"]).iter().any(|required| required == field);
+            fields.push(Field {
+                name: field.clone(),
+                doc: description(property),
+                kind: self.kind(property).with_context(|| format!("{name}.{field}"))?,
+                is_nullable: is_nullable(property),
+                is_optional,
+                has_default: is_optional,
+            });
+        }
+        fields.sort_by_key(|field| field.has_default);
+        Ok(Report { name, doc: description(schema), is_declared: true, extended: None, fields })
+    }
+
+    fn kind(&self, schema: &Value) -> anyhow::Result<Kind> {
+        if let Some(pointer) = schema["$ref"].as_str().and_then(|it| it.strip_prefix('#')) {
+            return self.kind(self.document.pointer(pointer).context("invalid reference")?);
+        }
+        if let [value, null] = list(&schema["anyOf"])
+            && null["type"] == "null"
+        {
+            return self.kind(value);
+        }
+        // Nested schemas have no names, and one Rust type can appear at several locations. So the fields decide.
+        if let Some(fields) = schema.get("properties") {
+            let index = self.reports.iter().position(|report| report["properties"] == *fields);
+            return index.map(Kind::Report).context("the nested type has no row in the table");
+        }
+        let choices = list(&schema["enum"]).iter().filter_map(Value::as_str);
+        let choices: Vec<String> = choices.map(str::to_owned).collect();
+        let types: Vec<&str> = list(&schema["type"])
+            .iter()
+            .filter_map(Value::as_str)
+            .filter(|it| *it != "null")
+            .collect();
+        Ok(match types[..] {
+            _ if !choices.is_empty() => Kind::Choice(choices),
+            ["boolean"] => Kind::Boolean,
+            ["integer"] => Kind::Integer,
+            ["number"] => Kind::Float,
+            ["string"] if schema["format"] == "date-time" => Kind::Time,
+            ["string"] => Kind::Text,
+            ["array"] if !is_nullable(&schema["items"]) => {
+                Kind::List(Box::new(self.kind(&schema["items"])?))
+            }
+            ["object"] => match &schema["additionalProperties"] {
+                values @ Value::Object(_) => Kind::Map(Box::new(self.kind(values)?)),
+                _ => Kind::Json,
+            },
+            _ => bail!("unsupported schema {schema}"),
+        })
+    }
+}
+
+impl Report {
+    fn apply(&mut self, rule: &Rule, language: Language) -> anyhow::Result<()> {
+        match *rule {
+            Rule::Only(languages) => self.is_declared = languages.contains(&language),
+            Rule::Name(of, name) if of == language => self.name = name,
+            Rule::Doc(doc) => doc.clone_into(&mut self.doc),
+            Rule::Extended(field) => self.extended = Some(self.position(field).map(|_| field)?),
+            Rule::Added(field) => {
+                let field = self.fields.remove(self.position(field)?);
+                self.fields.push(Field { has_default: true, ..field });
+            }
+            Rule::Time(field) => self.field(field)?.kind = Kind::Time,
+            Rule::Note(field, note) => {
+                let field = self.field(field)?;
+                field.doc = format!("{} {note}", field.doc).trim_start().to_owned();
+            }
+            Rule::Type(field, of, text) if of == language => {
+                self.field(field)?.kind = Kind::Verbatim(text);
+            }
+            Rule::Name(..) | Rule::Type(..) => {}
+        }
+        Ok(())
+    }
+
+    fn position(&self, name: &str) -> anyhow::Result<usize> {
+        let position = self.fields.iter().position(|field| field.name == name);
+        position.with_context(|| format!("{} has no field {name}; correct its rule", self.name))
+    }
+
+    fn field(&mut self, name: &str) -> anyhow::Result<&mut Field> {
+        self.position(name).map(|position| &mut self.fields[position])
+    }
+}
+
+impl Field {
+    /// Whether the value can be null in a language that fills in defaults. Kinds without an empty value default to null.
+    pub fn is_nullable_with_default(&self) -> bool {
+        use Kind::{Boolean, Float, Integer, List, Map};
+        let has_empty_value = matches!(self.kind, Boolean | Integer | Float | List(_) | Map(_));
+        self.is_nullable || (self.has_default && !has_empty_value)
+    }
+}
+
+/// Returns the items of an array. JSON Schema also allows a single value instead of a list of types.
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn is_nullable(schema: &Value) -> bool {
+    list(&schema["type"]).iter().any(|name| name == "null")
+        || list(&schema["anyOf"]).iter().any(|member| member["type"] == "null")
+}
+
+/// Returns the first paragraph of a description. Further paragraphs contain examples in Rust.
+fn description(schema: &Value) -> String {
+    let text = schema["description"].as_str().unwrap_or_default();
+    text.split("\n\n").next().unwrap_or_default().replace('\n', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn read_one(rules: &'static [Rule], fields: &Value) -> anyhow::Result<Report> {
+        let schema = json!({ "description": "A.", "properties": fields, "required": ["a", "b"] });
+        let document = json!({ "components": { "schemas": { "A": schema } } });
+        Ok(read(&document, &[("A", "A", rules)], Language::Kotlin)?.remove(0))
+    }
+
+    #[test]
+    fn an_added_field_gets_a_default_and_follows_the_others() {
+        let fields = json!({ "a": { "type": "string" }, "b": { "type": "integer" } });
+        let report = read_one(&[Rule::Added("a")], &fields).unwrap();
+        let found: Vec<_> = report.fields.iter().map(|it| (&*it.name, it.has_default)).collect();
+        assert_eq!(found, [("b", false), ("a", true)]);
+    }
+
+    #[test]
+    fn a_rule_for_a_missing_field_is_an_error() {
+        let error = read_one(&[Rule::Time("c")], &json!({})).err().unwrap();
+        assert_eq!(error.to_string(), "A has no field c; correct its rule");
+    }
+
+    #[test]
+    fn a_nested_type_without_a_row_is_an_error() {
+        let error = read_one(&[], &json!({ "a": { "properties": {} } })).err().unwrap();
+        assert_eq!(format!("{error:#}"), "A.a: the nested type has no row in the table");
+    }
+}

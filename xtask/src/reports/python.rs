@@ -1,0 +1,68 @@
+//! Prints the reports as Python dataclasses, in the format of `ruff format`.
+
+use super::model::{Field, Kind, Language, Report};
+use super::{NOTICE, text};
+
+/// `line-length` in `pyproject.toml`.
+const LINE_LENGTH_MAX: usize = 100;
+
+const PREAMBLE: &str = r#""""The reports that the OpenAPI document describes. Import them from `blockdb.results`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+"#;
+
+pub fn file(reports: &[Report]) -> String {
+    let mut file = format!("# {NOTICE}\n{PREAMBLE}");
+    for report in reports.iter().filter(|report| report.is_declared) {
+        // A hand-written subclass has the public name and the members.
+        let suffix = if report.extended.is_some() { "Fields" } else { "" };
+        file += "\n\n@dataclass(frozen=True, slots=True, kw_only=True)\n";
+        file += &format!("class {}{suffix}:\n{}\n", report.name, docstring(&report.doc));
+        for field in &report.fields {
+            file += &format!("    {}\n{}", declaration(field, reports), docstring(&field.doc));
+        }
+    }
+    file
+}
+
+fn declaration(field: &Field, reports: &[Report]) -> String {
+    let is_nullable = field.is_nullable_with_default();
+    // `Any` includes `None`.
+    let none = if is_nullable && !matches!(field.kind, Kind::Json) { " | None" } else { "" };
+    let default = match field.kind {
+        _ if !field.has_default => "",
+        _ if is_nullable => " = None",
+        Kind::Boolean => " = False",
+        Kind::List(_) => " = field(default_factory=list)",
+        Kind::Map(_) => " = field(default_factory=dict)",
+        _ => " = 0",
+    };
+    format!("{}: {}{none}{default}", field.name, type_name(&field.kind, reports))
+}
+
+fn type_name(kind: &Kind, reports: &[Report]) -> String {
+    match kind {
+        Kind::Boolean => "bool".into(),
+        Kind::Integer => "int".into(),
+        Kind::Float => "float".into(),
+        Kind::Text | Kind::Choice(_) => "str".into(),
+        Kind::Time => "datetime".into(),
+        Kind::Json => "Any".into(),
+        Kind::List(item) => format!("list[{}]", type_name(item, reports)),
+        Kind::Map(value) => format!("dict[str, {}]", type_name(value, reports)),
+        Kind::Report(index) => reports[*index].name.into(),
+        Kind::Verbatim(text) => (*text).into(),
+    }
+}
+
+fn docstring(doc: &str) -> String {
+    if doc.is_empty() {
+        return String::new();
+    }
+    let quoted = format!(r#""""{}""""#, text::adapted(doc, Language::Python));
+    text::wrapped(&quoted, "    ", LINE_LENGTH_MAX)
+}

@@ -1,0 +1,133 @@
+//! Which schemas become which public types, and where a type differs from its schema.
+//!
+//! Mark each new field of a released type as [`Rule::Added`]. Existing constructor calls and the answers of older
+//! servers then keep working.
+
+use super::model::Language::{self, Kotlin, Python, Swift, TypeScript};
+use Rule::{Added, Doc, Extended, Name, Note, Only, Time, Type};
+
+/// The name of a type, the location of its schema, and its exceptions.
+///
+/// A location begins with a schema of `components` or with an `operationId`. Field names follow, separated by dots.
+pub type Row = (&'static str, &'static str, &'static [Rule]);
+
+/// An exception for one type. Fields have their JSON names.
+pub enum Rule {
+    /// Only these languages declare the type. TypeScript writes an undeclared type inline where it is used.
+    Only(&'static [Language]),
+    /// The type has another name in this language.
+    Name(Language, &'static str),
+    /// The description of the type. The schema of a nested type has only the description of its field.
+    Doc(&'static str),
+    /// The type has hand-written members that read this field.
+    Extended(&'static str),
+    /// The field was added after a release. It gets a default and follows the other fields, in the order of the rules.
+    Added(&'static str),
+    /// The field contains a time, although its schema lacks the format `date-time`.
+    Time(&'static str),
+    /// Text to append to the description of the field.
+    Note(&'static str, &'static str),
+    /// The field has this type in this language.
+    Type(&'static str, Language, &'static str),
+}
+
+/// TypeScript has no name for the type.
+const INLINE: Rule = Only(&[Python, Kotlin, Swift]);
+/// The other languages return statistics as plain JSON.
+const STATISTICS: Rule = Only(&[Python]);
+
+/// The types, in the order of the generated files.
+#[rustfmt::skip]
+pub const REPORTS: &[Row] = &[
+    // Collections
+    ("CollectionInfo", "Collection", &[
+        Doc("A collection: identity, settings and size."),
+        Added("last_changed_at"),
+        Added("created_by"),
+        Type("settings", TypeScript,
+            "Required<Omit<Settings, 'personalKeys' | 'endedField'>> & Pick<Settings, 'endedField'>"),
+    ]),
+    ("SettingsInfo", "Collection.settings", &[INLINE, Doc("The settings of a collection.")]),
+    ("SchemaInfo", "Collection.schema", &[INLINE, Doc("A version of a collection's schema.")]),
+    ("IndexInfo", "Index", &[]),
+    // TypeScript and Swift declare this type with their errors.
+    ("Violation", "Violation", &[Only(&[Python, Kotlin]), Name(Python, "ViolationInfo")]),
+    ("BlockInfo", "Block", &[]),
+    ("Tombstone", "dropCollection", &[
+        Name(TypeScript, "Dropped"),
+        Added("erased"),
+        Type("erased", Swift, "Bool"),
+        Note("erased", "In a cluster, the nodes remove them from their logs in the background."),
+    ]),
+
+    // Writes and queries
+    ("BulkResult", "BulkResult", &[
+        INLINE,
+        Doc("The result of a bulk insert."),
+        Note("errors", "The first 100 rejected items."),
+    ]),
+    ("BulkError", "BulkResult.errors", &[
+        INLINE,
+        Doc("An item rejected by a bulk insert."),
+        Note("index", "Its position among the items, from 0."),
+    ]),
+    ("CommitInfo", "Commit", &[
+        Doc("The result of a commit."),
+        Note("transaction", "The transaction's id, which is also stored in its records."),
+        Note("timestamp", "The commit time. Null if nothing was written."),
+        Note("records", "The records in the order in which they were written."),
+    ]),
+    ("WrittenInfo", "Written", &[
+        Name(TypeScript, "Written"),
+        Doc("The position of a record written by a transaction."),
+    ]),
+    ("Explain", "Explain", &[
+        Doc("The plan of a query, and the amount of data it read."),
+        Note("access", "`nothing`, `ledger`, `keys`, `key range` or `index`."),
+        Type("access", TypeScript, "'nothing' | 'ledger' | 'keys' | 'key range' | 'index'"),
+    ]),
+
+    // Erasure
+    ("EraseResult", "eraseRecords", &[Doc("The result of an erasure.")]),
+    ("SubjectReport", "eraseSubject", &[Extended("collections"), Time("made_at")]),
+    ("ErasedFrom", "eraseSubject.collections", &[INLINE]),
+    ("ErasureEntry", "eraseSubject.collections.erasures", &[
+        INLINE,
+        Time("time"),
+        Note("seq", "The leaf can be proved."),
+    ]),
+    ("HoldInfo", "listHolds.holds", &[Time("set_at"), Note("filter", "Null if there is none.")]),
+    ("DueRecords", "getDueRecords", &[Time("first_at")]),
+
+    // Verification and maintenance
+    ("VerifyReport", "VerifyReport", &[
+        Extended("faults"),
+        Type("collections", TypeScript, "{ name: string; [figure: string]: unknown }[]"),
+    ]),
+    ("VerifiedCollection", "VerifyReport.collections", &[INLINE]),
+    ("Fault", "VerifyReport.faults", &[INLINE]),
+    ("Interrupted", "VerifyReport.interrupted", &[INLINE]),
+    ("ErasedBy", "VerifyReport.erased_by", &[INLINE, Doc("The erasure of a record."), Time("time")]),
+    ("Recovery", "DatabaseStats.recovery", &[
+        Doc("The recovery report of opening a database."),
+        Note("warnings", "Python and Node also emit each as a warning of the process."),
+    ]),
+    ("BackupReport", "BackupReport", &[]),
+    ("EncryptionStatus", "getEncryption", &[]),
+
+    // Statistics
+    ("CollectionStats", "CollectionStats", &[STATISTICS]),
+    ("GrowthStats", "CollectionStats.growth", &[STATISTICS]),
+    ("OperationStats", "CollectionStats.operations", &[STATISTICS]),
+    ("IndexStats", "CollectionStats.indexes", &[STATISTICS]),
+    ("DatabaseStats", "DatabaseStats", &[
+        STATISTICS,
+        Added("slowdowns"),
+        Added("times_ahead_ms"),
+        Added("recovery"),
+        Added("backup"),
+    ]),
+    ("EffortStats", "DatabaseStats.flushes", &[STATISTICS, Doc("Background work of the engine.")]),
+    ("TransactionStats", "DatabaseStats.transactions", &[STATISTICS]),
+    ("ScheduledBackups", "DatabaseStats.backup", &[STATISTICS, Doc("The scheduled backups of a server.")]),
+];
