@@ -24,8 +24,6 @@ export interface CollectionInfo {
   blocks: number
   /** Hash of the newest block header, hexadecimal; `null` before the first block. */
   head: string | null
-  /** Number of legal holds. */
-  holds: number
   /** Its settings. */
   settings: Required<Omit<Settings, 'personalKeys' | 'endedField'>> & Pick<Settings, 'endedField'>
   /** The current schema. */
@@ -46,6 +44,8 @@ export interface CollectionInfo {
   lastChangedAt: Timestamp | null
   /** The authenticated user who created it. */
   createdBy?: string | null
+  /** Number of legal holds. */
+  holds: number
 }
 
 /** A secondary index. */
@@ -230,6 +230,10 @@ export interface VerifyReport {
     /** The block with which to continue. */
     fromBlock: number
   } | null
+  /** Duration in seconds. */
+  seconds: number
+  /** Records read per second. */
+  recordsPerSecond: number
   /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
   erasedBy: {
     /** The position of the leaf that orders it. */
@@ -239,10 +243,6 @@ export interface VerifyReport {
     /** Why the record was erased. */
     reason: string
   } | null
-  /** Duration in seconds. */
-  seconds: number
-  /** Records read per second. */
-  recordsPerSecond: number
 }
 
 /** The recovery report of opening a database. */

@@ -44,10 +44,19 @@ pub const REPORTS: &[Row] = &[
         Doc("A collection: identity, settings and size."),
         Added("last_changed_at"),
         Added("created_by"),
+        Added("holds"),
+        Type("holds", Swift, "Int64"),
         Type("settings", TypeScript,
             "Required<Omit<Settings, 'personalKeys' | 'endedField'>> & Pick<Settings, 'endedField'>"),
     ]),
-    ("SettingsInfo", "Collection.settings", &[INLINE, Doc("The settings of a collection.")]),
+    ("SettingsInfo", "Collection.settings", &[
+        INLINE,
+        Doc("The settings of a collection."),
+        Added("retain_min_days"),
+        Added("retain_max_days"),
+        Type("retain_min_days", Swift, "Int64"),
+        Type("retain_max_days", Swift, "Int64"),
+    ]),
     ("SchemaInfo", "Collection.schema", &[INLINE, Doc("A version of a collection's schema.")]),
     ("IndexInfo", "Index", &[]),
     // TypeScript and Swift declare this type with their errors.
@@ -102,6 +111,7 @@ pub const REPORTS: &[Row] = &[
     // Verification and maintenance
     ("VerifyReport", "VerifyReport", &[
         Extended("faults"),
+        Added("erased_by"),
         Type("collections", TypeScript, "{ name: string; [figure: string]: unknown }[]"),
     ]),
     ("VerifiedCollection", "VerifyReport.collections", &[INLINE]),

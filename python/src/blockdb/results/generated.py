@@ -30,8 +30,6 @@ class CollectionInfo:
     """Number of sealed blocks."""
     head: str | None
     """Hash of the newest block header, hexadecimal; `None` before the first block."""
-    holds: int
-    """Number of legal holds."""
     settings: SettingsInfo
     """Its settings."""
     schema: SchemaInfo | None
@@ -43,6 +41,8 @@ class CollectionInfo:
     the collection was created, or if damage hides the time."""
     created_by: str | None = None
     """The authenticated user who created it."""
+    holds: int = 0
+    """Number of legal holds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,12 +63,12 @@ class SettingsInfo:
     """Size at which a memtable is flushed, in bytes."""
     flush_interval_ms: int
     """Time after which a memtable is flushed, in milliseconds."""
-    retain_min_days: int
-    """Days for which nobody can erase a record."""
-    retain_max_days: int
-    """Days after which records are erased by themselves; 0 means never."""
     ended_field: str | None = None
     """The field that marks ended records, which scans, queries and counts leave out."""
+    retain_min_days: int = 0
+    """Days for which nobody can erase a record."""
+    retain_max_days: int = 0
+    """Days after which records are erased by themselves; 0 means never."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -315,12 +315,12 @@ class VerifyReportFields:
     """Sentences that describe what was not checked."""
     interrupted: Interrupted | None
     """The point at which the run was interrupted."""
-    erased_by: ErasedBy | None
-    """The erasure of the record in the receipt `expect`. `None` if the record was not erased."""
     seconds: float
     """Duration in seconds."""
     records_per_second: float
     """Records read per second."""
+    erased_by: ErasedBy | None = None
+    """The erasure of the record in the receipt `expect`. `None` if the record was not erased."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

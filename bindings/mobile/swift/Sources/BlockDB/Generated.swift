@@ -20,8 +20,6 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let blocks: Int64
     /// Hash of the newest block header, hexadecimal; `nil` before the first block.
     public let head: String?
-    /// Number of legal holds.
-    public let holds: Int64
     /// Its settings.
     public let settings: SettingsInfo
     /// The current schema.
@@ -33,6 +31,8 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let lastChangedAt: String?
     /// The authenticated user who created it.
     public let createdBy: String?
+    /// Number of legal holds.
+    public let holds: Int64
 }
 
 /// The settings of a collection.
@@ -51,12 +51,12 @@ public struct SettingsInfo: Codable, Hashable, Sendable {
     public let flushBytes: Int64
     /// Time after which a memtable is flushed, in milliseconds.
     public let flushIntervalMs: Int64
+    /// The field that marks ended records, which scans, queries and counts leave out.
+    public let endedField: String?
     /// Days for which nobody can erase a record.
     public let retainMinDays: Int64
     /// Days after which records are erased by themselves; 0 means never.
     public let retainMaxDays: Int64
-    /// The field that marks ended records, which scans, queries and counts leave out.
-    public let endedField: String?
 }
 
 /// A version of a collection's schema.
@@ -253,12 +253,12 @@ public struct VerifyReport: Codable, Hashable, Sendable {
     public let notChecked: [String]
     /// The point at which the run was interrupted.
     public let interrupted: Interrupted?
-    /// The erasure of the record in the receipt `expect`. `nil` if the record was not erased.
-    public let erasedBy: ErasedBy?
     /// Duration in seconds.
     public let seconds: Double
     /// Records read per second.
     public let recordsPerSecond: Double
+    /// The erasure of the record in the receipt `expect`. `nil` if the record was not erased.
+    public let erasedBy: ErasedBy?
 }
 
 /// The data that was read from one collection.

@@ -26,8 +26,6 @@ data class CollectionInfo(
     val blocks: Long,
     /** Hash of the newest block header, hexadecimal; `null` before the first block. */
     val head: String?,
-    /** Number of legal holds. */
-    val holds: Long,
     /** Its settings. */
     val settings: SettingsInfo,
     /** The current schema. */
@@ -41,6 +39,8 @@ data class CollectionInfo(
     val lastChangedAt: String? = null,
     /** The authenticated user who created it. */
     val createdBy: String? = null,
+    /** Number of legal holds. */
+    val holds: Long = 0,
 )
 
 /** The settings of a collection. */
@@ -60,12 +60,12 @@ data class SettingsInfo(
     val flushBytes: Long,
     /** Time after which a memtable is flushed, in milliseconds. */
     val flushIntervalMs: Long,
-    /** Days for which nobody can erase a record. */
-    val retainMinDays: Long,
-    /** Days after which records are erased by themselves; 0 means never. */
-    val retainMaxDays: Long,
     /** The field that marks ended records, which scans, queries and counts leave out. */
     val endedField: String? = null,
+    /** Days for which nobody can erase a record. */
+    val retainMinDays: Long = 0,
+    /** Days after which records are erased by themselves; 0 means never. */
+    val retainMaxDays: Long = 0,
 )
 
 /** A version of a collection's schema. */
@@ -293,12 +293,12 @@ data class VerifyReport(
     val notChecked: List<String>,
     /** The point at which the run was interrupted. */
     val interrupted: Interrupted?,
-    /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
-    val erasedBy: ErasedBy?,
     /** Duration in seconds. */
     val seconds: Double,
     /** Records read per second. */
     val recordsPerSecond: Double,
+    /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
+    val erasedBy: ErasedBy? = null,
 ) : VerifyReportMembers
 
 /** The data that was read from one collection. */
