@@ -9,7 +9,7 @@ use axum::http::header::{
 };
 use axum::http::request::Parts;
 use axum::http::uri::{Authority, Scheme, Uri};
-use axum::http::{HeaderName, HeaderValue, Method, Request, Response, Version};
+use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
 use blockdb::api::catalogue;
 use blockdb::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use blockdb::api::remote::reads::{LEADER, SEEN};
@@ -27,7 +27,7 @@ use super::origin::{self, Forwarded};
 use super::reading::{self, Wish};
 use super::{Cluster, Leader, agreed};
 use crate::groups::{self, Again, Groups};
-use crate::requests::{Outcome, Protocol, refuse};
+use crate::requests::{Endpoint, Outcome, Protocol, refuse};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
 const HELD_BYTES_MAX: u64 = 1 << 20;
@@ -254,7 +254,7 @@ async fn send(
     body: Body,
     is_short: bool,
 ) -> Result<Response<Body>> {
-    let can_repeat = matches!(parts.method, Method::GET | Method::HEAD);
+    let can_repeat = Endpoint::can_forward_again(&parts.method, parts.uri.path());
     parts.uri = uri_at(&parts.uri, address, cluster.tls.clients.load().is_some())?;
     let forwarding = cluster.forwarding();
     let (client, place) = forwarding.1.0.take(use_of(&parts, is_short))?;

@@ -6,7 +6,7 @@ use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, Request};
-use blockdb::api::operation::{self, On};
+use blockdb::api::operation::{self, Scope};
 use blockdb::api::remote::wire;
 use blockdb::limits::MESSAGE_BYTES_MAX;
 use blockdb::{Error, Result};
@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use percent_encoding::percent_decode_str;
 use tokio_stream::StreamExt;
 
-use crate::requests::Protocol;
+use crate::requests::{Endpoint, Protocol};
 
 /// Bodies of HTTP requests up to this size are kept, so that they can be sent to another group.
 const HELD_BYTES_MAX: u64 = 1 << 20;
@@ -35,6 +35,17 @@ pub enum Subject {
     Transaction(String),
     /// The collection with this name.
     Collection(String),
+}
+
+impl Subject {
+    /// The subject of a request that names no collection and no transaction.
+    fn of(scope: Scope) -> Subject {
+        match scope {
+            Scope::AllGroups => Subject::Whole,
+            Scope::Directory => Subject::Names,
+            Scope::Named | Scope::RootGroup => Subject::Root,
+        }
+    }
 }
 
 /// A request whose beginning has been read.
@@ -123,27 +134,24 @@ fn end_of_message(read: &[u8]) -> Option<usize> {
 }
 
 fn of_path(method: &Method, path: &str) -> Subject {
-    let Some(path) = path.strip_prefix("/v1/") else { return Subject::Root };
-    let mut parts = path.split('/');
+    let Some(rest) = path.strip_prefix("/v1/") else { return Subject::Root };
+    let mut parts = rest.split('/');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     match (first, second.map(|part| percent_decode_str(part).decode_utf8_lossy())) {
         // A log is named by its collection and its number.
         ("collections", Some(name)) => {
             Subject::Collection(name.split('~').next().unwrap_or_default().to_owned())
         }
-        ("collections", None) if method == Method::POST => Subject::Names,
+        // All routes below this path belong to one operation, whose facts name no route.
         ("access", _) => Subject::Names,
         ("transactions", Some(id)) if id != "begin" => Subject::Transaction(id.into_owned()),
-        ("collections" | "transactions" | "changes" | "stats" | "verify" | "erase-subject", _) => {
-            Subject::Whole
-        }
-        _ => Subject::Root,
+        _ => Endpoint::of_http(method, path).map_or(Subject::Root, |it| Subject::of(it.scope)),
     }
 }
 
 /// Returns `None` if the message cannot be read.
 fn of_message(method: &str, message: Bytes) -> Option<Subject> {
-    use Subject::{Collection, Names, Root, Transaction, Whole};
+    use Subject::{Collection, Root, Transaction, Whole};
     macro_rules! read {
         ($request:ident) => {
             v1::$request::decode(message).ok()?
@@ -187,22 +195,20 @@ fn of_message(method: &str, message: Bytes) -> Option<Subject> {
         "Rollback" | "TransactionOutcome" => Transaction(read!(TransactionRequest).transaction),
         "Verify" => read!(VerifyRequest).collection.map_or(Whole, Collection),
         "Perform" => of_operation(read!(PerformRequest))?,
-        "ListCollections" | "Transact" | "TransactInParts" | "DatabaseStats" => Whole,
-        "CreateCollection" | "ManageAccess" => Names,
-        "VerifierKey" | "VerifierKeyInParts" => Root,
-        // All other requests have the name of their collection in the first field.
-        _ => Collection(read!(CollectionRequest).collection),
+        _ => match Endpoint::of_grpc(method).map(|endpoint| endpoint.scope) {
+            // All other requests for a collection have its name in the first field.
+            Some(Scope::Named) | None => Collection(read!(CollectionRequest).collection),
+            Some(scope) => Subject::of(scope),
+        },
     })
 }
 
 fn of_operation(request: v1::PerformRequest) -> Option<Subject> {
     let facts = operation::find(&request.operation).ok()?.facts;
     let arguments = wire::read_document(request.arguments).ok()?;
-    Some(match (facts.name, arguments.text("collection").ok().flatten()) {
-        (_, Some(name)) => Subject::Collection(name.to_owned()),
-        ("create_collection" | "manage_access", None) => Subject::Names,
-        ("verify" | "stats" | "erase_subject", None) if facts.on == On::Database => Subject::Whole,
-        _ => Subject::Root,
+    Some(match arguments.text("collection").ok().flatten() {
+        Some(name) => Subject::Collection(name.to_owned()),
+        None => Subject::of(facts.scope),
     })
 }
 
@@ -230,10 +236,20 @@ mod tests {
                 _ if route.contains("{id}") => Subject::Transaction("t-1".to_owned()),
                 "create_collection" | "manage_access" => Subject::Names,
                 _ if operation.is_of_node || operation.name == "verifier_key" => Subject::Root,
-                _ => Subject::Whole,
+                _ => Subject::of(operation.scope),
             };
             assert_eq!(subject, expected, "{route}");
         }
+    }
+
+    #[test]
+    fn a_grpc_method_has_the_subject_of_its_operation() {
+        let request = v1::CollectionRequest { collection: "orders".to_owned() };
+        let subject = |method| of_message(method, request.encode_to_vec().into());
+        assert_eq!(subject("DropCollection"), Some(Subject::Collection("orders".to_owned())));
+        assert_eq!(subject("TransactInParts"), Some(Subject::Whole));
+        assert_eq!(subject("CreateCollection"), Some(Subject::Names));
+        assert_eq!(subject("VerifierKeyInParts"), Some(Subject::Root));
     }
 
     #[test]

@@ -1,7 +1,12 @@
-//! Classifies requests and their outcomes for metrics.
+//! Classifies requests and their outcomes for metrics. In a cluster, the kind also decides whether a follower may answer.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Method, Response};
+
+use super::Endpoint;
+
+/// The beginning of the path of each gRPC method for clients.
+const SERVICE: &str = "/blockdb.v1.BlockDB/";
 
 /// The class of a request in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,58 +115,11 @@ impl Call {
     /// Classifies a request.
     pub fn of(method: &Method, path: &str, headers: &HeaderMap) -> Call {
         let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
-        match content_type.is_some_and(|found| found.starts_with(b"application/grpc")) {
-            true => Call { kind: of_grpc(path), protocol: Protocol::Grpc },
-            false => Call { kind: of_http(method, path), protocol: Protocol::Http },
-        }
-    }
-}
-
-fn of_grpc(path: &str) -> Kind {
-    match path.strip_prefix("/blockdb.v1.BlockDB/").unwrap_or_default() {
-        "Insert" | "InsertEach" | "Put" | "InsertMany" | "Transact" | "TransactInParts"
-        | "Commit" | "CommitInParts" => Kind::Write,
-        "Get" | "GetEach" | "GetMany" | "History" | "Scan" | "Find" | "FindPage" | "Count"
-        | "Changes" => Kind::Read,
-        "Feed" => Kind::Feed,
-        _ => Kind::Other,
-    }
-}
-
-fn of_http(method: &Method, path: &str) -> Kind {
-    let parts: Vec<&str> = path.trim_start_matches("/v1/").splitn(6, '/').collect();
-    match parts[..] {
-        ["collections", _, "records", _, "receipt"] => Kind::Other,
-        ["collections", _, "records", ..] if method == Method::GET => Kind::Read,
-        ["collections", _, "records", ..] => Kind::Write,
-        ["collections", _, "find" | "count" | "aggregate" | "changes"] | ["changes"] => Kind::Read,
-        ["transactions"] | ["transactions", _, "commit" | "operations"] => Kind::Write,
-        _ => Kind::Other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use blockdb::api::catalogue::{OPERATIONS, On};
-
-    use super::*;
-
-    #[test]
-    fn every_operation_on_records_counts_as_what_it_is_in_both_protocols() {
-        let mut seen = 0;
-        for operation in OPERATIONS.iter().filter(|each| each.on != On::Transaction) {
-            let kind = match operation.name {
-                "insert" | "put" | "insert_many" | "run" => Kind::Write,
-                "get" | "get_many" | "history" | "scan" | "find" | "page" | "count" => Kind::Read,
-                _ => continue,
-            };
-            seen += 1;
-            let method = operation.grpc.unwrap();
-            assert_eq!(of_grpc(&format!("/blockdb.v1.BlockDB/{method}")), kind, "{method}");
-            let (method, route) = operation.http.unwrap().split_once(' ').unwrap();
-            let method = Method::from_bytes(method.as_bytes()).unwrap();
-            assert_eq!(of_http(&method, &format!("/v1{route}")), kind, "{method} {route}");
-        }
-        assert_eq!(seen, 11);
+        let is_grpc = content_type.is_some_and(|found| found.starts_with(b"application/grpc"));
+        let (endpoint, protocol) = match is_grpc {
+            true => (path.strip_prefix(SERVICE).and_then(Endpoint::of_grpc), Protocol::Grpc),
+            false => (Endpoint::of_http(method, path), Protocol::Http),
+        };
+        Call { kind: endpoint.map_or(Kind::Other, |endpoint| endpoint.kind), protocol }
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
 use crate::access::{self, Act, AuditLog, Event, Outcome, Permission};
 use crate::error::Result;
 
@@ -59,6 +59,7 @@ impl Operation for ManageAccess {
         .writes()
         .urgent()
         .unlisted()
+        .scope(Scope::Directory)
         .grpc("ManageAccess");
 
     fn facts(&self) -> Facts {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Hexadecimal, Time};
-use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
+use super::{Answer, Context, Facts, Offer, Operation, Scope, on_collection, on_database};
 use crate::access::{Guard, Needs, Permission};
 use crate::api::info::CollectionInfo;
 use crate::collection::CollectionOptions;
@@ -61,6 +61,7 @@ impl Operation for CreateCollection {
     const FACTS: Facts = on_database("create_collection", "Creates a collection.")
         .needs(Permission::Create)
         .writes()
+        .scope(Scope::Directory)
         .http("POST /collections")
         .grpc("CreateCollection")
         .command("create");
@@ -141,6 +142,7 @@ impl Operation for DropCollection {
         .needs(Permission::Drop)
         .writes()
         .urgent()
+        .scope(Scope::Named)
         .http("DELETE /collections/{collection}")
         .fails(&[Code::Retained])
         .grpc("DropCollection")

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::Base64;
-use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
 use crate::access::Permission;
 use crate::database::stats::DatabaseStats;
 use crate::database::verify::{VerifyOptions, VerifyReport};
@@ -138,6 +138,7 @@ impl Operation for VerifierKey {
 
     const FACTS: Facts =
         on_database("verifier_key", "Returns the keys that verify checkpoints and receipts.")
+            .scope(Scope::RootGroup)
             .http("GET /verifier-key")
             .grpc("VerifierKey")
             .command("verifier-key");

@@ -25,6 +25,19 @@ impl On {
     }
 }
 
+/// The data that an operation concerns. In a cluster with several groups, this decides which node executes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The collection or the transaction that the request names.
+    Named,
+    /// The collections of all groups, unless the request names one collection.
+    AllGroups,
+    /// The names of collections, or tokens, roles and tenants. Group 0 stores them, and other groups take part in changes.
+    Directory,
+    /// Data that needs no group other than group 0.
+    RootGroup,
+}
+
 /// The facts about an operation, with its name in each interface. A name is `None` if the interface offers the operation
 /// in another form.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +63,10 @@ pub struct Facts {
     /// Whether it concerns the files or the machine of one node of a cluster. The node that receives the request then executes
     /// it, and not the leader.
     pub is_of_node: bool,
+    /// Whether it returns new records as they are committed, and has no end.
+    pub is_feed: bool,
+    /// The data that it concerns.
+    pub scope: Scope,
     /// The method of the gRPC service `blockdb.v1.BlockDB`.
     pub grpc: Option<&'static str>,
     /// Method and route of the HTTP interface, without the leading `/v1`.
@@ -76,7 +93,7 @@ pub struct RouteFacts {
 
 /// An operation on the database that any authenticated user may call, and that only reads.
 pub const fn on_database(name: &'static str, about: &'static str) -> Facts {
-    Facts::new(On::Database, name, about)
+    Facts::new(On::Database, name, about).scope(Scope::AllGroups)
 }
 
 /// An operation on a collection that only reads. By default any user who may use the collection may call it.
@@ -103,6 +120,8 @@ impl Facts {
             is_listed: true,
             is_urgent: false,
             is_of_node: false,
+            is_feed: false,
+            scope: Scope::Named,
             grpc: None,
             http: None,
             command: None,
@@ -142,7 +161,17 @@ impl Facts {
 
     /// In a cluster, the node that receives the request executes it.
     pub const fn of_node(self) -> Facts {
-        Facts { is_of_node: true, ..self }
+        Facts { is_of_node: true, scope: Scope::RootGroup, ..self }
+    }
+
+    /// It returns new records as they are committed, and has no end.
+    pub const fn feed(self) -> Facts {
+        Facts { is_feed: true, ..self }
+    }
+
+    /// The data that it concerns. The default is [`Scope::AllGroups`] for the database, and otherwise [`Scope::Named`].
+    pub const fn scope(self, scope: Scope) -> Facts {
+        Facts { scope, ..self }
     }
 
     /// The method of the gRPC service.

@@ -48,8 +48,8 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
 
-pub use facts::{Facts, On, RouteFacts, on_collection, on_database, on_transaction};
-pub use offer::{ALL, Generic, Offer, find};
+pub use facts::{Facts, On, RouteFacts, Scope, on_collection, on_database, on_transaction};
+pub use offer::{ALL, Generic, Offer, PERFORM, find};
 
 /// An operation. Its fields are its arguments.
 pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static {

@@ -16,6 +16,7 @@ pub const OPERATIONS: &[Offer] = &Offer::typed_all([
         .http("GET /changes")
         .grpc("Feed"),
     on_database("watch", "Follows the changes of many collections.")
+        .feed()
         .http("GET /changes")
         .grpc("Feed"),
     on_collection("insert", "Inserts a document under a new key.")
@@ -81,6 +82,7 @@ pub const OPERATIONS: &[Offer] = &Offer::typed_all([
         .command("export"),
     on_collection("watch", "Returns records as they are committed.")
         .needs(Follow)
+        .feed()
         .http("GET /collections/{collection}/changes")
         .grpc("Feed")
         .command("watch"),

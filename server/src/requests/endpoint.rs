@@ -1,0 +1,153 @@
+//! Finds the facts about a request from its HTTP route or gRPC method, before its body is read.
+//!
+//! An *endpoint* is one route or one method. Several operations can share it. The tables are built once from
+//! [`operation::ALL`], and a lookup allocates nothing.
+
+use std::sync::LazyLock;
+
+use axum::http::Method;
+use blockdb::access::Needs;
+use blockdb::access::Permission::{Follow, Read, Write};
+use blockdb::api::operation::{self, Facts, PERFORM, Scope};
+
+use super::Kind;
+
+/// The maximum number of segments in a route, without the leading `/v1`.
+const SEGMENTS_MAX: usize = 8;
+/// A gRPC method with one of these endings is a variant of the method without it.
+const VARIANTS: [&str; 2] = ["Each", "InParts"];
+
+/// Endpoints whose kind does not follow from the facts. A change here is visible in metrics, and in which node answers.
+const EXCEPTIONS: &[(&str, Kind)] = &[
+    // Its kind depends on the operation that the message names.
+    (PERFORM, Kind::Other),
+    // Sealing needs the permission to write, but writes no record.
+    ("Seal", Kind::Other),
+    ("POST /collections/{collection}/seal", Kind::Other),
+    // These only read, but the leader answers them.
+    ("Explain", Kind::Other),
+    ("HEAD /collections/{collection}/records", Kind::Write),
+    ("HEAD /collections/{collection}/records/{key}", Kind::Write),
+    ("HEAD /collections/{collection}/records/{key}/history", Kind::Write),
+];
+
+static METHODS: LazyLock<Vec<(&str, Endpoint)>> = LazyLock::new(|| endpoints(|facts| facts.grpc));
+static ROUTES: LazyLock<Vec<RouteEntry>> = LazyLock::new(routes);
+
+/// The combined facts of the operations that share an HTTP route or a gRPC method.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoint {
+    /// What its requests do with records.
+    pub kind: Kind,
+    /// The data that its requests concern.
+    pub scope: Scope,
+    /// Whether a client may repeat each of its operations.
+    can_repeat: bool,
+}
+
+impl Endpoint {
+    /// The endpoint of a method of `blockdb.v1.BlockDB`. `None` if no operation names the method.
+    pub fn of_grpc(method: &str) -> Option<Endpoint> {
+        let base = VARIANTS.iter().find_map(|ending| method.strip_suffix(ending));
+        let find = |wanted: &str| METHODS.iter().find(|(name, _)| *name == wanted);
+        find(method).or_else(|| find(base?)).map(|(_, endpoint)| *endpoint)
+    }
+
+    /// The endpoint of an HTTP request. `None` if no operation names its route.
+    pub fn of_http(method: &Method, path: &str) -> Option<Endpoint> {
+        let (mut segments, mut count) = ([""; SEGMENTS_MAX], 0);
+        for segment in path.strip_prefix("/v1/")?.split('/') {
+            *segments.get_mut(count)? = segment;
+            count += 1;
+        }
+        let route = ROUTES.iter().find(|route| route.matches(method.as_str(), &segments[..count]));
+        route.map(|route| route.endpoint)
+    }
+
+    /// Whether a node may forward a request again after the leader may have executed it.
+    ///
+    /// [`Facts::can_repeat`] alone is not enough. For writes it relies on a request id, which an HTTP client can omit.
+    pub fn can_forward_again(method: &Method, path: &str) -> bool {
+        matches!(*method, Method::GET | Method::HEAD)
+            && Endpoint::of_http(method, path).is_none_or(|endpoint| endpoint.can_repeat)
+    }
+
+    /// Combines the facts of `operations`, which must not be empty.
+    fn shared_by(operations: &[Facts]) -> Endpoint {
+        let any = |test: fn(&Facts) -> bool| operations.iter().any(test);
+        // A transaction needs only a login, because each of its writes is checked separately.
+        let kind = if any(|it| it.writes && matches!(it.needs, Needs::One(Write) | Needs::Login)) {
+            Kind::Write
+        } else if any(|it| it.writes) {
+            Kind::Other
+        } else if any(|it| it.is_feed) {
+            Kind::Feed
+        } else if any(|it| matches!(it.needs, Needs::One(Read | Follow))) {
+            Kind::Read
+        } else {
+            Kind::Other
+        };
+        Endpoint { kind, scope: operations[0].scope, can_repeat: !any(|it| !it.can_repeat) }
+    }
+
+    /// Applies the entry of [`EXCEPTIONS`] for `name`, if there is one.
+    fn with_exception(self, name: &str) -> Endpoint {
+        let exception = EXCEPTIONS.iter().find(|(endpoint, _)| *endpoint == name);
+        exception.map_or(self, |&(_, kind)| Endpoint { kind, ..self })
+    }
+}
+
+/// An HTTP route, prepared for comparisons.
+struct RouteEntry {
+    method: &'static str,
+    /// The segments of its path. `None` is a parameter.
+    segments: Vec<Option<&'static str>>,
+    endpoint: Endpoint,
+}
+
+impl RouteEntry {
+    fn matches(&self, method: &str, segments: &[&str]) -> bool {
+        let mut pairs = self.segments.iter().zip(segments);
+        self.segments.len() == segments.len()
+            && self.method == method
+            && pairs.all(|(expected, found)| expected.is_none_or(|text| text == *found))
+    }
+}
+
+/// Groups all operations by their name in one interface.
+fn endpoints(name_of: fn(&Facts) -> Option<&'static str>) -> Vec<(&'static str, Endpoint)> {
+    let all = || operation::ALL.iter().map(|offer| offer.facts);
+    let mut endpoints: Vec<(&str, Endpoint)> = Vec::new();
+    for name in all().filter_map(|facts| name_of(&facts)) {
+        if endpoints.iter().all(|(known, _)| *known != name) {
+            let sharing: Vec<Facts> = all().filter(|facts| name_of(facts) == Some(name)).collect();
+            endpoints.push((name, Endpoint::shared_by(&sharing).with_exception(name)));
+        }
+    }
+    endpoints
+}
+
+fn routes() -> Vec<RouteEntry> {
+    let mut routes = Vec::new();
+    for (name, mut endpoint) in endpoints(|facts| facts.http) {
+        let (method, path) = name.split_once(" /").expect("a route has a method and a path");
+        let segments: Vec<_> =
+            path.split('/').map(|text| (!text.starts_with('{')).then_some(text)).collect();
+        // A feed shares its route with a read that ends. Only the response shows which of them it is.
+        if endpoint.kind == Kind::Feed {
+            endpoint.kind = Kind::Read;
+        }
+        // The router answers HEAD with the handler of GET.
+        if method == "GET" {
+            let endpoint = endpoint.with_exception(&format!("HEAD /{path}"));
+            routes.push(RouteEntry { method: "HEAD", segments: segments.clone(), endpoint });
+        }
+        routes.push(RouteEntry { method, segments, endpoint });
+    }
+    // As in the router, a fixed segment has priority over a parameter.
+    routes.sort_by_key(|route| route.segments.iter().filter(|it| it.is_none()).count());
+    routes
+}
+
+#[cfg(test)]
+mod tests;
