@@ -1,8 +1,9 @@
 //! Names that users rely on: the Rust API, commands with their options, HTTP routes, gRPC messages, Python and Node
-//! names. `promises.txt` lists those of commit `1852cce0`. The test fails if one of them disappears.
+//! names. `promises.txt` lists those of commits `afe84c7` and `1852cce0`. The test fails if one of them disappears.
 //!
 //! The names are found in the text of the sources, so the test needs no build of the product. To add the names of a
-//! release, run the test with `BLOCKDB_PROMISES_OF=FOLDER`, where the folder has the sources of the release.
+//! release, run the test with `BLOCKDB_PROMISES_OF=FOLDER`, where the folder has the sources of the release. Then
+//! remove the added names that are internal, such as types that the npm package does not export.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
@@ -203,7 +204,9 @@ fn names(root: &Path) -> BTreeSet<String> {
 fn no_name_that_users_rely_on_disappears() {
     let path = project().join("xtask/tests/promises.txt");
     if let Some(release) = std::env::var_os("BLOCKDB_PROMISES_OF") {
-        let all: Vec<String> = names(Path::new(&release)).into_iter().collect();
+        let mut all = names(Path::new(&release));
+        all.extend(read(&path).lines().map(str::to_owned));
+        let all: Vec<String> = all.into_iter().collect();
         std::fs::write(&path, all.join("\n") + "\n").unwrap();
     }
     let now = names(&project());
