@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_the_command_line_do_not_contradict_each_other() {
+    fn the_arguments_of_the_command_line_are_consistent() {
         Cli::definition().debug_assert();
     }
 
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn every_operation_that_has_a_command_is_there() {
+    fn every_command_that_an_operation_names_exists() {
         let commands = Cli::definition();
         for operation in blockdb::api::catalogue::OPERATIONS {
             let named = operation.command.map(|name| commands.find_subcommand(name).is_some());

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wish_for_json_is_heard_even_in_a_wrong_command_line() {
+    fn json_output_is_used_even_if_the_command_line_is_invalid() {
         let hears = |words: &str| asks_for_json(words.split(' ').map(str::to_owned));
         assert!(hears("blockdb --output json nonsense") && hears("blockdb x --output=json"));
         assert!(!hears("blockdb --output table nonsense json"));

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use shell::{Shell, objects};
 
 #[test]
-fn the_demonstration_goes_as_told_and_leaves_nothing_behind() {
+fn the_demo_prints_the_expected_output_and_leaves_no_files() {
     let shell = Shell::new();
     let told = shell.ok("TMPDIR=$PWD blockdb demo");
     assert!(told.contains("Verify again") && told.contains("refused as corrupt"), "{told}");
@@ -102,7 +102,7 @@ fn export_and_repair_keep_all_readable_records() {
 }
 
 #[test]
-fn reading_changes_no_byte_and_works_beside_a_writer() {
+fn reading_changes_no_byte_and_works_while_another_process_writes() {
     let shell = Shell::new();
     shell.ok("blockdb create events");
     shell.ok("blockdb insert events --key e-1 '{}'");
@@ -220,7 +220,7 @@ fn a_backup_is_restored_from_the_address_of_its_folder() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_error() {
+fn a_closed_output_pipe_is_not_an_error() {
     let shell = Shell::new();
     shell.write("sample.gz", include_bytes!("../data/packages-sample.jsonl.gz"));
     shell.ok("blockdb import packages sample.gz --key-field name");
@@ -234,7 +234,7 @@ fn a_reader_that_has_seen_enough_is_no_error() {
 }
 
 #[test]
-fn split_json_and_a_wish_to_delete_are_answered_with_advice() {
+fn split_json_and_attempts_to_delete_are_answered_with_advice() {
     for (line, advice) in [
         ("insert events {\"user\": \"u1\"}", "put JSON in single quotes"),
         ("delete events e-1", "records are never deleted"),

@@ -49,7 +49,7 @@ fn latency(url: &str, clients: usize) -> Duration {
 }
 
 #[test]
-fn who_behaves_is_served_whatever_the_others_do() {
+fn well_behaved_clients_are_served_while_others_misbehave() {
     let folder = tempfile::tempdir().unwrap();
     let limits = "[limits]\nconnections_max = 4000\nconnections_per_address_max = 4000\n";
     std::fs::write(folder.path().join("blockdb.toml"), limits).unwrap();

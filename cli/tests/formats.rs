@@ -385,7 +385,7 @@ fn texts_with_a_byte_order_mark_or_in_utf_16_are_read_everywhere() {
 }
 
 #[test]
-fn a_checkpoint_in_place_of_a_receipt_is_called_one_and_no_forgery() {
+fn a_checkpoint_given_as_a_receipt_is_not_reported_as_a_forgery() {
     let shell = Shell::new();
     shell.ok(
         "blockdb create c && blockdb insert c --key k '{}' && blockdb checkpoint c > c.checkpoint",
@@ -397,7 +397,7 @@ fn a_checkpoint_in_place_of_a_receipt_is_called_one_and_no_forgery() {
 }
 
 #[test]
-fn an_empty_file_is_called_empty_and_no_forgery() {
+fn an_empty_file_is_reported_as_empty_and_not_as_a_forgery() {
     let shell = Shell::new();
     shell.ok("blockdb create c > /dev/null && blockdb insert c --key a '{}' > /dev/null");
     shell.ok("blockdb verifier-key > key && blockdb prove c a -o a.receipt && touch empty");
@@ -411,7 +411,7 @@ fn an_empty_file_is_called_empty_and_no_forgery() {
 }
 
 #[test]
-fn a_damaged_file_is_wrong_usage_and_no_forgery() {
+fn a_damaged_file_is_a_usage_error_and_not_a_forgery() {
     let shell = Shell::new();
     shell.ok("blockdb create c > /dev/null && blockdb insert c --key a '{}' > /dev/null");
     shell.ok(

@@ -137,7 +137,7 @@ fn an_export_can_begin_and_end_at_a_sequence_number_or_a_time() {
 }
 
 #[test]
-fn an_export_tells_where_the_next_one_begins_and_refuses_the_place_after_a_restore() {
+fn an_export_reports_where_the_next_one_begins_and_refuses_that_position_after_a_restore() {
     let shell = Shell::new();
     shell.ok("blockdb create events");
     shell.ok("blockdb insert events --key old '{}'");

@@ -214,7 +214,7 @@ fn verify_hashes_what_count_sees_after_a_kill() {
 }
 
 #[test]
-fn reading_and_writing_commands_tell_of_a_damaged_last_write() {
+fn reading_and_writing_commands_report_a_damaged_last_write() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let db = folder.path().join("db");
     killed_import(&db);

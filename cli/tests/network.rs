@@ -108,7 +108,7 @@ fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
 }
 
 #[test]
-fn an_open_server_says_so_again_and_again() {
+fn a_server_without_authentication_warns_repeatedly() {
     let shell = Shell::new();
     let server = Server::start_with(&shell.path(""), &["--insecure"]);
     let port = server.url.rsplit(':').next().unwrap();

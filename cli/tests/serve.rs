@@ -15,7 +15,7 @@ use blockdb_server::{Config, Sources};
 use shell::{Shell, process};
 
 #[test]
-fn the_printed_configuration_is_that_of_the_defaults_and_reads_back_as_it() {
+fn the_printed_configuration_has_the_defaults_and_can_be_read_back() {
     let shell = Shell::new();
     let printed = shell.ok("blockdb serve --print-config | tee blockdb.toml");
     let sources = Sources { file: Some(shell.path("blockdb.toml")), ..Sources::default() };
@@ -27,7 +27,7 @@ fn the_printed_configuration_is_that_of_the_defaults_and_reads_back_as_it() {
 }
 
 #[test]
-fn what_must_not_be_served_is_refused_before_anything_is_made() {
+fn an_invalid_configuration_is_refused_before_any_file_is_created() {
     let shell = Shell::new();
     shell.write("wrong.toml", "[limits]\ncalls_max = 1\nconections_max = 2\n");
     shell.write("silent.toml", "[log]\nlevel = \"warning\"\n");
@@ -106,7 +106,7 @@ impl Drop for Process {
 }
 
 #[test]
-fn a_server_answers_reads_its_configuration_again_and_ends_in_order() {
+fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
     let shell = Shell::new();
     shell.write("blockdb.toml", "[server]\nlisten = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\n");
     shell.ok("blockdb create events && blockdb insert events '{\"n\":1}'");
@@ -185,7 +185,7 @@ fn a_server_logs_by_how_much_commit_times_are_ahead_of_the_clock() {
 }
 
 #[test]
-fn bench_measures_and_leaves_nothing_and_top_wants_a_terminal() {
+fn bench_leaves_no_data_and_top_needs_a_terminal() {
     let shell = Shell::new();
     let measured = shell.json("bench --seconds 0.05", 0);
     assert_eq!(measured.len(), 5);

@@ -93,24 +93,24 @@ fn play_in_folders(replacing: bool) {
 }
 
 #[test]
-fn sessions_go_as_written() {
+fn sessions_print_the_expected_output() {
     play_in_folders(false);
 }
 
 #[test]
-fn sessions_that_erase_or_encrypt_go_as_written() {
+fn sessions_that_erase_or_encrypt_print_the_expected_output() {
     play_in_folders(true);
 }
 
 #[test]
-fn every_session_goes_the_same_through_a_server() {
+fn every_session_prints_the_same_output_through_a_server() {
     let play = |file: &PathBuf| play(file, &Shell::served(), false);
     let otherwise: String = sessions("sessions").iter().map(play).collect();
     assert!(otherwise.is_empty(), "{otherwise}");
 }
 
 #[test]
-fn a_pattern_matches_what_it_leaves_open_and_nothing_else() {
+fn a_pattern_matches_any_text_only_at_its_wildcards() {
     assert!(matches("a [..] c [..]", "a b c d") && matches("a", "a"));
     assert!(!matches("a [..] c", "a b d") && !matches("a", "ab") && !matches("[..]b", "a"));
 }

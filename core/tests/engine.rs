@@ -74,7 +74,7 @@ fn a_function_gets_the_records_that_the_iterator_returns() {
 }
 
 #[test]
-fn the_address_of_a_server_is_no_folder() {
+fn the_address_of_a_server_is_refused_as_a_folder() {
     let error = Db::open("http://127.0.0.1:7420").unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.detail().contains("connect"), "{error}");
@@ -100,7 +100,7 @@ fn an_unclosed_database_recovers_what_was_acknowledged() {
 }
 
 #[test]
-fn a_sealed_block_is_there_right_after_a_crash() {
+fn a_sealed_block_is_readable_right_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let db = Db::open(&path).unwrap();
@@ -123,7 +123,7 @@ fn a_sealed_block_is_there_right_after_a_crash() {
 }
 
 #[test]
-fn duplicates_are_refused_and_told_apart() {
+fn duplicates_are_refused_with_distinct_errors() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("db")).unwrap();
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
@@ -162,7 +162,7 @@ fn revisions_are_dense_and_all_readable() {
 }
 
 #[test]
-fn a_cached_record_gives_way_to_its_next_revision() {
+fn a_cached_record_is_replaced_by_its_next_revision() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("db")).unwrap();
     let notes = db.create_collection("notes", CollectionOptions::new().revisions(true)).unwrap();
@@ -233,7 +233,7 @@ fn intervals_longer_than_the_clock_can_count_never_end() {
 }
 
 #[test]
-fn a_second_writer_is_refused_and_a_reader_sees_what_is_sealed() {
+fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let db = Db::open(&path).unwrap();
@@ -324,7 +324,7 @@ fn read_dir(dir: &std::path::Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn inserts_carried_out_together_have_the_effect_and_the_answer_each_would_have_alone() {
+fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("db")).unwrap();
     let schema = doc! { "type": "object", "properties": { "n": { "type": "integer" } } };
@@ -417,7 +417,7 @@ fn made_keys_follow_the_order_of_insertion_over_threads_and_openings() {
 }
 
 #[test]
-fn a_locked_database_says_who_holds_it_and_what_to_do() {
+fn the_error_for_a_locked_database_names_the_holder_and_gives_advice() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path()).unwrap();
     let error = Options::new().open_database(dir.path()).unwrap_err();

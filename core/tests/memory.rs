@@ -111,7 +111,7 @@ fn no_thread_is_started_before_the_first_write() {
 }
 
 #[test]
-fn what_a_database_in_memory_cannot_do_is_refused() {
+fn operations_that_need_a_disk_are_refused_in_memory() {
     let refused = |options: Options| options.open(MEMORY).unwrap_err();
     let error = refused(Options::new().read_only(true));
     assert_eq!(error.code(), Code::InvalidArgument);

@@ -55,7 +55,7 @@ fn walk(module: &str, folder: &Path, faults: &mut Vec<String>) {
 }
 
 #[test]
-fn a_room_uses_only_rooms_above_it() {
+fn a_module_uses_only_modules_that_are_listed_before_it() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut faults = Vec::new();
     for module in MODULES.iter().skip(2).chain(&["api"]) {

@@ -24,7 +24,7 @@ ELSEWHERE = {
 
 
 @pytest.mark.parametrize("package", [blockdb, aio])
-def test_every_operation_is_there(package: object) -> None:
+def test_every_operation_is_offered(package: object) -> None:
     operations = _native.operations()
     assert len(operations) > 40
     for on, name in operations:

@@ -27,7 +27,7 @@ def ahead(folder: Path) -> Iterator[blockdb.Database]:
         yield db
 
 
-def test_times_ahead_of_the_clock_are_reported_and_writes_go_on(ahead: blockdb.Database) -> None:
+def test_times_ahead_of_the_clock_are_reported_and_writes_continue(ahead: blockdb.Database) -> None:
     assert ahead.recovery is not None and ahead.recovery.clock_ahead_ms < 0
     last = ahead["events"]["ahead"].timestamp
     written = ahead["events"].insert({}).timestamp

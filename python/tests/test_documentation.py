@@ -30,7 +30,7 @@ def examples() -> list[doctest.DocTest]:
 
 
 @pytest.mark.parametrize("example", examples(), ids=lambda example: example.name)
-def test_an_example_does_what_it_says(
+def test_an_example_prints_its_documented_output(
     example: doctest.DocTest,
     db: blockdb.Database,
     events: blockdb.Collection,

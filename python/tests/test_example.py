@@ -37,7 +37,7 @@ def ask(url: str) -> Any:
         return json.loads(answer.read())
 
 
-def test_a_change_is_recorded_told_and_proven(db: blockdb.Database, url: str) -> None:
+def test_a_change_is_recorded_reported_and_proven(db: blockdb.Database, url: str) -> None:
     for value, user in ((10, "ada"), (20, "bo")):
         headers = {"X-User": user, "Content-Type": "application/json"}
         change = Request(f"{url}/limit", json.dumps(value).encode(), headers, method="PUT")

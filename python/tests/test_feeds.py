@@ -9,7 +9,7 @@ import pytest
 import blockdb
 
 
-def test_a_reader_takes_a_place_that_it_does_not_see_yet(folder: Path) -> None:
+def test_a_reader_accepts_a_position_that_it_does_not_see_yet(folder: Path) -> None:
     with blockdb.open(folder / "db") as db:
         db.create_collection("events").insert({}, key="e-1")
     with blockdb.open(folder / "db") as db, blockdb.open(folder / "db", read_only=True) as reader:

@@ -9,7 +9,7 @@ import pytest
 import blockdb
 
 
-def test_a_watched_record_is_a_place_to_go_on_from(events: blockdb.Collection) -> None:
+def test_a_watch_can_resume_after_a_watched_record(events: blockdb.Collection) -> None:
     with events.watch(after=0) as feed:
         first = feed.next(timeout_ms=5000)
     assert first is not None and first.cursor is not None

@@ -28,7 +28,7 @@ def killed(folder: Path) -> Path:
     return copy
 
 
-def test_a_damaged_last_write_is_a_warning_and_stands_in_recovery(tmp_path: Path) -> None:
+def test_a_damaged_last_write_is_a_warning_and_is_listed_in_recovery(tmp_path: Path) -> None:
     path = killed(tmp_path)
     with pytest.warns(blockdb.RecoveryWarning, match="does not match its checksum") as caught:
         db = blockdb.open(path)

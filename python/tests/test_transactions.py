@@ -21,7 +21,7 @@ def accounts(db: blockdb.Database) -> blockdb.Collection:
     return accounts
 
 
-def test_what_raises_leaves_nothing(db: blockdb.Database, accounts: blockdb.Collection) -> None:
+def test_an_exception_discards_writes(db: blockdb.Database, accounts: blockdb.Collection) -> None:
     with pytest.raises(RuntimeError), db.transaction() as tx:
         tx["accounts"].put("ada", {"cents": 5})
         raise RuntimeError
@@ -29,7 +29,7 @@ def test_what_raises_leaves_nothing(db: blockdb.Database, accounts: blockdb.Coll
     assert accounts["ada"].document == {"cents": 0}
 
 
-def test_one_that_was_ended_by_hand_is_left_alone(
+def test_a_transaction_that_was_ended_explicitly_is_not_ended_again(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
     with db.transaction() as tx:
@@ -52,7 +52,7 @@ def test_records_are_read_by_key_as_outside(
             tx["accounts"]["eve"]
 
 
-def test_a_function_that_has_to_give_way_is_run_again(
+def test_a_function_that_is_aborted_by_a_conflict_is_run_again(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
     runs = []
@@ -72,7 +72,7 @@ def test_a_function_that_has_to_give_way_is_run_again(
     assert len(runs) >= 40
 
 
-def test_a_function_that_always_gives_way_is_given_up_when_its_time_is_over(
+def test_a_function_that_always_conflicts_fails_at_its_timeout(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
     runs = []
@@ -88,7 +88,7 @@ def test_a_function_that_always_gives_way_is_given_up_when_its_time_is_over(
     assert len(runs) > 6
 
 
-def test_one_that_has_expired_is_not_told_as_committed(
+def test_an_expired_transaction_is_not_reported_as_committed(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
     with pytest.raises(blockdb.TransactionExpired), db.transaction(timeout_ms=50) as tx:
@@ -105,7 +105,7 @@ def test_one_that_has_expired_is_not_told_as_committed(
     assert accounts["ada"].document == {"cents": 0}
 
 
-def test_one_that_has_expired_is_not_told_as_committed_to_those_who_await(folder: Path) -> None:
+def test_an_expired_awaited_transaction_is_not_reported_as_committed(folder: Path) -> None:
     async def pay(tx: aio.Transaction) -> None:
         await tx["events"].insert({"paid": True}, key="e-1")
         await asyncio.sleep(0.3)

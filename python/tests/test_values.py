@@ -79,7 +79,7 @@ def test_a_value_comes_back_as_it_was(events: blockdb.Collection, value: Any) ->
     ],
     ids=repr,
 )
-def test_what_means_the_same_is_taken(events: blockdb.Collection, given: Any, found: Any) -> None:
+def test_equivalent_types_are_accepted(events: blockdb.Collection, given: Any, found: Any) -> None:
     assert events.insert({"value": given}).document == {"value": found}
 
 
@@ -109,7 +109,7 @@ class Point:
     ],
     ids=repr,
 )
-def test_what_has_no_place_is_refused_with_path_and_advice(
+def test_an_unsupported_value_is_refused_with_path_and_advice(
     events: blockdb.Collection, value: Any, advice: str
 ) -> None:
     with pytest.raises(blockdb.InvalidArgument) as raised:
@@ -144,7 +144,7 @@ def crowded() -> Any:
 
 
 @pytest.mark.parametrize("make", [endless, crowded, lambda: b"x" * (17 << 20)])
-def test_what_is_too_large_is_refused_before_it_is_copied(
+def test_an_oversized_value_is_refused_before_it_is_copied(
     events: blockdb.Collection, make: Callable[[], Any]
 ) -> None:
     with pytest.raises(blockdb.TooLarge, match="limited to"):
@@ -167,7 +167,7 @@ class Meddler(tzinfo):
     def tzname(self, _: datetime | None) -> None: ...
 
 
-def test_a_document_that_changes_while_it_is_read_harms_nobody(events: blockdb.Collection) -> None:
+def test_changing_a_document_while_it_is_read_causes_no_crash(events: blockdb.Collection) -> None:
     document: dict[str, Any] = {}
     document["at"] = datetime(2026, 1, 1, tzinfo=Meddler(document))
     document["last"] = 1
@@ -211,7 +211,7 @@ def test_one_name_may_stand_for_a_list_of_one(events: blockdb.Collection) -> Non
         events.get_many("e-1")
 
 
-def test_a_filter_that_is_no_object_is_refused(events: blockdb.Collection) -> None:
+def test_a_filter_that_is_not_an_object_is_refused(events: blockdb.Collection) -> None:
     with pytest.raises(blockdb.InvalidArgument, match="dict"):
         events.find("user")  # type: ignore[arg-type]
 

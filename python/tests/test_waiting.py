@@ -174,7 +174,7 @@ def in_child(act: Callable[[], Any]) -> str:
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_forked_child_is_told_that_the_database_is_its_parents(
+def test_a_forked_child_cannot_use_the_database_of_its_parent(
     db: blockdb.Database, events: blockdb.Collection, folder: Path
 ) -> None:
     tx, scan, news = db.begin(), events.scan(), events.watch()
@@ -208,7 +208,7 @@ def test_a_forked_child_is_told_that_the_database_is_its_parents(
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_child_of_a_client_connects_anew(server: Server) -> None:
+def test_a_forked_child_of_a_client_reconnects(server: Server) -> None:
     with blockdb.connect(server.url) as db:
         db["default"].insert({}, key="a")
         assert "connect in the child" in in_child(lambda: db["default"].count())
@@ -221,7 +221,7 @@ def test_a_child_of_a_client_connects_anew(server: Server) -> None:
         assert db["default"].count() == 1
 
 
-def test_after_closing_everything_answers_closed(folder: Path, server: Server) -> None:
+def test_all_calls_fail_with_closed_after_closing(folder: Path, server: Server) -> None:
     for db in (blockdb.open(folder / "other"), blockdb.connect(server.url)):
         events = db.create_collection("events")
         events.insert({})
@@ -295,7 +295,7 @@ print(events.count())
         assert db["default"].count() == 1
 
 
-def test_a_bulk_insert_keeps_whole_batches_alone(events: blockdb.Collection) -> None:
+def test_a_bulk_insert_keeps_only_whole_batches(events: blockdb.Collection) -> None:
     def items(bad: Any) -> Iterator[Any]:
         yield from ({"n": n} for n in range(25))
         yield bad() if callable(bad) else bad
@@ -314,7 +314,7 @@ def test_a_bulk_insert_keeps_whole_batches_alone(events: blockdb.Collection) -> 
     assert events.count() == 2 + 60
 
 
-def test_what_a_bulk_insert_leaves_out_is_told_by_its_place(events: blockdb.Collection) -> None:
+def test_a_bulk_insert_reports_the_positions_of_skipped_items(events: blockdb.Collection) -> None:
     items = [{"n": 0}, {"n": {1}}, ("e-1", {}), {"n": 3}, 5, ("e-2", {}), {"n": 6}]
     done = events.insert_many(items, on_error="skip", batch=3)  # type: ignore[arg-type]
     assert (done.inserted, done.rejected) == (3, 4)

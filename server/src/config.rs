@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn only_limits_that_say_so_can_be_0() {
+    fn the_age_limit_of_verification_can_be_0_but_the_health_interval_cannot() {
         let mut config = Config::default();
         config.health.verified_days_max = 0;
         config.check().unwrap();

@@ -18,7 +18,7 @@ use blockdb::{
 use serving::Serving;
 
 #[test]
-fn what_a_client_verifies_it_verifies_itself() {
+fn a_client_verifies_proofs_locally() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
@@ -186,7 +186,7 @@ fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
 }
 
 #[test]
-fn a_client_that_was_closed_answers_closed_and_the_server_goes_on() {
+fn a_closed_client_fails_with_closed_and_the_server_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
     let db = Db::connect(&serving.url).unwrap();

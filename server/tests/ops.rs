@@ -83,7 +83,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn connections_beyond_the_cap_are_closed_and_a_free_place_is_given_again() {
+fn connections_beyond_the_limit_are_closed_and_free_slots_are_reused() {
     let served = Served::new(|config| config.limits.connections_per_address_max = 3);
     let mut open: Vec<TcpStream> = (0..3).map(|_| served.connect()).collect();
     for stream in &mut open {
@@ -150,7 +150,7 @@ fn slow_and_silent_clients_are_given_up_while_others_are_served() {
 }
 
 #[test]
-fn who_never_reads_the_answers_is_given_up() {
+fn a_client_that_never_reads_its_answers_is_disconnected() {
     let served = Served::new(|config| config.limits.idle_ms = 500);
     let mut deaf = served.connect();
     deaf.set_write_timeout(Some(PATIENCE)).unwrap();
@@ -167,7 +167,7 @@ fn who_never_reads_the_answers_is_given_up() {
 }
 
 #[test]
-fn http_2_is_spoken_on_the_same_port() {
+fn http_2_is_served_on_the_same_port() {
     let served = Served::new(|_| {});
     let address = served.address();
     let status = served.runtime.block_on(async move {
@@ -233,7 +233,7 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
 }
 
 #[test]
-fn reflection_lists_what_is_served_in_both_versions() {
+fn reflection_lists_the_services_in_both_versions() {
     use tonic_reflection::pb::{v1, v1alpha};
     let served = Served::new(|_| {});
     let url = format!("http://{}", served.address());
@@ -348,7 +348,7 @@ fn grpc_health(served: &Served) -> ServingStatus {
 }
 
 #[test]
-fn samples_find_no_fault_in_what_is_just_being_written_or_dropped() {
+fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
     let served = Served::new(|config| {
         config.health.interval_ms = 1;
         config.health.sample_interval_ms = 1;
@@ -409,7 +409,7 @@ fn the_server_ends_in_time_though_a_client_does_not_and_leaves_a_closed_database
 }
 
 #[test]
-fn a_new_configuration_is_taken_over_as_far_as_it_can_be() {
+fn a_reload_applies_the_settings_that_need_no_restart() {
     let served = Served::new(|_| {});
     let server = served.server.as_ref().unwrap();
     let mut config = Config::default();
@@ -435,7 +435,7 @@ fn names(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn rules_and_board_ask_for_figures_that_there_are_and_few_collections_have_their_own() {
+fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own() {
     let served = Served::new(|config| config.metrics.collections_max = 2);
     for (name, count) in [("large", 3), ("middle", 2), ("small", 1), ("smaller", 0)] {
         let collection = served.db.create_collection(name, Default::default()).unwrap();

@@ -8,7 +8,7 @@ use blockdb::{Code, Db, Error};
 use blockdb_server::Sources;
 
 #[test]
-fn a_broken_promise_of_the_disk_ends_the_process_with_status_1() {
+fn a_fatal_storage_failure_ends_the_process_with_status_1() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let engine = db.clone();

@@ -49,7 +49,7 @@ async fn files_are_copied_in_both_directions() {
 }
 
 #[tokio::test]
-async fn an_unfinished_file_is_no_object() {
+async fn an_unfinished_file_is_not_listed_as_an_object() {
     let folder = tempfile::tempdir().unwrap();
     let place = place(folder.path());
     place.put("a", "one".into()).await.unwrap();

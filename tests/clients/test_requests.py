@@ -148,7 +148,7 @@ def test_a_repeated_request_is_carried_out_once(session: requests.Session, recor
 
 
 # `requests` usually notices a closed connection before it sends the next request, but not always.
-def test_a_refusal_before_the_body_says_that_the_connection_ends(url: str) -> None:
+def test_a_refusal_before_the_body_announces_that_the_connection_closes(url: str) -> None:
     host, port = url.removeprefix("http://").split(":")
     with socket.create_connection((host, int(port)), timeout=10) as connection:
         head = b"POST /v1/absent HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n"

@@ -117,7 +117,7 @@ fn a_backup_while_writers_run_is_one_state_and_is_restored_record_by_record() {
 }
 
 #[test]
-fn a_later_backup_copies_what_is_new_and_nothing_else() {
+fn a_later_backup_copies_only_new_data() {
     let machine = machine(1);
     let db = filled(&machine, 300);
     let first = db.backup(BACKUP).expect("a first backup");
@@ -251,7 +251,7 @@ fn a_backup_keeps_to_its_database_and_its_folder() {
 }
 
 #[test]
-fn dropped_and_purged_collections_stay_what_they_were() {
+fn dropped_and_purged_collections_keep_their_state() {
     let machine = machine(5);
     let db = filled(&machine, 30);
     db.backup(BACKUP).expect("a backup with all records");

@@ -63,7 +63,7 @@ fn each_bad_history_shows_its_phenomena_and_no_other() {
 }
 
 #[test]
-fn what_only_real_time_forbids_is_told_as_such() {
+fn a_violation_of_real_time_order_is_reported_as_such() {
     for (name, text, kinds) in LATE {
         let (history, report) = judged(text);
         let explained = history.explain(&report);
@@ -84,7 +84,7 @@ fn good_histories_are_clean() {
 }
 
 #[test]
-fn a_cycle_is_told_edge_by_edge_with_what_was_read_and_written() {
+fn a_cycle_is_reported_edge_by_edge_with_its_reads_and_writes() {
     let (history, report) = judged("w9(x=0) c9 r1(x=0) r2(x=0) w1(x=1) c1 w2(x=2) c2");
     assert_eq!(
         history.explain(&report),
@@ -122,7 +122,7 @@ fn a_history_reads_back_as_it_was_written() {
 }
 
 #[test]
-fn what_has_several_explanations_is_counted_and_never_guessed() {
+fn ambiguous_scans_are_counted_and_never_guessed() {
     // The scan may have run before x=5 or after x=50, so nothing is concluded.
     let (_, report) = judged("r3(z) w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
     assert!(report.is_clean() && (report.undecided, report.timed) == (1, 0), "{report}");

@@ -230,8 +230,8 @@ fn an_error_of_any_change_loses_nothing() {
 }
 
 #[test]
-fn an_error_of_any_read_is_told_and_loses_nothing() {
-    let test = "an_error_of_any_read_is_told_and_loses_nothing";
+fn an_error_of_any_read_is_reported_and_loses_nothing() {
+    let test = "an_error_of_any_read_is_reported_and_loses_nothing";
     Campaign::begin("crash", test, 2_000).rounds(|campaign, seed| {
         at_operations(campaign, seed, (true, is_read), |script, seed, operation| {
             fail(script, seed, operation, true)
@@ -251,8 +251,8 @@ fn a_restart_after_a_failed_sync_does_not_trust_the_page_cache() {
 }
 
 #[test]
-fn damage_in_the_log_is_told_and_never_cut_off() {
-    let test = "damage_in_the_log_is_told_and_never_cut_off";
+fn damage_in_the_log_is_reported_and_never_cut_off() {
+    let test = "damage_in_the_log_is_reported_and_never_cut_off";
     Campaign::begin("crash", test, 4_000).rounds(|campaign, seed| {
         let scripts = campaign.chosen(scripts::all(seed));
         let per_script = campaign.cases / scripts.len().max(1) as u64;

@@ -65,7 +65,7 @@ fn corpora() -> [Corpus; 2] {
 }
 
 #[test]
-fn crates_that_are_not_ours_accept_what_is_genuine_and_refuse_every_flipped_bit() {
+fn third_party_crates_accept_genuine_proofs_and_refuse_every_flipped_bit() {
     let tools = || [notes::TOOL, paths::TLOG_TILES, paths::CT_MERKLE, cose::TOOL];
     for (corpus, tool) in corpora().iter().flat_map(|corpus| tools().map(|tool| (corpus, tool))) {
         let (mut accepted, mut refused, mut unseen) = (0, 0, 0);
@@ -161,7 +161,7 @@ fn a_partial_tile_of_any_earlier_size_is_the_beginning_of_a_later_one() {
 }
 
 #[test]
-fn tile_folders_are_believed_by_another_implementation_until_a_bit_is_flipped() {
+fn another_implementation_accepts_tile_folders_until_a_bit_is_flipped() {
     let corpora = corpora();
     let folders = || {
         corpora.iter().flat_map(|corpus| corpus.folders.iter().map(move |folder| (corpus, folder)))

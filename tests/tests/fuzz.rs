@@ -202,8 +202,8 @@ fn one(dice: &mut Dice) -> Result<(), String> {
 }
 
 #[test]
-fn whatever_comes_is_used_or_refused_by_name() {
-    let campaign = Campaign::begin("fuzz", "whatever_comes_is_used_or_refused_by_name", 400_000);
+fn arbitrary_input_is_accepted_or_refused() {
+    let campaign = Campaign::begin("fuzz", "arbitrary_input_is_accepted_or_refused", 400_000);
     let cases = campaign.cases;
     campaign.rounds(|_, seed| {
         for number in 0..cases {

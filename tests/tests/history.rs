@@ -116,7 +116,7 @@ fn leave_traces(before: &Before, forger: &mut Forger, (checkpoint, memory): (Tra
 }
 
 #[test]
-fn a_rewritten_history_opens_and_nobody_who_holds_anything_believes_it() {
+fn a_rewritten_history_opens_but_contradicts_all_earlier_evidence() {
     let before = Before::new();
     assert_eq!(before.believers(&before.disk).len(), 7, "it is genuine");
     let mut believed = Vec::new();
@@ -145,7 +145,7 @@ fn a_rewritten_history_opens_and_nobody_who_holds_anything_believes_it() {
 /// Control test: signed with the attacker's own keys, the forged database verifies. The signatures are therefore the
 /// only evidence of the forgery.
 #[test]
-fn with_keys_of_his_own_the_forger_is_right_in_everything_but_the_keys() {
+fn a_forgery_with_other_keys_is_detected_only_by_its_keys() {
     let before = Before::new();
     for (edit, change) in EDITS {
         let disk = Arc::new(before.disk.process_crash_image());
@@ -220,7 +220,7 @@ fn the_signer_refuses_what_does_not_continue_its_last_checkpoint() {
 }
 
 #[test]
-fn an_older_copy_of_the_whole_folder_is_refused_by_whoever_holds_something_later() {
+fn an_older_copy_of_the_folder_is_refused_by_clients_with_later_evidence() {
     let before = Before::new();
     let older = Arc::new(before.older.process_crash_image());
     // The client's state file is stored elsewhere, so it is not rolled back.
@@ -255,7 +255,7 @@ fn a_client_that_has_seen_a_later_log_of_the_name_refuses_the_dropped_one() {
 
 /// In the command, Ctrl-C sets `stop`. Here the progress callback sets it.
 #[test]
-fn an_interrupted_verification_goes_on_where_it_said_and_finds_the_forgery_all_the_same() {
+fn an_interrupted_verification_resumes_at_the_reported_block_and_finds_the_forgery() {
     let before = Before::new();
     let forger = before.forged(change_document);
     for (disk, is_forged) in [(&before.disk, false), (&forger.disk, true)] {
@@ -276,7 +276,7 @@ fn an_interrupted_verification_goes_on_where_it_said_and_finds_the_forgery_all_t
 
 /// A log that claims to be only a minute old need not be signed yet.
 #[test]
-fn a_history_pressed_into_a_minute_is_told_as_unsigned_and_refused_by_what_is_held() {
+fn a_history_forged_within_a_minute_is_reported_as_unsigned_and_contradicts_evidence() {
     let before = Before::new();
     let mut forger = before.forged(|blocks| {
         change_document(blocks);

@@ -310,7 +310,7 @@ fn an_index_is_built_while_records_come_in() {
 }
 
 #[test]
-fn a_unique_index_over_values_that_are_not_fails_and_names_them() {
+fn a_unique_index_over_duplicate_values_fails_and_names_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = Options::new().open(folder.path().join("db")).expect("it opens");
     let things = db.create_collection("things", CollectionOptions::new()).expect("made");
@@ -328,7 +328,7 @@ fn a_unique_index_over_values_that_are_not_fails_and_names_them() {
 }
 
 #[test]
-fn counters_of_operations_and_refusals_go_on_after_reopening() {
+fn counters_of_operations_and_refusals_continue_after_reopening() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("db");
     for round in 1..=3u64 {
@@ -352,7 +352,7 @@ fn counters_of_operations_and_refusals_go_on_after_reopening() {
 }
 
 #[test]
-fn dropping_a_collection_ends_what_is_being_read_of_it() {
+fn dropping_a_collection_ends_its_running_reads() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = Options::new().open(folder.path().join("db")).expect("it opens");
     let things = db.create_collection("things", CollectionOptions::new()).expect("made");

@@ -165,7 +165,7 @@ fn g0_writes_of_two_transactions_do_not_mix() {
 }
 
 #[test]
-fn g1a_what_is_rolled_back_is_never_read() {
+fn g1a_rolled_back_writes_are_never_read() {
     let stage = Stage::new();
     let (mut t1, mut t2) = (stage.begin(), stage.begin());
     let mut snapshot = stage.begin_with(TransactionOptions::read_only());
@@ -181,7 +181,7 @@ fn g1a_what_is_rolled_back_is_never_read() {
 }
 
 #[test]
-fn g1b_what_was_written_in_between_is_never_read() {
+fn g1b_intermediate_writes_are_never_read() {
     let stage = Stage::new();
     let (mut t1, mut t2) = (stage.begin(), stage.begin());
     assert_eq!(t1.put("1", 101), done());
@@ -269,7 +269,7 @@ fn p4_no_update_is_lost() {
 }
 
 #[test]
-fn g_single_what_is_read_is_of_one_moment() {
+fn g_single_all_reads_see_one_state() {
     let stage = Stage::new();
     let mut snapshot = stage.begin_with(TransactionOptions::read_only());
     let (mut t1, mut t2) = (stage.begin(), stage.begin());
@@ -339,7 +339,7 @@ fn g2_over_two_edges_all_see_one_order() {
 }
 
 #[test]
-fn what_is_absent_stays_absent() {
+fn an_absent_key_stays_absent() {
     let stage = Stage::new();
     let (mut t1, mut t2) = (stage.begin(), stage.begin());
     assert_eq!(t1.get("3"), done());

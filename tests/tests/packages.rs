@@ -192,7 +192,7 @@ fn indexes_created_while_an_import_runs_hold_all_of_it() {
 }
 
 #[test]
-fn a_document_that_breaks_every_rule_is_told_of_each() {
+fn a_document_that_breaks_every_rule_gets_an_error_for_each() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path().join("db")).expect("it opens");
     let schema = Document::from_json(SCHEMA).expect("JSON").to_object();

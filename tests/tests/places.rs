@@ -47,7 +47,7 @@ fn restored(dir: &Path) -> (Db, Db) {
 }
 
 #[test]
-fn a_place_after_a_backup_is_refused_in_the_restored_log_and_one_before_goes_on() {
+fn a_restored_log_refuses_positions_after_its_backup_and_accepts_earlier_ones() {
     let dir = tempfile::tempdir().expect("a folder");
     let (db, again) = restored(dir.path());
     let events = db.collection("events");
@@ -114,7 +114,7 @@ fn a_place_of_a_dropped_collection_is_refused_in_its_successor() {
 }
 
 #[test]
-fn a_place_in_every_form_goes_on_behind_its_record() {
+fn a_position_in_every_form_resumes_after_its_record() {
     let dir = tempfile::tempdir().expect("a folder");
     let db = Db::open(dir.path()).expect("opens");
     let events = db.create_collection("events", Default::default()).expect("made");
@@ -148,7 +148,7 @@ fn written_again(dir: &Path, options: blockdb::CollectionOptions) -> Db {
 }
 
 #[test]
-fn a_reader_beside_a_writer_takes_places_that_it_does_not_see_yet() {
+fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
     let dir = tempfile::tempdir().expect("a folder");
     let options = blockdb::CollectionOptions::new().seal_interval_ms(0);
     let db = written_again(dir.path(), options);

@@ -105,7 +105,7 @@ fn an_old_revision_the_block_and_a_cose_receipt_are_proven_where_they_are_asked_
 }
 
 #[test]
-fn whoever_held_a_checkpoint_gets_the_way_from_it() {
+fn a_client_with_a_checkpoint_gets_a_consistency_proof_from_it() {
     let machine = Machine::new();
     let db = filled(&machine, 6);
     let records = db.collection("c");
@@ -134,7 +134,7 @@ fn whoever_held_a_checkpoint_gets_the_way_from_it() {
 /// A signed checkpoint that was returned to a caller must stay valid after any crash. The log never signs fewer or
 /// other leaves.
 #[test]
-fn nothing_that_left_is_contradicted_after_a_crash_at_any_operation() {
+fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
     // Unoptimised builds test one operation in three, selected by the seed.
     let stride = if blockdb_tests::is_debug_build() { 3 } else { 1 };
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
@@ -239,7 +239,7 @@ fn a_new_collection_of_an_old_name_is_another_log() {
 }
 
 #[test]
-fn verified_reads_return_what_is_proven_and_believe_the_configuration_alone() {
+fn verified_reads_return_proven_records_and_trust_only_the_configuration() {
     let machine = Machine::new();
     let db = filled(&machine, 12);
     let line = db.verifier_key().expect("lines");
@@ -275,7 +275,7 @@ fn verified_reads_return_what_is_proven_and_believe_the_configuration_alone() {
 }
 
 #[test]
-fn whoever_remembers_notices_that_the_whole_folder_was_rolled_back() {
+fn a_client_with_stored_state_notices_that_the_whole_folder_was_rolled_back() {
     let machine = Machine::new();
     let db = filled(&machine, 5);
     let line = db.verifier_key().expect("lines");
@@ -305,7 +305,7 @@ fn whoever_remembers_notices_that_the_whole_folder_was_rolled_back() {
 }
 
 #[test]
-fn a_rotated_key_signs_on_for_its_overlap_and_a_revoked_one_is_believed_up_to_a_size() {
+fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_size() {
     let machine = Machine::new();
     let db = filled(&machine, 4);
     let (old, records) = (keys(&db), db.collection("c"));
@@ -356,7 +356,7 @@ impl Signer for Elsewhere {
 }
 
 #[test]
-fn a_key_elsewhere_signs_and_its_absence_stops_nothing_but_signing() {
+fn an_external_key_signs_and_its_absence_stops_only_signing() {
     let machine = Machine::new();
     // The key names contain the database id, which is known only after a first opening with a key file.
     let source =
@@ -404,7 +404,7 @@ fn a_key_elsewhere_signs_and_its_absence_stops_nothing_but_signing() {
 }
 
 #[test]
-fn those_who_prove_at_once_share_a_seal() {
+fn concurrent_requests_for_proofs_share_a_seal() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path().join("db")).expect("opens");
     let options = CollectionOptions::new().seal_interval_ms(0);

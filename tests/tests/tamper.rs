@@ -228,7 +228,7 @@ fn every_flipped_byte_of_every_file_is_named() {
 
 /// Truncated, empty, missing and swapped files must be detected too.
 #[test]
-fn cut_emptied_removed_and_swapped_files_are_told() {
+fn cut_emptied_removed_and_swapped_files_are_reported() {
     use blockdb::disk::Vfs;
     let (disk, expected) = fixture();
     let files: Vec<PathBuf> =

@@ -61,7 +61,7 @@ fn keys(records: Vec<Record>) -> Vec<String> {
 }
 
 #[test]
-fn a_transaction_sees_its_own_writes_and_nobody_else_does_before_the_commit() {
+fn only_the_transaction_itself_sees_its_writes_before_the_commit() {
     let bench = bench();
     for (key, n) in [("b", 2), ("d", 4), ("f", 6)] {
         bench.notes.put(key, doc! { "n": n }, None).expect("put");
@@ -113,7 +113,7 @@ fn a_transaction_sees_its_own_writes_and_nobody_else_does_before_the_commit() {
 }
 
 #[test]
-fn a_refused_call_leaves_the_transaction_open_and_nothing_of_itself() {
+fn a_refused_call_has_no_effect_and_leaves_the_transaction_open() {
     let bench = bench();
     bench.events.insert(("taken", doc! { "n": 1 })).expect("inserted");
     let unique = IndexOptions { unique: true, ..IndexOptions::default() };
@@ -160,7 +160,7 @@ fn a_key_that_moves_its_unique_value_frees_it_within_the_same_transaction() {
 }
 
 #[test]
-fn what_was_rolled_back_or_dropped_leaves_nothing() {
+fn a_rolled_back_or_dropped_transaction_stores_nothing() {
     let bench = bench();
     let tx = bench.begin();
     tx.collection("events").insert(("e", doc! {})).expect("inserted");
@@ -187,7 +187,7 @@ fn what_was_rolled_back_or_dropped_leaves_nothing() {
 }
 
 #[test]
-fn a_transaction_whose_time_is_over_is_ended_by_itself() {
+fn an_expired_transaction_ends_automatically() {
     let bench = bench();
     let tx = bench.db.begin(TransactionOptions::default().timeout_ms(50)).expect("it begins");
     tx.collection("events").insert(("e", doc! {})).expect("inserted");
@@ -286,7 +286,7 @@ fn the_model_of_a_collection_may_change_while_a_transaction_is_open() {
 }
 
 #[test]
-fn a_transaction_beyond_the_limits_is_told_which() {
+fn a_transaction_beyond_a_limit_gets_an_error_that_names_the_limit() {
     let bench = bench();
     let tx = bench.begin();
     let body = "x".repeat(15 << 20);
@@ -311,7 +311,7 @@ fn a_closed_database_refuses_calls_of_open_transactions() {
 }
 
 #[test]
-fn a_function_is_run_again_until_it_need_not_give_way() {
+fn a_function_is_run_again_until_it_has_no_conflict() {
     let bench = bench();
     bench.notes.put("n", doc! { "n": 0 }, None).expect("put");
     std::thread::scope(|scope| {
@@ -336,7 +336,7 @@ fn a_function_is_run_again_until_it_need_not_give_way() {
 }
 
 #[test]
-fn a_function_that_always_gives_way_is_given_up_when_its_time_is_over() {
+fn a_function_that_always_conflicts_fails_at_its_timeout() {
     let bench = bench();
     let begun = Instant::now();
     let mut runs = 0;

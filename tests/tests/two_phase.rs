@@ -54,8 +54,8 @@ fn wander(seed: u64) -> Result<Figures, String> {
 }
 
 #[test]
-fn transfers_are_whole_or_not_there_whatever_is_lost_doubled_late_or_crashed() {
-    let test = "transfers_are_whole_or_not_there_whatever_is_lost_doubled_late_or_crashed";
+fn transfers_are_whole_or_absent_despite_lost_repeated_or_late_messages_and_crashes() {
+    let test = "transfers_are_whole_or_absent_despite_lost_repeated_or_late_messages_and_crashes";
     Campaign::begin("two_phase", test, 600).rounds(|campaign, seed| {
         let figures = Mutex::new(Figures::default());
         let numbers = numbers(campaign, campaign.cases);

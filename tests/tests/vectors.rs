@@ -57,7 +57,7 @@ fn all_are_judged_as_written(judge: impl Fn(&str, &Value, &Value) -> Option<Valu
 }
 
 #[test]
-fn the_engine_judges_every_case_as_is_written_in_it() {
+fn the_engine_returns_the_expected_verdict_for_every_case() {
     all_are_judged_as_written(judge);
 }
 

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_command_is_passed_on_untouched() {
+    fn arguments_after_a_command_are_passed_on_unchanged() {
         let door = Door::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
         let Task::Bench { args } = door.task else { panic!("not a bench") };
         assert_eq!(args, ["--rounds", "3", "--markdown"]);

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_lists_what_is_linked_and_not_what_only_tests_and_build_scripts_use() {
+    fn a_release_lists_linked_crates_and_not_those_of_tests_and_build_scripts() {
         let package = |name: &str, source: Value| {
             let (version, license) = ("1.0.0", "MIT/Apache-2.0");
             json!({ "id": name, "name": name, "version": version, "license": license, "source": source })

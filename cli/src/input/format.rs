@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_json_is_named() {
+    fn the_format_of_input_that_is_not_json_is_named() {
         let cases = [
             ("<?xml version=\"1.0\"?>", "XML"),
             ("{\n  blockAddress:{ hash:{{AA==}} }", "Ion"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_character_among_others_makes_no_code_page() {
+    fn one_damaged_character_does_not_suggest_a_legacy_code_page() {
         let latin = b"{\"a\":\"N\xFA\xF1ez\"}";
         assert!(is_code_page(latin) && code_page(latin).detail().contains("--encoding"));
         assert!(code_page(b"\x89PNG\r\n\x1A\n").detail().contains("binary file"));

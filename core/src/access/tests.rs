@@ -73,7 +73,7 @@ fn code<T: std::fmt::Debug>(result: crate::Result<T>) -> Code {
 }
 
 #[test]
-fn a_pattern_covers_names_and_is_cut_with_others() {
+fn a_pattern_matches_names_and_intersects_with_other_patterns() {
     let pattern = |text: &str| Pattern::parse(text).unwrap();
     assert!(pattern("acme.*").covers("acme.events") && !pattern("acme.*").covers("acmee"));
     assert!(pattern("*").covers("a") && !pattern("*").covers("_audit"));
@@ -282,7 +282,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
 }
 
 #[test]
-fn a_revocation_ends_what_is_under_way() {
+fn a_revocation_ends_running_calls() {
     let served = Served::new();
     let events = served.db.create_collection("events", Default::default()).unwrap();
     let revoke = |name: &str| {

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_read_back_and_a_bent_one_refused() {
+    fn a_cursor_round_trips_and_an_altered_one_is_refused() {
         let mark = Mark { time_us: -5, id: CollectionId([7; 16]), seq: 99 };
         let cursor = mark.encode();
         assert_eq!(Mark::decode(&cursor), Some(mark));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_behind_all_that_was_committed_until_then() {
+    fn a_time_bound_includes_all_records_committed_until_then() {
         let mark = Mark::at_time(7);
         assert!(mark > Mark { time_us: 7, id: CollectionId([0xfe; 16]), seq: 99 });
         assert!(mark < Mark { time_us: 8, id: CollectionId([0; 16]), seq: 0 });

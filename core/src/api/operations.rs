@@ -420,7 +420,7 @@ mod tests {
     use crate::{CollectionOptions, doc};
 
     #[test]
-    fn a_list_put_together_is_the_one_that_is_read() {
+    fn a_list_from_the_builder_equals_the_parsed_list() {
         let mut list = OperationList::default();
         list.insert("events", ("e-1", doc! { "n": 1 }));
         list.insert("events", doc! {});

@@ -85,7 +85,7 @@ mod tests {
     use crate::host::simulated::{SimClock, SimRandom};
 
     #[test]
-    fn attempts_go_on_until_the_time_is_over_and_are_six_at_least() {
+    fn retries_continue_until_the_timeout_and_there_are_at_least_six_attempts() {
         let clock = SimClock::new(0);
         let pace = Pace {
             clock: Arc::new(clock.clone()),

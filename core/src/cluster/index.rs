@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_at_either_end_leaves_the_rest_as_it_was() {
+    fn truncating_either_end_leaves_the_other_entries_unchanged() {
         for first in [0, 1, 13] {
             let mut whole = EntryIndex::default();
             for number in first..60 {

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_socket_for_everybody_owner_and_guest_prove_that_they_have_its_secret() {
+    fn on_a_public_socket_owner_and_guest_prove_that_they_have_its_secret() {
         let temporary = tempfile::tempdir().unwrap();
         let random = Host::real().random;
         let [secret, other] = [(); 2].map(|()| Some(Secret::random(&*random)));

@@ -238,7 +238,7 @@ mod tests {
     use crate::{Db, doc};
 
     #[test]
-    fn work_behind_the_calls_is_counted_with_its_bytes() {
+    fn background_work_is_counted_with_its_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn long_digits_in_strings_are_no_numbers() {
+    fn long_digits_in_strings_are_not_treated_as_numbers() {
         let text = br#"{"a":"1 \" 12345678901234567.89","b":"99999999999999999999","c":[1,2.5]}"#;
         assert_eq!(losses(text).count(), 0);
         assert!(!may_lose(br#"{"card":"99999999999999999999"}"#, true));
@@ -335,7 +335,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_a_program_prints_of_a_float_is_kept(bits in any::<u64>(), places in 0_usize..40) {
+        fn every_printed_form_of_a_float_keeps_its_digits(bits in any::<u64>(), places in 0_usize..40) {
             let value = f64::from_bits(bits);
             prop_assume!(value.is_finite());
             for text in [
@@ -353,7 +353,7 @@ mod tests {
         }
 
         #[test]
-        fn a_lost_number_is_found_wherever_it_stands(before in 0_usize..40, after in 0_usize..40) {
+        fn a_number_that_loses_digits_is_found_at_any_position(before in 0_usize..40, after in 0_usize..40) {
             let text = format!("{{{}\"n\":1234567890123456.78{}}}", " ".repeat(before), " ".repeat(after));
             prop_assert!(may_lose(text.as_bytes(), false), "{}", text);
             let text = format!("[{}1e-400]", " ".repeat(before));

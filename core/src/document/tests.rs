@@ -227,7 +227,7 @@ fn reserved_names_stand_for_binary_and_timestamp_and_nothing_else() {
 }
 
 #[test]
-fn json_that_is_no_document_is_refused_with_its_place() {
+fn json_that_is_not_a_document_is_refused_with_its_position() {
     let cases = [
         ("[]", "object"),
         ("1", "object"),
@@ -250,7 +250,7 @@ fn json_that_is_no_document_is_refused_with_its_place() {
 }
 
 #[test]
-fn nesting_ends_at_the_limit_in_every_way_in() {
+fn every_constructor_enforces_the_nesting_limit() {
     let nested = |levels: usize| {
         let mut value = Value::Int(1);
         for level in 1..levels {
@@ -291,7 +291,7 @@ fn a_timestamp_or_binary_in_the_deepest_object_is_not_one_level_more() {
 }
 
 #[test]
-fn size_ends_at_the_limit_in_every_way_in() {
+fn every_constructor_enforces_the_size_limit() {
     let fits = "x".repeat(DOCUMENT_BYTES_MAX - 8);
     let document = doc! { "a": fits.clone() };
     assert_eq!(document.len_bytes(), DOCUMENT_BYTES_MAX);
@@ -481,7 +481,7 @@ struct Everything {
 }
 
 #[test]
-fn serde_types_go_in_and_come_out() {
+fn serde_types_round_trip() {
     let everything = Everything {
         text: "t".into(),
         letter: 'ß',

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_waits_for_a_cut_goes_before_the_next_cut() {
+    fn a_commit_that_waits_for_a_cut_runs_before_the_next_cut() {
         let (db, first, second) = (Db::open(":memory:").unwrap(), TxnId([2; 16]), TxnId([3; 16]));
         let branches = with_branch(&db);
         assert!(branches.try_hold(first, 0, 1_000_000));

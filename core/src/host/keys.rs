@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_on_ascending_when_the_clock_goes_back() {
+    fn keys_keep_ascending_when_the_clock_is_set_back() {
         let (source, random) = (KeySource::default(), SimRandom::new(2));
         let clock = SimClock::new(START_US);
         let mut keys = Vec::new();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_made_after_a_start_sort_behind_those_before_it() {
+    fn keys_made_after_a_restart_sort_after_earlier_keys() {
         let random = SimRandom::new(3);
         let clock = SimClock::new(START_US);
         let mut keys = Vec::new();

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_moves_only_when_told_and_each_hand_alone() {
+    fn the_wall_clock_and_the_monotonic_clock_advance_separately_and_only_on_request() {
         let clock = SimClock::new(1_000);
         let shared = clock.clone();
         assert_eq!((clock.wall_us(), clock.monotonic_us()), (1_000, 0));

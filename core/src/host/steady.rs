@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_paused_comes_right_after_a_while_and_never_goes_back() {
+    fn a_paused_clock_catches_up_and_never_runs_backwards() {
         let (clock, steady) = start();
         // A virtual machine stood still for ten minutes: only the wall clock was put right afterwards.
         clock.advance_wall_us(10 * MINUTE_US as i64);

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_supervised_read_ends_when_its_supervisor_says_so_and_another_one_never() {
+    fn only_a_supervised_read_can_be_stopped_by_its_supervisor() {
         let supervisor = Rc::new(Counting { left: Cell::new(3), ..Counting::default() });
         let steps = || (0..10 * STEPS).take_while(|_| check().is_ok()).count() as u32;
         let done = under(supervisor, steps);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn long_reads_and_verifications_end_when_their_supervisor_says_so() {
+    fn the_supervisor_can_stop_long_reads_and_verifications() {
         let (db, _dir) = open();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert_many((0..1000).map(|n| doc! { "n": n })).unwrap();

@@ -59,7 +59,7 @@ fn a_snapshot_holds_whole_transactions_and_never_goes_back_in_any_schedule() {
 }
 
 #[test]
-fn what_is_acknowledged_stays_readable_while_it_moves_to_ledger_and_tables_in_any_schedule() {
+fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_any_schedule() {
     explore(300, || {
         let machine = Machine::new(&["a"], 2);
         let mut threads = Vec::new();
@@ -110,7 +110,7 @@ fn an_acknowledgement_outlives_a_power_loss_at_any_moment_in_any_schedule() {
 }
 
 #[test]
-fn one_of_those_who_insert_the_same_key_succeeds_in_any_schedule() {
+fn one_of_several_inserts_of_the_same_key_succeeds_in_any_schedule() {
     explore(300, || {
         let machine = Machine::new(&["a"], 2);
         let threads = (0..4).map(|_| {
@@ -130,7 +130,7 @@ fn one_of_those_who_insert_the_same_key_succeeds_in_any_schedule() {
 }
 
 #[test]
-fn inserts_carried_out_together_shut_out_others_of_their_keys_in_any_schedule() {
+fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
     explore(300, || {
         let machine = Machine::new(&["a"], 2);
         let mut threads = vec![thread(|machine| {

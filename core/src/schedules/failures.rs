@@ -9,7 +9,7 @@ use crate::disk::simulated::Fault;
 use crate::error::Code;
 
 #[test]
-fn everybody_hears_of_a_log_that_fails_and_nothing_acknowledged_is_lost_in_any_schedule() {
+fn all_writers_learn_of_a_log_failure_and_nothing_acknowledged_is_lost_in_any_schedule() {
     for fault in [
         Fault::ForGood(io::ErrorKind::Other),
         Fault::SyncErrorThenClean,
@@ -41,7 +41,7 @@ fn everybody_hears_of_a_log_that_fails_and_nothing_acknowledged_is_lost_in_any_s
 }
 
 #[test]
-fn a_full_disk_refuses_and_goes_on_when_there_is_space_in_any_schedule() {
+fn a_full_disk_refuses_writes_until_there_is_space_in_any_schedule() {
     explore(150, || {
         let machine = Machine::new(&["a"], 2);
         let mut threads: Vec<_> = (0..3)
@@ -66,7 +66,7 @@ fn a_full_disk_refuses_and_goes_on_when_there_is_space_in_any_schedule() {
 }
 
 #[test]
-fn closing_lets_writers_finish_or_tells_them_in_any_schedule() {
+fn closing_lets_writers_finish_or_refuses_them_in_any_schedule() {
     explore(300, || {
         let machine = Machine::new(&["a"], 2);
         let mut threads: Vec<_> = (0..3)

@@ -6,7 +6,7 @@ use crate::error::Code;
 use crate::{IndexOptions, doc};
 
 #[test]
-fn an_index_made_beside_writers_holds_every_record_in_any_schedule() {
+fn an_index_built_during_writes_holds_every_record_in_any_schedule() {
     explore(200, || {
         let machine = Machine::new(&["a"], 2);
         machine.insert("a", "before").expect("nothing fails");
@@ -34,7 +34,7 @@ fn an_index_made_beside_writers_holds_every_record_in_any_schedule() {
 }
 
 #[test]
-fn a_unique_index_made_beside_writers_admits_one_of_equals_in_any_schedule() {
+fn a_unique_index_built_during_writes_admits_one_of_equal_values_in_any_schedule() {
     explore(200, || {
         let machine = Machine::new(&["a"], 2);
         let unique = IndexOptions { unique: true, ..IndexOptions::default() };
@@ -62,7 +62,7 @@ fn a_unique_index_made_beside_writers_admits_one_of_equals_in_any_schedule() {
 }
 
 #[test]
-fn dropping_beside_readers_and_writers_refuses_or_finds_in_any_schedule() {
+fn calls_during_a_drop_succeed_or_are_refused_in_any_schedule() {
     explore(200, || {
         let machine = Machine::new(&["a", "b"], 2);
         machine.insert("b", "other").expect("nothing fails");

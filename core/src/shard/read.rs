@@ -371,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_what_all_its_bounds_leave() {
+    fn a_range_is_the_intersection_of_its_bounds() {
         let bytes = |text: &str| text.as_bytes().to_vec();
         let text = |text: &str| Some(text.to_owned());
         let found = KeyRange::between("b", text("a"), text("c"), false);

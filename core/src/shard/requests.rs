@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_remembers_its_last_request_alone() {
+    fn a_lane_remembers_only_its_last_request() {
         let mut requests = Requests::default();
         requests.note(&mark(1, 1, 60), &batch(10));
         requests.note(&mark(1, 2, 60), &batch(20));
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_goes_when_its_time_is_over() {
+    fn a_stored_result_is_removed_when_it_expires() {
         let mut requests = Requests::default();
         requests.note(&mark(1, 1, 1), &batch(0));
         requests.note(&mark(2, 1, 9), &batch(500_000));

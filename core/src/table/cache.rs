@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_takes_what_is_missed_twice_and_little_else() {
+    fn a_full_cache_admits_mainly_blocks_that_were_missed_twice() {
         let cache = BlockCache::new(1 << 20);
         assert!((0..1000).all(|offset| cache.is_wanted((1, offset))));
         (0..1000).for_each(|offset| cache.insert((2, offset), vec![0u8; 4096].into()));

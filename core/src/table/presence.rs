@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_is_there_is_never_denied_and_others_mostly_are() {
+    fn present_keys_always_pass_and_most_absent_keys_are_rejected() {
         let presence = Presence::default();
         assert!(presence.may_contain(b"anything"), "nothing is known at first");
         let key = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();

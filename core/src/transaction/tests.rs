@@ -58,7 +58,7 @@ impl Room {
 }
 
 #[test]
-fn an_insert_waits_for_a_lock_and_keeps_the_gate_open_meanwhile() {
+fn an_insert_waits_for_a_lock_without_holding_the_collection_lock() {
     let room = room();
     let mut owner = room.locks().begin();
     owner.lock(room.lock_of("k"), Mode::Shared, Deadline::NEVER).expect("free");
@@ -74,7 +74,7 @@ fn an_insert_waits_for_a_lock_and_keeps_the_gate_open_meanwhile() {
 }
 
 #[test]
-fn an_insert_waits_for_a_predicate_over_it_and_keeps_the_gate_open_meanwhile() {
+fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
     let room = room();
     let mut owner = room.locks().begin();
     let covers = |key: &[u8], _: &Document| *key >= *b"m".as_slice();
@@ -91,7 +91,7 @@ fn an_insert_waits_for_a_predicate_over_it_and_keeps_the_gate_open_meanwhile() {
 }
 
 #[test]
-fn an_insert_that_gives_way_in_a_cycle_begins_again_by_itself() {
+fn an_insert_that_is_aborted_in_a_cycle_retries_automatically() {
     let room = room();
     let mut keys = ["one", "two"];
     keys.sort_by_key(|key| room.lock_of(key));
@@ -130,7 +130,7 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
 }
 
 #[test]
-fn a_put_waits_for_whoever_read_what_it_replaces() {
+fn a_put_waits_for_readers_of_the_revision_that_it_replaces() {
     let room = room();
     room.events.put("k", doc! { "state": "open" }, None).expect("new");
     let open = Filter::parse(&doc! { "state": "open" }.to_object()).expect("a filter");

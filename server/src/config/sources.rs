@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_stronger_than_the_environment_and_that_is_stronger_than_the_file() {
+    fn flags_override_the_environment_which_overrides_the_file() {
         let (_dir, mut sources) =
             of_text("[server]\nlisten = \"127.0.0.1:1\"\n[limits]\ncalls_max = 3\nqueue_max = 4\n");
         sources.environment = vec![
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_setting_is_called_is_refused_by_name_and_line() {
+    fn an_unknown_setting_is_refused_with_its_name_and_line() {
         let (_dir, sources) = of_text("[limits]\ncalls_max = 3\nconections_max = 4\n");
         let detail = refusal(&sources);
         assert!(detail.contains("line 3") && detail.contains("conections_max"), "{detail}");
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_be_are_refused_where_they_stand() {
+    fn invalid_values_are_refused_with_their_source() {
         for (text, word) in [
             ("[limits]\n\ncalls_max = 0", "limits.calls_max"),
             ("[limits]\n\ncalls_max = -1", "line 3"),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_reads_back_as_what_it_was() {
+    fn the_printed_configuration_round_trips() {
         let mut config = Config::default();
         assert_eq!(of_text(&config.to_documented_toml()).1.load().unwrap(), config);
         config.limits.calls_max = 7;

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_run_out_by_address_and_in_all_and_come_back() {
+    fn connections_are_limited_by_address_and_in_total_and_slots_are_freed() {
         let limits =
             Limits { connections_max: 3, connections_per_address_max: 2, ..Limits::default() };
         let places = Arc::new(Places::default());

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_ready_at_the_same_time_leaves_together() {
+    async fn pieces_that_are_ready_at_the_same_time_are_written_together() {
         let (mut wire, mut client) = wire().await;
         wire.write_all(b"one ").await.expect("writes");
         let mut polls = 0;

@@ -232,7 +232,7 @@ mod tests {
 
     /// The paused clock jumps ahead whenever all tasks wait.
     #[tokio::test(start_paused = true)]
-    async fn a_reader_who_takes_nothing_is_told_and_let_go() {
+    async fn a_reader_that_reads_nothing_gets_an_error_and_is_disconnected() {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path()).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_route_leads_to_is_there_and_takes_what_it_gives() {
+    fn every_link_names_an_existing_operation_and_one_of_its_parameters() {
         let routes = routes();
         for link in routes.iter().flat_map(|route| &route.links) {
             let other = routes.iter().find(|route| route.name == link.operation);

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_database_is_away_for_who_asks() {
+    fn a_closed_database_is_reported_to_clients_as_unavailable() {
         let problem = Problem::from(Error::new(Code::Closed, "the database was closed"));
         assert_eq!(problem.status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(problem.to_json()["code"], "unavailable");

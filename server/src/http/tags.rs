@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_that_can_match_nothing_are_no_revision() {
+    fn tags_that_can_match_nothing_are_not_read_as_revisions() {
         let weak = format!("W/{}", tag_of(&version()));
         for text in ["\"0\"", "\"03\"", "\"of another server, with a comma\"", "\"\"", &weak] {
             assert_eq!(expected(Some(text), None).unwrap(), Expected::OneOf(Vec::new()), "{text}");

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_reaches_out_for_the_collector() {
+    fn a_span_is_sent_to_the_collector() {
         let collector = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", collector.local_addr().unwrap());
         let runtime = tokio::runtime::Runtime::new().unwrap();

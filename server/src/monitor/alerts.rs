@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn each_alert_is_raised_by_its_own_figure_beyond_its_limit_and_not_at_it() {
+    fn each_alert_is_raised_by_its_own_metric_above_its_limit_and_not_at_it() {
         let recent = Counts {
             requests: 1000,
             failed: 50,

@@ -116,7 +116,7 @@ async fn a_body_that_is_too_large_is_refused_by_its_length_or_while_it_is_read()
 }
 
 #[tokio::test]
-async fn a_crowd_of_bodies_has_a_limit_though_each_is_small_and_streams_have_none() {
+async fn the_total_size_of_small_bodies_is_limited_but_streams_are_not() {
     let mut config = Config::default();
     config.limits.bodies_bytes_max = 100;
     let asked = Arc::new(Asked::new(config));
@@ -146,7 +146,7 @@ async fn a_crowd_of_bodies_has_a_limit_though_each_is_small_and_streams_have_non
 }
 
 #[tokio::test]
-async fn a_body_that_does_not_go_on_ends_its_request() {
+async fn a_stalled_body_ends_its_request() {
     let mut config = Config::default();
     config.limits.idle_ms = 50;
     let asked = Asked::new(config);
@@ -157,7 +157,7 @@ async fn a_body_that_does_not_go_on_ends_its_request() {
 }
 
 #[tokio::test]
-async fn who_is_refused_for_the_crowd_is_told_when_to_come_back() {
+async fn a_request_that_is_refused_because_of_load_gets_a_retry_delay() {
     let asked = Asked::new(Config::default());
     assert_eq!(asked.get("/crowded").await.headers()[RETRY_AFTER], "1");
     let request = Request::post("/blockdb.v1.BlockDB/Get");
@@ -196,7 +196,7 @@ async fn status_for_host(asked: &Asked, host: &[u8]) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn only_names_that_mean_this_server_are_answered() {
+async fn only_host_names_of_this_server_are_answered() {
     let asked = Asked::new(Config::default());
     let own = ["localhost", "LOCALHOST:7420", "localhost.", "db.localhost", "127.0.0.1", "[::1]:1"];
     for host in own {

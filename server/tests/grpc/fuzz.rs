@@ -87,7 +87,7 @@ fn message(dice: &mut Dice) -> Bytes {
 }
 
 #[test]
-fn whatever_message_comes_is_answered() {
+fn arbitrary_messages_get_a_response() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();

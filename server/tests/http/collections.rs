@@ -65,7 +65,7 @@ fn an_index_is_made_listed_and_dropped() {
 }
 
 #[test]
-fn answers_are_compressed_for_who_takes_that() {
+fn answers_are_compressed_for_clients_that_accept_it() {
     let (server, events) = Server::with_events();
     events.insert_many((0..100).map(|n| blockdb::doc! { "n": n })).unwrap();
     let headers = [("accept-encoding", "gzip")];
@@ -76,7 +76,7 @@ fn answers_are_compressed_for_who_takes_that() {
 }
 
 #[test]
-fn the_page_for_people_explains_every_error_that_points_to_it() {
+fn the_html_page_explains_every_error_that_links_to_it() {
     let server = Server::start();
     let page = server.get("/");
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));

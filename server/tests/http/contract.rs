@@ -22,7 +22,7 @@ const SURFACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "a file of the source tree")]
-fn the_surface_is_the_one_that_was_reviewed() {
+fn the_http_interface_matches_the_reviewed_document() {
     let found = document(&Server::start());
     if std::env::var_os("BLOCKDB_WRITE_OPENAPI").is_some() {
         let text = serde_json::to_string_pretty(found).unwrap();

@@ -72,7 +72,7 @@ impl Events {
 const CHANGES: &str = "/v1/collections/events/changes";
 
 #[test]
-fn a_feed_goes_on_behind_the_last_event_without_gap_or_duplicate() {
+fn a_feed_resumes_after_the_last_event_without_gap_or_duplicate() {
     let (server, events) = Server::with_events();
     events.insert(("before", doc! {})).unwrap();
     let mut feed = Events::open(&server, CHANGES, "");
@@ -91,7 +91,7 @@ fn a_feed_goes_on_behind_the_last_event_without_gap_or_duplicate() {
 }
 
 #[test]
-fn who_loses_the_connection_before_the_first_event_misses_nothing() {
+fn a_client_that_disconnects_before_the_first_event_misses_nothing() {
     let (server, events) = Server::with_events();
     events.insert(("before", doc! {})).unwrap();
     for path in [CHANGES, "/v1/changes"] {
@@ -144,7 +144,7 @@ fn an_event_of_another_log_is_refused_by_every_parameter_that_takes_one() {
 }
 
 #[test]
-fn a_feed_shows_what_its_filter_wants() {
+fn a_feed_shows_only_records_that_match_its_filter() {
     let (server, events) = Server::with_events();
     events.insert_many((0..100).map(|n| doc! { "n": n })).unwrap();
     let filter = "%7B%22n%22:%7B%22$gte%22:98%7D%7D";
@@ -184,7 +184,7 @@ fn head_makes_no_receipts() {
 }
 
 #[test]
-fn one_feed_follows_many_collections_and_those_to_come() {
+fn one_feed_follows_existing_and_future_collections() {
     let server = Server::start();
     let a = server.db.create_collection("acme.a", Default::default()).unwrap();
     let mut feed = Events::open(&server, "/v1/changes?prefix=acme.", "");
@@ -198,7 +198,7 @@ fn one_feed_follows_many_collections_and_those_to_come() {
 }
 
 #[test]
-fn a_feed_tells_why_it_ends() {
+fn a_feed_reports_why_it_ends() {
     let (server, events) = Server::with_events();
     let mut feed = Events::open(&server, CHANGES, "");
     events.insert(doc! {}).unwrap();

@@ -34,7 +34,7 @@ fn lines_are_inserted_in_batches() {
 }
 
 #[test]
-fn what_is_refused_is_left_out_and_told_with_its_place() {
+fn refused_lines_are_skipped_and_reported_with_their_position() {
     let (server, events) = Server::with_events();
     let text = "{\"key\":\"a\",\"document\":{}}\n\nnonsense\n{\"key\":\"a\",\"document\":{}}\n\
                 {\"key\":\"\",\"document\":{}}\n{\"document\":{},\"extra\":1}\n{\"document\":{}}";
@@ -128,7 +128,7 @@ fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() 
 }
 
 #[test]
-fn a_body_that_breaks_off_leaves_whole_batches_alone() {
+fn an_interrupted_body_leaves_only_whole_batches() {
     let (server, events) = Server::with_events();
     let headers = [NDJSON, ("content-length", "1000000")];
     let path = "/v1/collections/events/records?batch=10";

@@ -119,7 +119,7 @@ fn records_are_grouped_with_counts_and_other_values() {
 }
 
 #[test]
-fn lines_give_everything_however_much_it_is() {
+fn json_lines_return_all_records_without_a_limit() {
     let (server, events) = server_with(3000);
     let lines = server.get_as(RECORDS, NDJSON).lines();
     assert_eq!(lines.len(), 3000);
@@ -133,7 +133,7 @@ fn lines_give_everything_however_much_it_is() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the test waits for a real server")]
-fn readers_who_leave_free_their_places() {
+fn readers_that_disconnect_free_their_slots() {
     let (server, whole) = Server::with_config(Config::default());
     let events = server.db.create_collection("events", Default::default()).unwrap();
     let text = "x".repeat(64 << 10);
@@ -199,7 +199,7 @@ fn changes_come_in_order_by_pages_of_one_snapshot() {
 }
 
 #[test]
-fn changes_of_many_collections_go_on_behind_any_event() {
+fn changes_of_many_collections_resume_after_any_event() {
     let server = Server::start();
     for name in ["acme.a", "acme.b", "other"] {
         let collection = server.db.create_collection(name, Default::default()).unwrap();

@@ -42,7 +42,7 @@ fn a_receipt_has_its_own_media_type_for_clients_that_ask_for_it() {
 }
 
 #[test]
-fn blocks_and_the_way_between_two_sizes_are_told() {
+fn blocks_and_consistency_proofs_are_returned() {
     let (server, events) = Server::with_events();
     events.insert(doc! {}).unwrap();
     let sealed = server.post("/v1/collections/events/seal", "").json(200);
@@ -133,7 +133,7 @@ fn read(file: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn a_verification_tells_what_it_read() {
+fn a_verification_reports_how_much_it_read() {
     let (server, events) = Server::with_events();
     events.insert(doc! {}).unwrap();
     let report = server.post("/v1/verify", "").json(200);

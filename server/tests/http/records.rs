@@ -10,7 +10,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 const RECORDS: &str = "/v1/collections/events/records";
 
 #[test]
-fn an_inserted_record_is_where_its_location_says() {
+fn an_inserted_record_is_found_at_its_location_header() {
     let (server, _) = Server::with_events();
     let body = r#"{"key": "a/b ä?", "document": {"n": 9007199254740993, "f": 1.0}}"#;
     let answer = server.post("/v1/collections/events/records", body);
@@ -32,7 +32,7 @@ fn a_key_is_made_if_none_is_given() {
 }
 
 #[test]
-fn the_entity_tag_tells_what_a_client_has_and_guards_a_put() {
+fn the_entity_tag_identifies_a_revision_and_guards_a_put() {
     let (server, _) = Server::with_events();
     let place = "/v1/collections/events/records/e-1";
     let put = |condition: (&str, &str)| server.send("PUT", place, &[JSON, condition], b"{\"n\":1}");
@@ -254,7 +254,7 @@ fn a_request_that_is_repeated_while_it_runs_gets_the_first_answer() {
 }
 
 #[test]
-fn headers_are_understood_as_their_specifications_say() {
+fn headers_are_interpreted_according_to_their_specifications() {
     let (server, events) = Server::with_events();
     let record = b"{\"key\":\"plain\",\"document\":{}}";
     // This client accepts no uncompressed response, but gets one, because the write was executed.
@@ -307,7 +307,7 @@ fn a_put_needs_a_collection_with_revisions() {
 }
 
 #[test]
-fn a_document_that_breaks_the_schema_is_told_rule_by_rule() {
+fn a_document_that_breaks_the_schema_gets_an_error_for_each_rule() {
     let (server, _) = Server::with_events();
     let schema = r#"{"properties": {"n": {"type": "integer", "minimum": 3}}}"#;
     let place = "/v1/collections/events/schema";

@@ -12,7 +12,7 @@ use crate::server::{Answer, Server};
 const JSON: &str = "application/json";
 
 #[test]
-fn what_is_wrong_is_named() {
+fn an_error_names_the_invalid_part_of_the_request() {
     let (server, _) = Server::with_events();
     let deep = format!("{{\"document\": {{\"a\": {}{}}}}}", "[".repeat(5000), "]".repeat(5000));
     let long_key = format!("{{\"key\": \"{}\", \"document\": {{}}}}", "k".repeat(1025));
@@ -59,7 +59,7 @@ fn what_is_wrong_is_named() {
 }
 
 #[test]
-fn lines_are_no_pages() {
+fn json_lines_cannot_be_combined_with_paging() {
     let (server, _) = Server::with_events();
     for query in ["cursor=x", "limit=0"] {
         for path in ["/v1/collections", "/v1/collections/events/records"] {
@@ -74,7 +74,7 @@ fn insert(server: &Server, headers: &[(&str, &str)], body: &[u8]) -> Answer {
 }
 
 #[test]
-fn a_body_is_what_its_headers_say() {
+fn a_body_must_match_its_headers() {
     let (server, _) = Server::with_events();
     let body = br#"{"document": {}}"#;
     assert!(insert(&server, &[], body).problem(415).1.contains("Content-Type"));
@@ -101,7 +101,7 @@ fn a_body_that_is_declared_too_long_is_refused_unread() {
 }
 
 #[test]
-fn what_may_succeed_later_says_when_to_try_again() {
+fn a_temporary_error_includes_a_retry_delay() {
     let (server, _) = Server::with_events();
     server.db.close().unwrap();
     let answer = server.get("/v1/collections/events");

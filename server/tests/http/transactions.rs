@@ -97,7 +97,7 @@ fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open
 }
 
 #[test]
-fn a_transaction_is_worked_in_and_committed_once() {
+fn a_transaction_accepts_operations_and_is_committed_once() {
     let (server, events) = Server::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
     let place = begun.header("location").unwrap().to_owned();
@@ -167,7 +167,7 @@ fn a_commit_after_the_timeout_is_refused_and_nothing_is_stored() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
-fn a_commit_does_not_queue_behind_those_who_wait_for_it() {
+fn a_commit_does_not_queue_behind_requests_that_wait_for_it() {
     let (server, events) = Server::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
     let place = begun.header("location").unwrap().to_owned();

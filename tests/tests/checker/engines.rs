@@ -188,7 +188,7 @@ fn a_snapshot_engine_shows_write_skew_and_nothing_less() {
 }
 
 #[test]
-fn an_engine_of_committed_reads_loses_updates_and_never_shows_what_is_not_committed() {
+fn a_read_committed_engine_loses_updates_and_shows_no_uncommitted_data() {
     let kinds = kinds_at(Level::ReadCommitted);
     let weak = [OTV, PMP, P4, GSingle];
     assert!(weak.iter().all(|kind| kinds.contains(kind)), "{kinds:?}");
@@ -196,7 +196,7 @@ fn an_engine_of_committed_reads_loses_updates_and_never_shows_what_is_not_commit
 }
 
 #[test]
-fn an_engine_that_keeps_nothing_apart_shows_everything() {
+fn an_engine_without_isolation_shows_all_anomalies() {
     let kinds = kinds_at(Level::ReadUncommitted);
     for kind in [G0, G1a, G1b, G1c, OTV, P4, GSingle] {
         assert!(kinds.contains(&kind), "{kind}: {kinds:?}");

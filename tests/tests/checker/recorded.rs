@@ -128,7 +128,7 @@ fn wrote(recorder: &Recorder, recording: &mut Recording, key: &str) {
 }
 
 #[test]
-fn revisions_alone_tell_a_lost_update_and_a_phantom() {
+fn revisions_alone_reveal_a_lost_update_and_a_phantom() {
     let lost = kinds(|recorder| {
         let [mut first, mut second] = [1, 2].map(|process| recorder.begin(process));
         for recording in [&mut first, &mut second] {
@@ -151,7 +151,7 @@ fn revisions_alone_tell_a_lost_update_and_a_phantom() {
 }
 
 #[test]
-fn a_revision_nobody_was_told_is_that_of_the_one_who_had_no_answer() {
+fn an_unacknowledged_revision_is_attributed_to_the_transaction_without_an_answer() {
     let (history, report) = judged(|recorder| {
         let mut unanswered = recorder.begin(1);
         wrote(recorder, &mut unanswered, "x");
@@ -185,7 +185,7 @@ fn a_revision_nobody_was_told_is_that_of_the_one_who_had_no_answer() {
 }
 
 #[test]
-fn a_token_tells_whose_document_was_read() {
+fn a_token_identifies_the_writer_of_a_document() {
     let aborted = kinds(|recorder| {
         let (mut rolled_back, token) = (recorder.begin(1), recorder.token());
         rolled_back.write("c", "x", token, ());
@@ -217,7 +217,7 @@ fn own_writes_are_known_before_their_revisions_are() {
 }
 
 #[test]
-fn keys_of_two_collections_are_two() {
+fn equal_keys_in_two_collections_are_distinct() {
     let (history, report) = judged(|recorder| {
         let mut writer = recorder.begin(1);
         writer.write("c", "x", recorder.token(), ());
@@ -238,7 +238,7 @@ fn keys_of_two_collections_are_two() {
 
 #[test]
 #[should_panic(expected = "still open")]
-fn a_history_is_not_told_while_a_recording_is_open() {
+fn a_history_is_not_returned_while_a_recording_is_open() {
     let recorder: Recorder = Recorder::new();
     let _open = recorder.begin(1);
     recorder.history();

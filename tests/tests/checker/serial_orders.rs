@@ -253,7 +253,7 @@ fn has_order_with_unanswered(left: &[&Transaction], held: &Held, in_time: bool) 
 }
 
 #[test]
-fn what_was_never_answered_is_not_held_against_others() {
+fn unanswered_transactions_cause_no_false_anomalies() {
     let mut dice = Dice(2);
     let [mut good, mut late, mut bad, mut missed] = [0; 4];
     for _ in 0..often(40_000) {

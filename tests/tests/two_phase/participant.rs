@@ -30,7 +30,7 @@ fn shares(digest: [u8; 32]) -> Vec<Share> {
 }
 
 #[test]
-fn what_is_prepared_outlives_the_log_that_held_it() {
+fn a_prepared_transaction_outlives_the_log_segment_that_held_it() {
     let (mut node, terms, legs) = alone(11);
     let digest = node.prepare(&terms, &legs).expect("prepared");
     let segments = |node: &Node| {
@@ -113,7 +113,7 @@ fn commit_times_grow_from_resolve_to_resolve_so_that_a_resumed_feed_misses_nothi
 }
 
 #[test]
-fn acts_on_a_collection_with_something_prepared_are_refused_and_name_it() {
+fn operations_on_a_collection_with_a_prepared_transaction_are_refused_and_name_it() {
     let (node, terms, legs) = alone(13);
     node.prepare(&terms, &legs).expect("prepared");
     let accounts = node.db().collection("accounts");
@@ -174,7 +174,7 @@ fn steps_are_durable_in_mode_interval_too() {
 }
 
 #[test]
-fn a_read_only_opening_does_not_wait_for_anybody() {
+fn a_read_only_opening_does_not_wait_for_prepared_transactions() {
     let (mut node, terms, legs) = alone(16);
     node.prepare(&terms, &legs).expect("prepared");
     node.reopen().expect("it opens");

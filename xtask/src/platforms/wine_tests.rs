@@ -12,7 +12,7 @@ const REPLACING: [&str; 6] = [
     "a_monitor_with_a_master_key_encrypts_its_copy",
     "a_person_is_erased_by_commands_while_processes_share_the_folder",
     "erased_and_purged_documents_leave_the_files_of_the_copy",
-    "every_session_goes_the_same_through_a_server",
+    "every_session_prints_the_same_output_through_a_server",
     "sessions_that_erase_or_encrypt",
     "the_copy_of_a_monitor_is_a_backup_with_the_same_logs",
 ];

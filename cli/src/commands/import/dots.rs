@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_stands_in_the_way_is_an_error() {
+    fn a_dotted_name_that_conflicts_with_another_field_is_an_error() {
         for text in [r#"{"a":1,"a.b":2}"#, r#"{"a.b":1,"a":{"b":2}}"#, r#"{"a.b.c":1,"a.b":[]}"#] {
             let error = expanded(text).unwrap_err();
             assert!(error.detail().contains("another field has its place"), "{text}: {error}");

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_taken_out_of_what_is_around_it() {
+    fn a_document_is_extracted_from_its_wrapper() {
         let hit = br#"{"_index":"a","_id":"7","_source":{"n":1}}"#;
         let (key, document) = wrapped(Kind::Hits, hit).unwrap();
         assert_eq!((key.as_deref(), document.get()), (Some("7"), r#"{"n":1}"#));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_only_likely_if_it_is_all_that_is_nested() {
+    fn a_wrapper_is_suspected_only_if_its_list_is_the_only_nested_value() {
         let likely = |document: blockdb::Document| likely_list(&document.to_object());
         assert_eq!(
             likely(doc! { "next": 2, "data": [{ "n": 1 }, { "n": 2 }] }).as_deref(),

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_others_stay_as_they_are() {
+    fn documents_that_are_not_extended_json_stay_unchanged() {
         for text in [
             r#"{"a":{"$binary":"aGVsbG8="},"b":{"$timestamp":"2026-03-04T09:30:00Z"}}"#,
             r#"{"filter":{"name":{"$regex":"^a"},"n":{"$gt":1}}}"#,

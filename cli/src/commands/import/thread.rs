@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_given_before_a_document_has_the_key_field() {
+    fn no_batch_is_returned_before_a_document_has_the_key_field() {
         let found = read("{\"ID\":1}\n{\"ID\":2}\n{\"ID\":3}\n", &documents());
         let [Err(error)] = &found[..] else { panic!("{found:?}") };
         assert!(error.detail().contains("none of the 3 documents has a field \"id\""), "{error}");

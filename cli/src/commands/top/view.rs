@@ -179,7 +179,7 @@ mod tests {
     use crate::stopwatch::Stopwatch;
 
     #[test]
-    fn rates_are_what_came_between_two_looks() {
+    fn rates_are_computed_from_the_difference_between_two_samples() {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();

@@ -225,7 +225,7 @@ fn a_comment_before_a_document_of_several_lines_is_named() {
 }
 
 #[test]
-fn what_is_not_json_is_refused_as_a_whole() {
+fn input_that_is_not_json_is_refused_as_a_whole() {
     for (bytes, name) in [
         // In Shift_JIS, the second byte of this character is a backslash.
         (&b"{\n\"city\": \"\x95\\\xE3\x81\x82\"\n}"[..], "--encoding"),

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_prints_the_same_again_is_a_plain_number() {
+    fn a_number_is_plain_only_if_it_prints_as_the_same_text() {
         for text in ["0", "-5", "12.50", "7.00", "-0.5", "9223372036854775807", "1.5e-07", "1E+16"]
         {
             assert!(plain(text, Decimal::Point).is_some(), "{text}");

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_at_the_same_time_have_lanes_of_their_own() {
+    fn concurrent_writes_use_different_lanes() {
         let lanes = Lanes::new(&*Host::real().random);
         let (outer, inner) = (lanes.take(), lanes.take());
         assert_ne!(outer.lane, inner.lane);

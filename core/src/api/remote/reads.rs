@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_are_written_as_they_are_read() {
+    fn read_modes_round_trip_as_text() {
         let times = [0, 1, 1500, 60_000].map(|ms| Reads::Within(Duration::from_millis(ms)));
         let words = [Reads::Linearizable, Reads::Session, Reads::Local];
         for reads in times.into_iter().chain(words) {

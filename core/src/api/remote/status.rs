@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_arrives_as_it_was() {
+    fn every_error_round_trips_through_a_grpc_status() {
         let rule = |path: &str| Violation {
             path: path.to_owned(),
             rule: "minimum 0".to_owned(),

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_over_once_a_later_one_of_its_name_was_seen() {
+    fn a_log_is_outdated_once_a_later_log_with_its_name_was_seen() {
         let newest = Newest::default();
         for origin in ["a/d/c", "a/d/c~3", "a/d/c~2", "x~y/d/c"] {
             newest.note(origin);

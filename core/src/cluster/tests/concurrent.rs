@@ -50,7 +50,7 @@ fn wait_until(condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn groups_that_come_while_another_syncs_share_one_write_and_one_sync() {
+fn groups_that_append_during_a_sync_share_one_write_and_one_sync() {
     let disk = disk();
     let log = open(&options(Arc::new(disk.clone())));
     let mut stores: Vec<LogStore> = (0..5).map(|shard| log.store(shard).unwrap()).collect();
@@ -69,7 +69,7 @@ fn groups_that_come_while_another_syncs_share_one_write_and_one_sync() {
 }
 
 #[test]
-fn a_sync_that_fails_is_told_to_all_who_wait_for_it() {
+fn a_failed_sync_is_reported_to_all_waiting_groups() {
     for at in 0..6 {
         let disk = disk();
         let log = open(&options(Arc::new(disk.clone())));
@@ -89,7 +89,7 @@ fn a_sync_that_fails_is_told_to_all_who_wait_for_it() {
 }
 
 #[test]
-fn a_sync_that_fails_leaves_nobody_acknowledged_whose_frames_it_carried() {
+fn a_failed_sync_acknowledges_none_of_its_frames() {
     let disk = disk();
     let log = open(&options(Arc::new(disk.clone())));
     let mut stores: Vec<LogStore> = (0..5).map(|shard| log.store(shard).unwrap()).collect();
@@ -111,7 +111,7 @@ fn a_sync_that_fails_leaves_nobody_acknowledged_whose_frames_it_carried() {
 }
 
 #[test]
-fn a_purge_carries_over_what_another_group_has_in_the_buffer() {
+fn a_purge_keeps_the_buffered_entries_of_another_group() {
     let disk = disk();
     let log = open(&small(&disk));
     let mut stores: Vec<LogStore> = (0..3).map(|shard| log.store(shard).unwrap()).collect();

@@ -170,7 +170,7 @@ fn seeds(usual: u64) -> std::ops::RangeInclusive<u64> {
 }
 
 #[test]
-fn power_loss_before_any_operation_leaves_what_was_acknowledged() {
+fn power_loss_before_any_operation_keeps_all_acknowledged_entries() {
     let scripts = u64::from(crate::cases::cases(3));
     let images: u64 = seeds(scripts).map(|seed| script(seed, 50)).sum();
     assert!(images > 300 * scripts, "{images}");

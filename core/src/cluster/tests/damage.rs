@@ -98,7 +98,7 @@ fn no_bytes_make_an_opening_panic() {
 }
 
 #[test]
-fn a_log_without_a_cluster_and_a_newer_one_are_told_by_name() {
+fn a_log_without_a_cluster_and_a_log_of_a_newer_version_have_specific_errors() {
     let error = open_with(FrameKind::Entry, b"\x01batch").unwrap_err();
     assert_eq!(error.code(), Code::Unsupported);
     assert!(error.detail().contains("without a cluster"), "{error}");
@@ -141,7 +141,7 @@ fn a_missing_oldest_segment_is_noticed() {
 }
 
 #[test]
-fn an_entry_that_rotted_while_the_log_was_open_stops_the_group() {
+fn an_entry_that_was_damaged_while_the_log_was_open_stops_the_group() {
     let disk = long_log();
     let options = RaftLogOptions { cache_bytes: 0, ..small(&disk) };
     let log = open(&options);

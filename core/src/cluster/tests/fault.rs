@@ -97,7 +97,7 @@ fn an_error_stops_the_group_and_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn what_raft_must_never_ask_for_is_refused() {
+fn calls_that_violate_the_rules_of_raft_are_refused() {
     let disk = disk();
     let log = open(&small(&disk));
     let refused = |shard: u32, call: &dyn Fn(&mut LogStore) -> std::io::Result<()>| {
@@ -133,7 +133,7 @@ fn a_node_votes_for_one_node_in_each_term() {
 }
 
 #[test]
-fn a_group_has_one_writer_and_the_log_closes_only_without() {
+fn a_group_has_one_writer_and_the_log_closes_only_without_writers() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);

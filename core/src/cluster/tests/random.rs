@@ -76,6 +76,6 @@ fn check_parts(store: &LogStore, model: &Model, dice: &mut Dice, label: &str) {
 }
 
 #[test]
-fn random_steps_leave_what_the_model_says_also_after_opening_again() {
+fn random_steps_match_the_model_also_after_reopening() {
     (1..=u64::from(crate::cases::cases(60))).for_each(|seed| walk(seed, 150));
 }

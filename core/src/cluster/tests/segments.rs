@@ -82,7 +82,7 @@ fn a_group_that_was_not_purged_keeps_its_segment_and_is_named() {
 }
 
 #[test]
-fn a_purge_keeps_what_is_behind_it() {
+fn a_purge_keeps_all_later_entries() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);

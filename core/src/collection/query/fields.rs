@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn no_field_shows_all_and_the_records_own_values_show_none() {
+    fn an_empty_field_list_shows_all_fields_and_built_in_fields_alone_show_none() {
         assert_eq!(show(&[]).len(), 3);
         assert_eq!(show(&["$key", "$seq", "$time"]), Object::new());
         let own = Projection::parse(&["$seq".into()]).unwrap();

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_null_are_one_key_and_only_all_of_them_are_all_missing() {
+    fn missing_and_null_have_one_key_and_an_entry_is_missing_only_if_all_fields_are() {
         let null = keys(&["a", "-b"], doc! { "a": null }).unwrap();
         assert_eq!(null, keys(&["a", "-b"], doc! {}).unwrap());
         assert!(null.all_missing);

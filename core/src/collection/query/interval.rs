@@ -306,7 +306,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(3000)))]
 
         #[test]
-        fn a_value_lies_in_the_ranges_of_the_tests_it_passes_and_in_no_others(
+        fn a_value_is_in_the_ranges_of_exactly_the_tests_that_it_passes(
             tests in prop::collection::vec(test(), 1..4),
             before in scalar(),
             value in scalar(),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_itself_also_next_to_the_value_before_it() {
+    fn a_range_above_a_value_contains_the_next_possible_value() {
         let next = Value::Float(1.0_f64.next_up());
         for (before, value) in [(false.into(), true.into()), (Value::Int(1), next)] {
             let above = of_test(&Test::Side(Side::Above, before));

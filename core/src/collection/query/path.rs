@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_passes_those_above_it() {
+    fn a_path_matches_itself_and_its_parent_paths() {
         let path = |text: &str| FieldPath::parse(text).unwrap();
         assert!(path("a.b").is_or_passes(&path("a")));
         assert!(path("a.b").is_or_passes(&path("a.b")));

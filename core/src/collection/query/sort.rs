@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn records_stand_in_the_order_asked_for_and_equal_ones_by_sequence() {
+    fn records_have_the_requested_order_and_ties_are_sorted_by_sequence() {
         assert_eq!(sorted(&["a"]), [3, 0, 2, 1]);
         assert_eq!(sorted(&["-a"]), [1, 0, 2, 3]);
         assert_eq!(sorted(&["a", "-$seq"]), [3, 2, 0, 1]);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_behind_the_sequence_number_counts() {
+    fn sort_fields_after_the_sequence_number_are_ignored() {
         assert_eq!(sort(&["a", "-$seq", "b"]).unwrap(), sort(&["a", "-$seq"]).unwrap());
     }
 

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_found_is_shortened_by_characters() {
+    fn a_reported_value_is_shortened_at_a_character_boundary() {
         assert_eq!(shorten("ä".repeat(80), 80), "ä".repeat(80));
         assert_eq!(shorten("ä".repeat(81), 80), format!("{}…", "ä".repeat(79)));
         let text = Value::from("x".repeat(1 << 20));

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_has_a_twin_only_where_it_is_exact() {
+    fn a_number_converts_between_integer_and_float_only_if_it_is_exact() {
         assert_eq!(Number::Integer(3).twin(), Some(Value::Float(3.0)));
         assert_eq!(Number::Float(-3.0).twin(), Some(Value::Int(-3)));
         assert_eq!(Number::Integer((1 << 53) + 1).twin(), None);

@@ -91,7 +91,7 @@ fn no_two_logs_of_a_database_have_one_origin() {
 }
 
 #[test]
-fn the_folder_of_a_group_is_no_database_of_its_own() {
+fn the_folder_of_a_group_cannot_be_opened_as_a_database() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
     drop(group(&db, 3));

@@ -45,7 +45,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn lengths_of_time_are_told_in_fitting_units() {
+fn durations_are_printed_in_suitable_units() {
     let cases = [(61_000, "61 seconds"), (7_200_000, "2 hours"), (315_360_000_000, "3650 days")];
     for (ms, words) in cases {
         assert_eq!(span(ms), words);

@@ -152,7 +152,7 @@ fn a_created_file_is_in_the_pool_for_writing() {
 }
 
 #[test]
-fn a_forgotten_path_is_opened_anew() {
+fn a_forgotten_path_is_opened_again() {
     let bench = bench(4, 2);
     bench.read(0);
     let old = bench.pool.get(&bench.paths[0], Access::Read).unwrap();
@@ -178,7 +178,7 @@ fn a_missing_file_is_a_storage_error_that_names_it() {
 }
 
 #[test]
-fn a_process_out_of_handles_closes_idle_ones_and_goes_on() {
+fn a_process_without_free_handles_closes_idle_ones_and_continues() {
     let bench = bench(8, 3);
     bench.read(0);
     bench.read(1);
@@ -230,7 +230,7 @@ fn the_bound_holds_while_threads_use_more_files_than_it() {
 }
 
 #[test]
-fn forgetting_waits_for_an_open_under_way() {
+fn forgetting_waits_for_a_running_open() {
     let bench = bench(4, 1);
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| (0..200).for_each(|_| bench.read(0)));

@@ -79,7 +79,7 @@ fn synced_bytes_under_a_synced_name_survive_every_honest_mode() {
 }
 
 #[test]
-fn what_is_synced_is_the_same_in_every_image_of_a_random_history() {
+fn synced_data_is_the_same_in_every_image_of_a_random_history() {
     for seed in 0..30 {
         let disk = SimDisk::new();
         workload(&disk, seed).unwrap();
@@ -104,7 +104,7 @@ fn a_lying_sync_loses_synced_bytes() {
 }
 
 #[test]
-fn a_lying_disk_keeps_what_was_there_before_the_lies() {
+fn a_disk_with_false_syncs_keeps_the_data_that_was_synced_before() {
     let disk = SimDisk::new();
     disk.write_file("f", [1; 600]);
     let file = disk.open("f".as_ref(), Access::ReadWrite).unwrap();
@@ -349,7 +349,7 @@ fn an_image_has_nothing_left_to_lose() {
 }
 
 #[test]
-fn a_killed_process_leaves_all_it_wrote_and_none_of_it_safer() {
+fn a_killed_process_keeps_its_writes_but_they_stay_unsynced() {
     let disk = SimDisk::new();
     let file = synced(&disk, "f", b"old");
     file.write_all_at(b"new", 0).unwrap();
@@ -408,7 +408,7 @@ fn a_single_fault_changes_nothing_and_passes() {
 }
 
 #[test]
-fn a_fault_for_good_leaves_reads_until_it_is_cleared() {
+fn a_permanent_fault_allows_reads_until_it_is_cleared() {
     let disk = SimDisk::new();
     let file = synced(&disk, "f", b"old");
     disk.fail_at(disk.ops(), Fault::ForGood(ErrorKind::ReadOnlyFilesystem));
@@ -435,7 +435,7 @@ fn a_short_write_stores_half_and_fails() {
 }
 
 #[test]
-fn a_full_disk_takes_only_what_needs_no_space_until_space_returns() {
+fn a_full_disk_accepts_only_operations_that_need_no_space() {
     let disk = SimDisk::new();
     disk.set_free_bytes(Some(1_000));
     let file = synced(&disk, "f", b"old");

@@ -26,7 +26,7 @@ fn run(bench: &Bench) -> LedgerPosition {
 }
 
 #[test]
-fn whatever_a_power_loss_takes_the_synced_ledger_is_whole_and_goes_on() {
+fn the_synced_ledger_is_complete_and_writable_after_any_power_loss() {
     let clean = Bench::new(4_000, 512);
     let start = clean.disk.ops();
     run(&clean);

@@ -21,7 +21,7 @@ fn tile_names(ledger: &Ledger) -> Vec<String> {
 }
 
 #[test]
-fn a_new_ledger_stores_no_leaf_hashes_and_an_older_one_goes_on_to_store_them() {
+fn a_new_ledger_stores_no_leaf_hashes_and_an_older_one_continues_to_store_them() {
     for (has_leaf_level, names) in
         [(false, &["0.half.dat", "1.dat"][..]), (true, &["0.dat", "0.half.dat", "1.dat"][..])]
     {

@@ -145,7 +145,7 @@ fn several_blocks_may_be_sealed_before_the_first_is_appended() {
 }
 
 #[test]
-fn a_seal_with_other_leaves_than_it_says_changes_nothing() {
+fn a_seal_with_other_leaves_than_it_declares_changes_nothing() {
     let bench = Bench::new(1 << 20, 512);
     let ledger = bench.open(LedgerPosition::default());
     let samples: Vec<_> = (0..3).map(|seq| Sample::record(seq, 30)).collect();
@@ -179,7 +179,7 @@ fn a_position_survives_encoding_and_nonsense_is_refused() {
 }
 
 #[test]
-fn an_idle_ledger_gives_its_memory_back_and_goes_on() {
+fn an_idle_ledger_frees_its_memory_and_stays_usable() {
     let bench = Bench::new(5_000, 512);
     let ledger = bench.open(LedgerPosition::default());
     for _ in 0..9 {
@@ -194,7 +194,7 @@ fn an_idle_ledger_gives_its_memory_back_and_goes_on() {
 }
 
 #[test]
-fn an_open_ledger_that_nobody_uses_takes_less_than_a_kibibyte() {
+fn an_idle_open_ledger_takes_less_than_a_kibibyte() {
     use crate::ledger::store::Store;
     use crate::ledger::view::View;
     let fixed = size_of::<Ledger>() + size_of::<Store>() + size_of::<View>();
@@ -203,7 +203,7 @@ fn an_open_ledger_that_nobody_uses_takes_less_than_a_kibibyte() {
 }
 
 #[test]
-fn readers_run_beside_the_writer() {
+fn readers_run_concurrently_with_the_writer() {
     let bench = Bench::new(30_000, 1024);
     let ledger = bench.open(LedgerPosition::default());
     let make = |seq| Sample::record(seq, 80);

@@ -55,7 +55,7 @@ fn time(what: &str, count: u64, work: &mut dyn FnMut()) {
 
 #[test]
 #[ignore = "a measurement"]
-fn a_read_of_what_lies_in_the_processors_cache_costs_this_much() {
+fn measures_reads_from_the_processor_cache() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let ledger = open_real(&dir, 64 << 20);
     for _ in 0..3 {
@@ -82,7 +82,7 @@ fn a_read_of_what_lies_in_the_processors_cache_costs_this_much() {
 
 #[test]
 #[ignore = "a measurement"]
-fn sealing_appending_and_reading_cost_this_much() {
+fn measures_sealing_appending_and_reading() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let ledger = open_real(&dir, 512 << 20);
     let (mut seal_ns, mut append_ns, mut raw) = (0, 0, 0);

@@ -47,7 +47,7 @@ fn assert_tree_of(bench: &Bench, ledger: &Ledger, leaves: &[Hash]) {
 }
 
 #[test]
-fn every_header_names_the_root_of_what_lies_before_it() {
+fn every_header_contains_the_root_of_all_earlier_leaves() {
     for has_leaf_level in HAS_LEAF_LEVEL {
         let bench = Bench::new(10_000, 512);
         let ledger = bench.create(has_leaf_level);
@@ -91,7 +91,7 @@ fn the_third_level_begins_at_65536_leaves() {
 }
 
 #[test]
-fn a_ledger_that_was_opened_again_goes_on_with_the_same_tree() {
+fn a_reopened_ledger_continues_the_same_tree() {
     for has_leaf_level in HAS_LEAF_LEVEL {
         let bench = Bench::new(4_000, 512);
         let mut ledger = bench.create(has_leaf_level);
@@ -138,7 +138,7 @@ fn proofs_are_made_of_the_tiles() {
 
 /// A ledger from before half levels were introduced. It keeps its format until a repair adds them.
 #[test]
-fn a_ledger_without_half_levels_goes_on_without_them_until_its_tiles_are_made_anew() {
+fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
     let bench = Bench::new(1 << 20, 4096);
     let ledger = bench.create(true);
     ledger.store.half_levels.set(false);

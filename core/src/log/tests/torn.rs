@@ -21,7 +21,7 @@ fn unclosed() -> (Image, Position, Position) {
 }
 
 #[test]
-fn a_group_torn_at_any_byte_is_cut_and_reported_and_the_log_goes_on() {
+fn a_group_torn_at_any_byte_is_cut_and_reported_and_the_log_stays_usable() {
     let (image, synced, end) = unclosed();
     let whole_from: Vec<u64> = replay(&MemoryVfs::with(&image)).unwrap().1[7..]
         .iter()
@@ -87,7 +87,7 @@ fn a_very_large_group_that_has_made_the_file_longer_in_part_is_cut() {
 }
 
 #[test]
-fn valid_frames_behind_a_torn_one_are_dropped_for_good() {
+fn valid_frames_after_a_torn_one_are_dropped_permanently() {
     let (image, synced, end) = unclosed();
     let vfs = with_file(&image, &path(1), |bytes| bytes[synced.offset as usize + 70] ^= 1);
     let (recovered, frames) = replay(&vfs).unwrap();
@@ -231,7 +231,7 @@ fn an_earlier_segment_must_be_complete() {
 }
 
 #[test]
-fn frames_of_an_earlier_life_are_neither_read_nor_reported() {
+fn old_frames_in_a_recycled_segment_are_neither_read_nor_reported() {
     // Use several pages, because a write pads its last page with zeros.
     let (vfs, mut log) = new_log(4 * 4096);
     let mut next = 0;
@@ -267,7 +267,7 @@ fn frames_of_an_earlier_life_are_neither_read_nor_reported() {
 }
 
 #[test]
-fn a_segment_once_whole_again_never_resurrects_what_was_cut() {
+fn truncated_frames_never_reappear_in_a_repaired_segment() {
     let (image, synced, _) = unclosed();
     let vfs = with_file(&image, &path(1), |bytes| bytes[synced.offset as usize + 70] ^= 1);
     drop(reopen(&vfs, 64 << 10));
@@ -322,7 +322,7 @@ proptest::proptest! {
 
     /// For any content of a log file, replay ends with frames or an error.
     #[test]
-    fn any_bytes_are_answered(
+    fn arbitrary_bytes_cause_no_panic(
         garbage in proptest::collection::vec(proptest::num::u8::ANY, 0..600),
         at in 64usize..900,
     ) {

@@ -32,7 +32,7 @@ fn frames_come_back_as_they_were_appended() {
 }
 
 #[test]
-fn what_is_acknowledged_survives_the_loss_of_everything_unsynced() {
+fn acknowledged_frames_survive_the_loss_of_everything_unsynced() {
     let (vfs, mut log) = new_log(4096);
     for index in 0..200 {
         log.append(&meta(index), &payload(index)).unwrap();
@@ -90,7 +90,7 @@ fn a_handle_syncs_while_the_next_group_is_written() {
 }
 
 #[test]
-fn a_watermark_names_only_what_is_synced() {
+fn a_watermark_covers_only_synced_frames() {
     let (vfs, mut log) = new_log(4096);
     commit(&mut log, 0..2);
     let synced = log.synced_end().offset;
@@ -251,7 +251,7 @@ fn a_crash_while_opening_loses_nothing() {
 }
 
 #[test]
-fn opening_makes_durable_what_was_only_read() {
+fn opening_syncs_the_frames_that_it_has_replayed() {
     let (vfs, mut log) = new_log(4096);
     log.append(&meta(0), &payload(0)).unwrap();
     log.write().unwrap();
@@ -356,7 +356,7 @@ fn segments_left_over_from_an_unfinished_retirement_are_ignored_and_retired_late
 }
 
 #[test]
-fn what_is_too_large_or_reserved_is_refused_and_the_group_stays() {
+fn oversized_and_reserved_frames_are_refused_and_the_group_is_kept() {
     let (vfs, mut log) = new_log(4096);
     log.append(&meta(0), &payload(0)).unwrap();
     let long = FrameMeta { request_id: &[b'x'; 65], ..meta(1) };

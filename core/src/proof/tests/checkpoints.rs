@@ -48,7 +48,7 @@ fn the_checkpoints_of_the_fixture_are_signed_as_others_sign_them() {
 }
 
 #[test]
-fn one_flipped_bit_in_any_byte_of_a_cosigned_note_is_refused_or_costs_the_witness() {
+fn a_flipped_bit_in_a_cosigned_note_is_refused_or_invalidates_the_cosignature() {
     let note = Log::new(9).note(9);
     let intact = VerifiedCheckpoint::verify(&note, &shop_keys()).unwrap();
     assert_eq!(intact.witnesses().len(), 1);
@@ -112,7 +112,7 @@ fn the_text_of_a_checkpoint_has_one_form() {
 }
 
 #[test]
-fn ours_have_no_extension_lines_and_a_key_that_covers_them() {
+fn own_checkpoints_have_no_extension_lines_and_a_key_that_covers_them() {
     let mut checkpoint = Checkpoint::new(ORDERS, 1, [7; 32]).unwrap();
     assert!(checkpoint.sign(&[]).is_err());
     assert!(checkpoint.sign(&[&log_key("blockdb.example/other", 1)]).is_err());
@@ -135,7 +135,7 @@ fn extension_lines_of_others_are_covered_by_the_signature() {
 }
 
 #[test]
-fn only_a_configured_key_under_the_logs_own_name_is_believed() {
+fn only_a_configured_key_with_the_name_of_the_log_is_trusted() {
     let log = Log::new(3);
     let note = log.note(3);
     let error = VerifiedCheckpoint::verify(&note, &VerifierKeys::new()).unwrap_err();
@@ -185,7 +185,7 @@ fn checkpoints_stay_valid_through_a_rotation_and_end_where_a_key_was_revoked() {
 }
 
 #[test]
-fn a_witness_counts_once_whatever_the_callers_file_says() {
+fn a_witness_counts_once_even_if_the_key_file_repeats_it() {
     let log = Log::new(3);
     let mut note = Note::parse(&log.note(3)).unwrap();
     note.push(fixture::witness_key().cosign(note.text(), 9).unwrap()).unwrap();
@@ -213,7 +213,7 @@ fn a_revoked_witness_counts_up_to_its_size() {
 }
 
 #[test]
-fn two_checkpoints_are_the_same_ahead_behind_or_evidence() {
+fn two_checkpoints_compare_as_equal_newer_older_or_conflicting() {
     let log = Log::new(40);
     for (held, shown, progress) in
         [(7, 7, Progress::Same), (7, 40, Progress::Ahead), (40, 7, Progress::Behind)]
@@ -239,7 +239,7 @@ fn two_checkpoints_are_the_same_ahead_behind_or_evidence() {
 
 proptest! {
     #[test]
-    fn arbitrary_text_is_no_checkpoint_and_no_panic(
+    fn arbitrary_text_is_refused_as_a_checkpoint_without_a_panic(
         text in "[a0-9\n=]{0,12}[A-Za-z0-9/+]{0,50}=?\n?",
         any in ".{0,80}",
     ) {

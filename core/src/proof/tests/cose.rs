@@ -149,7 +149,7 @@ impl Log {
 }
 
 #[test]
-fn a_receipt_of_consistency_leads_between_two_checkpoints() {
+fn a_consistency_receipt_connects_two_checkpoints() {
     let log = Log::new(20);
     let path = log.since(7, 20).path;
     let proof = CoseProof::Consistency { old_size: 7, new_size: 20, path };
@@ -238,7 +238,7 @@ fn a_tree_of_one_leaf_has_no_cose_receipt_and_other_shapes_are_refused() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_are_no_cose_receipt_and_no_panic(
+    fn arbitrary_bytes_are_refused_as_a_cose_receipt_without_a_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..100),
         at in 0..192_usize,
         patch in prop::collection::vec(any::<u8>(), 0..9),

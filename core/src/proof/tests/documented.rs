@@ -52,7 +52,7 @@ fn hex_block(heading: &str) -> String {
 }
 
 #[test]
-fn the_documented_receipt_has_these_bytes_and_proves_what_is_said() {
+fn the_documented_receipt_has_these_bytes_and_proves_the_documented_claims() {
     let (log, cose, receipt, cose_receipt) = example();
     let document = include_str!("../../../../docs/format/proof.md");
     for text in [&*receipt.proof, &log.verifier().to_string(), &cose.verifier().to_string()] {
@@ -86,7 +86,7 @@ fn step(label: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_way_from_a_document_to_a_signature_is_as_documented() {
+fn the_steps_from_a_document_to_a_signature_are_as_documented() {
     let hash = |label: &str| -> Hash { step(label).try_into().unwrap() };
     let salt = step("salt").try_into().unwrap();
     assert_eq!(hash("commitment"), commitment(&salt, &step("document")));

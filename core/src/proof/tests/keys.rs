@@ -71,7 +71,7 @@ fn a_key_with_one_changed_character_is_refused() {
 }
 
 #[test]
-fn what_is_not_a_key_is_refused_with_the_line() {
+fn an_invalid_key_is_refused_with_its_line() {
     let good = fixture::LOG;
     let ecdsa = "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8";
     VerifierKeys::parse(ecdsa).unwrap();
@@ -197,7 +197,7 @@ fn a_public_key_is_written_as_pem_for_cose_tools() {
 
 proptest! {
     #[test]
-    fn arbitrary_text_is_no_key_and_no_panic(text in "[a+0-9f/=\n ]{0,60}", any in ".{0,60}") {
+    fn arbitrary_text_is_refused_as_a_key_without_a_panic(text in "[a+0-9f/=\n ]{0,60}", any in ".{0,60}") {
         for text in [text, any] {
             let _ = VerifierKeys::parse(&text);
             prop_assert!(VerifierKey::parse(&text).is_err());

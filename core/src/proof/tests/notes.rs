@@ -49,7 +49,7 @@ fn the_text_ends_at_the_last_blank_line() {
 }
 
 #[test]
-fn what_is_not_a_note_is_refused() {
+fn an_invalid_note_is_refused() {
     let line = "\u{2014} a AAAAAAA=\n";
     let good = format!("x\n\n{line}");
     Note::parse(&good).unwrap();
@@ -162,7 +162,7 @@ fn a_signature_of_one_kind_is_never_taken_for_another() {
 }
 
 #[test]
-fn names_have_no_space_no_plus_and_an_end() {
+fn names_have_no_space_no_plus_and_a_limited_length() {
     for good in ["a", "example.com/foo", "ä", "a:b", &"x".repeat(255)] {
         check_name(good).unwrap();
     }

@@ -70,7 +70,7 @@ fn a_range_of_one_leaf_has_the_hashes_of_its_inclusion_path_and_the_whole_tree_h
 }
 
 #[test]
-fn whatever_is_changed_cut_lengthened_swapped_or_moved_is_refused() {
+fn a_changed_cut_lengthened_swapped_or_moved_range_is_refused() {
     let tree = Definition::numbered(34);
     let hashes = leaf_hashes(&tree, 34);
     for size in sample(4, 1..=33_usize) {

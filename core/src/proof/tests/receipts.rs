@@ -29,7 +29,7 @@ fn refused_part(outcome: Result<Verdict>) -> String {
 }
 
 #[test]
-fn a_receipt_with_every_part_proves_what_the_verdict_says() {
+fn a_complete_receipt_proves_every_claim_of_its_verdict() {
     let log = Log::new(SIZE);
     let receipt = log.receipt(6, SIZE, HELD);
     let held = log.note(HELD);
@@ -50,7 +50,7 @@ fn a_receipt_with_every_part_proves_what_the_verdict_says() {
 }
 
 #[test]
-fn a_receipt_of_two_parts_proves_the_record_and_says_what_is_missing() {
+fn a_receipt_of_two_parts_proves_the_record_and_reports_the_missing_parts() {
     let log = Log::new(SIZE);
     let receipt = Receipt::new(log.leaves[6].clone(), &log.proof(6, SIZE));
     let keys = VerifierKeys::parse(&shop_key().verifier().to_string()).unwrap();
@@ -164,7 +164,7 @@ fn only_records_have_receipts() {
 }
 
 #[test]
-fn a_block_that_is_in_the_log_and_lies_about_its_place_is_refused() {
+fn a_block_in_the_log_with_a_false_position_is_refused() {
     // A header that claims records of an earlier block, in a log that really contains this header.
     let mut log = Log::new(4);
     let header = BlockHeader {
@@ -314,7 +314,7 @@ fn both_forms_read_back_and_unpack() {
 }
 
 #[test]
-fn another_form_of_a_receipt_is_refused_and_a_newer_one_is_told() {
+fn another_form_of_a_receipt_is_refused_and_a_newer_version_is_reported() {
     let log = Log::new(SIZE);
     let receipt = log.receipt(6, SIZE, HELD);
     let good = receipt.encode();
@@ -368,7 +368,7 @@ fn a_receipt_without_optional_parts_of_a_log_of_a_billion_leaves_stays_below_2_k
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_are_no_receipt_and_no_panic(
+    fn arbitrary_bytes_are_refused_as_a_receipt_without_a_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
         at in any::<prop::sample::Index>(),
         patch in prop::collection::vec(any::<u8>(), 0..9),

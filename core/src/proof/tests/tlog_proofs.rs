@@ -54,7 +54,7 @@ fn extra_bytes_are_read_and_kept_and_prove_nothing() {
 }
 
 #[test]
-fn what_is_not_a_proof_is_refused() {
+fn an_invalid_proof_is_refused() {
     let good = fixture::PROOF;
     let line = "ApjRIpBtz8EIkstTpzmS/FufST6kybrbJ7eRtBJ6f+c=\n";
     let with_lines = |count: usize| good.replace(line, &line.repeat(count));

@@ -154,7 +154,7 @@ fn seventy_thousand_leaves_have_the_root_of_another_implementation_and_proofs_fr
 }
 
 #[test]
-fn a_frontier_goes_on_from_its_peaks_as_if_never_stopped() {
+fn a_frontier_restored_from_its_peaks_continues_the_same_tree() {
     let definition = Definition::numbered(100);
     let mut frontier = Frontier::new();
     for size in 0..100_u64 {

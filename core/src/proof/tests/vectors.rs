@@ -222,7 +222,7 @@ fn another_leafs_path_is_refused_under_a_wrong_index() {
 }
 
 #[test]
-fn the_edges_the_rfc_leaves_open_are_refused() {
+fn edge_cases_that_the_rfc_does_not_define_are_refused() {
     let root = |size: usize| hash(ROOTS[size]);
     assert!(is_violation(verify_consistency(0, &root(0), 1, &root(1), &[])));
     assert!(is_violation(verify_consistency(0, &root(0), 0, &root(0), &[])));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{CollectionOptions, Durability, InsertMany, OnError, Options, Tuning, doc};
 
 #[test]
-fn writers_are_slowed_and_stopped_by_late_compaction_and_go_on_after_it() {
+fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut tuning = Tuning::for_memory(16 << 20);
     tuning.flush_bytes_max = 4 << 10;

@@ -129,7 +129,7 @@ fn a_step_is_read_as_it_was_written() {
 }
 
 #[test]
-fn a_step_cut_short_or_with_bytes_behind_is_refused() {
+fn a_step_that_is_truncated_or_has_trailing_bytes_is_refused() {
     for step in [
         prepare(1, 2, &["a"]),
         prepare_for_request(),
@@ -148,7 +148,7 @@ fn a_step_cut_short_or_with_bytes_behind_is_refused() {
 }
 
 #[test]
-fn staged_records_land_as_the_batch_they_would_have_been() {
+fn staged_records_are_stored_like_a_normal_batch() {
     let step = prepare(1, 2, &["a", "b"]);
     let Ok(Step::Prepare(read)) = Step::decode(step.encode()) else { panic!("a Prepare") };
     let expected = proposal(txn(1), &["a", "b"]).number(NOW_US + 5, &[17]);
@@ -169,7 +169,7 @@ fn the_digest_is_of_the_records_alone_and_of_their_transaction() {
 }
 
 #[test]
-fn every_step_done_twice_is_as_good_as_once() {
+fn every_step_is_idempotent() {
     let life = [
         prepare(1, 0, &["a"]),
         decide(1, Verdict::Commit, NOW_US),
@@ -356,7 +356,7 @@ fn a_resolve_follows_the_decision() {
 }
 
 #[test]
-fn a_log_that_contradicts_itself_is_told() {
+fn an_inconsistent_log_is_reported() {
     for (steps, wrong) in [
         (vec![], resolve(1, Verdict::Commit, NOW_US)),
         (
@@ -375,7 +375,7 @@ fn a_log_that_contradicts_itself_is_told() {
 }
 
 #[test]
-fn a_decision_stays_until_it_is_acknowledged_and_a_tombstone_then() {
+fn a_decision_is_kept_until_it_is_acknowledged_and_then_becomes_a_tombstone() {
     let day_us = 86_400_000_000;
     let mut state = after(&[prepare(1, 0, &["a"]), decide(1, Verdict::Commit, NOW_US)]);
     assert_eq!(state.judge_acknowledge(txn(1)).expect_err("prepared").code(), Code::Conflict);
@@ -396,7 +396,7 @@ fn a_decision_stays_until_it_is_acknowledged_and_a_tombstone_then() {
 }
 
 #[test]
-fn what_is_prepared_is_never_too_old_to_be_decided() {
+fn a_prepared_transaction_is_never_too_old_to_be_decided() {
     let mut state = after(&[prepare(1, 0, &["a"])]);
     for number in [2, 3] {
         let time_us = NOW_US + number as i64 * 3 * TOMBSTONE_MS as i64 * 1000;
@@ -408,7 +408,7 @@ fn what_is_prepared_is_never_too_old_to_be_decided() {
 }
 
 #[test]
-fn too_many_tombstones_push_the_oldest_out_and_nothing_of_their_time_comes_back() {
+fn the_oldest_tombstones_are_evicted_and_transactions_of_their_time_stay_refused() {
     let mut state = TwoPhase::default();
     let count = TOMBSTONES_MAX as u64 + 10;
     for number in 1..=count {
@@ -428,7 +428,7 @@ fn too_many_tombstones_push_the_oldest_out_and_nothing_of_their_time_comes_back(
 }
 
 #[test]
-fn any_life_is_stored_and_followed_exactly() {
+fn any_sequence_of_steps_is_stored_and_replayed_exactly() {
     for seed in 0..200 {
         let mut dice = Dice::new(seed);
         let (mut state, mut trail) = (TwoPhase::default(), StepTrail::new(TwoPhase::default()));
@@ -465,7 +465,7 @@ fn any_life_is_stored_and_followed_exactly() {
 }
 
 #[test]
-fn nothing_to_remember_is_empty_and_a_floor_is_not() {
+fn a_state_is_empty_only_without_transactions_and_without_a_floor() {
     assert!(after(&[prepare(1, 0, &["a"])]).prepared_in(ACCOUNTS).is_some());
     assert!(TwoPhase::default().is_empty());
     let old = after(&[

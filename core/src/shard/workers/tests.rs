@@ -50,7 +50,7 @@ fn a_call_that_waits_for_a_stuck_worker_ends_with_its_name() {
 }
 
 #[test]
-fn a_call_that_waits_on_a_full_disk_is_told_so_and_succeeds_when_there_is_room() {
+fn a_call_that_waits_on_a_full_disk_gets_an_error_and_succeeds_when_there_is_space() {
     let (disk, clock, db, events) = open();
     disk.fail_at(disk.ops(), Fault::NoSpace);
     let error = refusal(&clock, 100_000, || events.seal());
@@ -62,7 +62,7 @@ fn a_call_that_waits_on_a_full_disk_is_told_so_and_succeeds_when_there_is_room()
 }
 
 #[test]
-fn a_call_that_waits_for_workers_that_have_ended_is_told_closed() {
+fn a_call_that_waits_for_stopped_workers_fails_with_closed() {
     let (_, clock, db, events) = open();
     db.database().workers.lock().stop();
     let error = refusal(&clock, 100_000, || events.seal());

@@ -257,6 +257,6 @@ fn a_filter_that_begins_with_a_large_batch_still_rejects_absent_keys() {
 }
 
 #[test]
-fn the_size_of_a_node_is_what_the_estimate_says() {
+fn the_size_of_a_node_matches_the_estimate() {
     assert_eq!(size_of::<MemKey>() + size_of::<u64>(), 56);
 }

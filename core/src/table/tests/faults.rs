@@ -38,7 +38,7 @@ fn a_manifest_is_replaced_in_four_durable_steps() {
 }
 
 #[test]
-fn a_temporary_manifest_left_by_a_crash_is_no_obstacle() {
+fn a_temporary_manifest_left_by_a_crash_does_not_block_the_next_one() {
     let room = Room::new(0);
     room.disk.create(Path::new("c/MANIFEST.tmp"), false).unwrap();
     Manifest::default().store(room.pool.vfs(), Path::new("c"), OWNER).unwrap();

@@ -54,7 +54,7 @@ fn disjoint_tables_of_level_zero_move_down_unwritten() {
 }
 
 #[test]
-fn a_table_of_level_zero_goes_down_with_all_it_overlaps() {
+fn a_table_of_level_zero_is_merged_with_all_tables_that_it_overlaps() {
     let level0 = vec![meta(3, "e", "h", 10), meta(2, "c", "f", 10), meta(1, "a", "d", 10)];
     let level1 = vec![meta(8, "g", "k", 10), meta(9, "l", "m", 10)];
     assert_eq!(picked(&[level0, level1], &[]), Some((0, vec![1, 2, 3, 8], false)));
@@ -85,7 +85,7 @@ fn jobs_on_distant_keys_run_at_once() {
 }
 
 #[test]
-fn a_deeper_level_gives_up_the_table_that_drags_the_least_along() {
+fn a_deeper_level_compacts_the_table_with_the_least_overlap() {
     let level1 = vec![meta(1, "a", "f", 60), meta(2, "g", "m", 60)];
     let level2 = vec![meta(3, "a", "c", 90), meta(4, "d", "g", 90), meta(5, "h", "z", 30)];
     let levels = [vec![], level1, level2];
@@ -167,7 +167,7 @@ fn a_full_level_one_is_emptied_before_a_very_late_level_zero() {
 }
 
 #[test]
-fn tables_that_bring_little_are_merged_on_level_zero_until_they_bring_more() {
+fn small_tables_are_merged_on_level_zero_until_they_are_worth_moving_down() {
     let options = CompactionOptions { level1_bytes: 100_000_000, ..options() };
     let inputs = |sizes: &[u64], level1_bytes: u64| {
         // The sizes are those from new to old.

@@ -15,7 +15,7 @@ fn values(engine: &dyn Engine, start: &[u8], limit: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn what_is_written_in_any_way_is_read_back_in_order_also_after_reopening() {
+fn written_records_are_read_back_in_order_also_after_reopening() {
     for kind in Kind::value_variants() {
         let dir = tempfile::tempdir().unwrap();
         let items: Vec<Item> = (0..3_000).map(|index| data::item(Order::Time, index)).collect();

@@ -21,7 +21,7 @@ fn outcome(workload: Workload, rates: &[u64]) -> Outcome {
 }
 
 #[test]
-fn the_middle_round_counts_and_the_furthest_is_told() {
+fn the_median_round_counts_and_the_largest_deviation_is_reported() {
     let outcome = outcome(Workload::IngestTime, &[100, 4_000_000, 2_000_000]);
     let text = speeds(&[Kind::Rocksdb], &[outcome]);
     assert!(text.contains("2,000,000 ±100 %"), "{text}");
@@ -50,7 +50,7 @@ fn numbers_are_grouped_and_small_ones_keep_a_digit() {
 }
 
 #[test]
-fn engines_are_told_with_the_version_that_was_linked() {
+fn engines_are_reported_with_their_linked_version() {
     assert!(version(Kind::Fjall).starts_with("3."));
     assert!(version(Kind::Sqlite).starts_with("3."));
     assert_eq!(version(Kind::Rocksdb).split('.').count(), 3);

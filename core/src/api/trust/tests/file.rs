@@ -6,7 +6,7 @@ use crate::disk::replace::temporary_path;
 use crate::disk::simulated::{CrashMode, Fault};
 
 #[test]
-fn what_was_verified_is_remembered_over_a_restart() {
+fn verified_checkpoints_are_remembered_after_a_restart() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     LOG.show(&trust, 5).unwrap();
@@ -22,7 +22,7 @@ fn what_was_verified_is_remembered_over_a_restart() {
 }
 
 #[test]
-fn the_documented_file_is_what_is_written() {
+fn the_written_file_matches_the_documented_example() {
     const DOCUMENT: &str = include_str!("../../../../../docs/format/state.md");
     let example = DOCUMENT.split("```\n").nth(1).unwrap();
     let seed: [u8; 32] = std::array::from_fn(|n| 0x40 + n as u8);
@@ -90,7 +90,7 @@ fn every_changed_byte_is_refused_or_changes_nothing() {
 }
 
 #[test]
-fn a_file_that_was_cut_or_continued_is_refused() {
+fn a_truncated_or_extended_file_is_refused() {
     let (disk, keys) = rich();
     let bytes = disk.read_file(STATE);
     for len in 0..bytes.len() {
@@ -102,7 +102,7 @@ fn a_file_that_was_cut_or_continued_is_refused() {
 }
 
 #[test]
-fn errors_of_form_name_the_line_and_what_is_due() {
+fn syntax_errors_name_the_line_and_the_expected_text() {
     let note = LOG.note(3);
     let event = Log::of(EVENTS).note(3);
     let cases = [
@@ -149,7 +149,7 @@ fn errors_of_form_name_the_line_and_what_is_due() {
 }
 
 #[test]
-fn a_checkpoint_that_nobody_trusted_signed_is_refused_by_file_and_line() {
+fn a_checkpoint_without_a_trusted_signature_is_refused_with_file_and_line() {
     let disk = new_disk();
     let forged = LOG.note_by(3, &[&key(DATABASE, 9)]);
     disk.write_file(STATE, state::render(state::STATE, [forged.as_str()].into_iter()));
@@ -158,7 +158,7 @@ fn a_checkpoint_that_nobody_trusted_signed_is_refused_by_file_and_line() {
 }
 
 #[test]
-fn logs_that_no_configured_key_covers_are_kept_as_they_are_and_not_believed() {
+fn logs_without_a_configured_key_are_kept_unchanged_and_not_trusted() {
     let (disk, keys) = rich();
     let other = key("other.example", 3);
     let trust = with_keys(&disk, keys).unwrap();
@@ -194,7 +194,7 @@ fn run(disk: &SimDisk) -> [u64; 2] {
 }
 
 #[test]
-fn a_power_loss_at_any_operation_leaves_what_was_told_or_one_more() {
+fn a_power_loss_at_any_operation_leaves_the_acknowledged_state_or_the_next_one() {
     let clean = new_disk();
     let start = clean.ops();
     assert_eq!(run(&clean), [6, 6]);
@@ -216,7 +216,7 @@ fn a_power_loss_at_any_operation_leaves_what_was_told_or_one_more() {
 }
 
 #[test]
-fn a_failing_disk_moves_nothing_and_the_same_call_works_later() {
+fn a_disk_failure_changes_no_state_and_the_same_call_works_later() {
     let count = {
         let disk = new_disk();
         let trust = on(&disk).unwrap();
@@ -276,7 +276,7 @@ fn evidence_holds_both_notes_once_and_the_error_names_it() {
 }
 
 #[test]
-fn evidence_is_bounded_and_what_cannot_be_kept_does_not_hide_the_fork() {
+fn evidence_is_bounded_and_a_fork_is_reported_even_if_it_cannot_be_stored() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     LOG.show(&trust, 500).unwrap();
@@ -295,7 +295,7 @@ fn evidence_is_bounded_and_what_cannot_be_kept_does_not_hide_the_fork() {
 }
 
 #[test]
-fn the_temporary_file_is_beside_the_file_under_its_whole_name() {
+fn the_temporary_file_is_in_the_same_folder_and_contains_the_whole_file_name() {
     assert_eq!(temporary_path(Path::new("a/shop.state")), Path::new("a/shop.state.tmp"));
     let disk = new_disk();
     disk.write_file("/home/state.tmp", "left by a crash");

@@ -40,7 +40,7 @@ fn a_handle_that_stores_one_log_undoes_nothing_of_another() {
 }
 
 #[test]
-fn the_same_checkpoint_stored_by_both_is_the_same() {
+fn two_handles_can_store_the_same_checkpoint() {
     let disk = new_disk();
     let (one, two) = (on(&disk).unwrap(), on(&disk).unwrap());
     assert_eq!(LOG.show(&one, 5).unwrap().progress, None);
@@ -48,7 +48,7 @@ fn the_same_checkpoint_stored_by_both_is_the_same() {
 }
 
 #[test]
-fn a_fork_between_what_two_handles_were_shown_is_found_when_the_second_stores() {
+fn a_fork_between_two_handles_is_found_when_the_second_stores_its_checkpoint() {
     let fork = LOG.forked(4);
     for (first, second) in [(5, 5), (5, 9), (9, 5)] {
         let disk = new_disk();
@@ -63,7 +63,7 @@ fn a_fork_between_what_two_handles_were_shown_is_found_when_the_second_stores() 
 }
 
 #[test]
-fn a_fork_of_another_log_is_told_by_whoever_stores_next() {
+fn a_fork_of_another_log_is_reported_by_the_next_handle_that_stores() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     LOG.show(&trust, 5).unwrap();
@@ -99,7 +99,7 @@ fn a_removed_file_is_made_again_from_what_the_handle_remembers() {
 }
 
 #[test]
-fn a_lock_that_is_never_let_go_is_told_as_unavailable() {
+fn a_lock_that_is_never_released_is_reported_as_unavailable() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     let lock = disk.lock(Path::new("/home/state.lock"), "a process that hangs").unwrap();
@@ -110,7 +110,7 @@ fn a_lock_that_is_never_let_go_is_told_as_unavailable() {
 }
 
 #[test]
-fn a_file_that_keeps_moving_is_told_as_unavailable() {
+fn a_file_that_keeps_changing_is_reported_as_unavailable() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     LOG.show(&trust, 1).unwrap();
@@ -126,7 +126,7 @@ fn a_file_that_keeps_moving_is_told_as_unavailable() {
 }
 
 #[test]
-fn handles_of_many_threads_agree_on_the_largest() {
+fn handles_of_many_threads_agree_on_the_largest_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state");
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());

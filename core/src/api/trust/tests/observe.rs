@@ -34,7 +34,7 @@ fn without_a_key_nothing_is_verified_and_the_advice_names_the_setting() {
 }
 
 #[test]
-fn what_grows_is_proven_and_then_held() {
+fn a_larger_checkpoint_is_proven_and_then_stored() {
     let trust = in_memory();
     for size in [1, 2, 3, 64, 65, 1000] {
         LOG.show(&trust, size).unwrap();
@@ -44,7 +44,7 @@ fn what_grows_is_proven_and_then_held() {
 }
 
 #[test]
-fn a_smaller_checkpoint_of_the_same_log_is_behind_and_moves_nothing() {
+fn a_smaller_checkpoint_of_the_same_log_does_not_change_the_stored_one() {
     let trust = in_memory();
     LOG.show(&trust, 100).unwrap();
     for size in [1, 64, 99] {
@@ -117,7 +117,7 @@ fn a_fork_that_is_larger_or_smaller_is_refused_whatever_path_it_gives() {
 }
 
 #[test]
-fn a_question_that_could_not_be_put_is_no_evidence() {
+fn a_failed_request_for_a_proof_is_not_evidence_of_a_fork() {
     let disk = new_disk();
     let trust = on(&disk).unwrap();
     LOG.show(&trust, 10).unwrap();
@@ -209,7 +209,7 @@ fn a_rotation_is_followed_while_both_keys_are_configured() {
 }
 
 #[test]
-fn a_key_that_was_rotated_away_and_removed_is_missed_with_advice() {
+fn a_key_that_was_rotated_and_removed_causes_an_error_with_advice() {
     let disk = new_disk();
     LOG.show(&on(&disk).unwrap(), 5).unwrap();
     let outcome = with_keys(&disk, keys_of([key(DATABASE, 2).verifier()]));
@@ -230,7 +230,7 @@ fn a_key_that_was_rotated_away_and_removed_is_missed_with_advice() {
 }
 
 #[test]
-fn a_revoked_key_is_believed_up_to_its_last_size() {
+fn a_revoked_key_is_trusted_up_to_its_last_size() {
     let disk = new_disk();
     LOG.show(&on(&disk).unwrap(), 20).unwrap();
     let revoked = |until| keys_of([shop().verifier().revoked_after(until)]);
@@ -244,7 +244,7 @@ fn a_revoked_key_is_believed_up_to_its_last_size() {
 }
 
 #[test]
-fn cosignatures_that_come_later_are_remembered_and_no_exchange_goes_on_for_ever() {
+fn later_cosignatures_are_stored_and_every_exchange_ends() {
     let disk = new_disk();
     let (one, two) = (witness(7), witness(8));
     let all = [shop().verifier(), one.verifier(), two.verifier()];

@@ -148,7 +148,7 @@ fn arrays_and_objects_are_equal_as_a_whole() {
 }
 
 #[test]
-fn null_is_missing_and_exists_is_neither() {
+fn null_matches_a_missing_field_and_exists_treats_null_as_missing() {
     check(&[
         (
             r#"{"a":null}"#,
@@ -172,7 +172,7 @@ fn null_is_missing_and_exists_is_neither() {
 }
 
 #[test]
-fn the_opposites_match_what_is_missing_and_no_element() {
+fn negations_match_missing_fields_and_arrays_without_a_matching_element() {
     check(&[
         (
             r#"{"a":{"$ne":1}}"#,
@@ -250,7 +250,7 @@ fn choices_and_conjunctions_nest() {
 }
 
 #[test]
-fn a_record_is_asked_for_its_key_sequence_number_and_time() {
+fn filters_can_test_the_key_the_sequence_number_and_the_time() {
     for filter in [
         r#"{"$key":"k-7"}"#,
         r#"{"$key":{"$prefix":"k-","$gt":"k-6","$lte":"k-7","$nin":["k-8","k-9"]}}"#,
@@ -281,7 +281,7 @@ fn faults(filter: &str) -> Vec<(String, String, String)> {
 }
 
 #[test]
-fn a_fault_is_told_with_its_place_its_operator_and_what_was_expected() {
+fn a_filter_error_names_its_path_its_operator_and_the_expected_value() {
     for (filter, place, rule, found) in [
         (r#"{"a":{"$gt":null}}"#, "a", "$gt takes a boolean, number, string", "null"),
         (r#"{"a":{"$lte":[1]}}"#, "a", "$lte takes a boolean", "an array"),
@@ -331,7 +331,7 @@ fn a_fault_is_told_with_its_place_its_operator_and_what_was_expected() {
 }
 
 #[test]
-fn all_faults_are_told_at_once() {
+fn all_errors_of_a_filter_are_reported_at_once() {
     let filter = r#"{"a":{"$gt":null,"$in":1},"$x":1,"$or":[{"b":{"$bad":1}},3]}"#;
     let found: Vec<String> = faults(filter).into_iter().map(|(place, ..)| place).collect();
     assert_eq!(found, ["a", "a", "", "$or.0.b", "$or.1"]);

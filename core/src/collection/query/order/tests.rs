@@ -62,7 +62,7 @@ fn ladder() -> Vec<Value> {
 }
 
 #[test]
-fn the_ladder_of_values_stands_in_order_and_so_do_its_bytes() {
+fn sample_values_and_their_encodings_have_the_same_order() {
     let ladder = ladder();
     for (i, a) in ladder.iter().enumerate() {
         for (j, b) in ladder.iter().enumerate() {
@@ -188,7 +188,7 @@ proptest! {
     }
 
     #[test]
-    fn numbers_compare_as_they_do_without_limits(a in any_number(), b in any_number()) {
+    fn numbers_compare_as_with_unlimited_precision(a in any_number(), b in any_number()) {
         // A float up to 2^80 is exact in units of 2^-20 if it has no finer fraction.
         let exact = |value: &Value| match value {
             Value::Int(int) => Some(i128::from(*int) << 20),
@@ -206,7 +206,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_decoded_equals_what_was_encoded(value in any_value(), descending in any::<bool>()) {
+    fn values_round_trip_through_their_encoding(value in any_value(), descending in any::<bool>()) {
         let mut bytes = encoded(&value, descending);
         prop_assert_eq!(encoded_bytes(&bytes, descending), Some(bytes.len()));
         bytes.push(7);

@@ -201,7 +201,7 @@ fn a_sparse_index_is_used_only_if_the_filter_refuses_what_it_leaves_out() {
 }
 
 #[test]
-fn opposites_never_drive() {
+fn negations_never_select_an_index() {
     for filter in [r#"{"a":{"$ne":1}}"#, r#"{"a":{"$nin":[1,2]}}"#, r#"{"$not":{"a":1,"b":1}}"#] {
         let plan = planned(filter, &[], None, &[Given { holds_arrays: true, ..on(&["a"]) }]);
         assert_eq!(short(&plan), "ledger", "{filter}");
@@ -224,7 +224,7 @@ fn a_choice_is_a_union_of_ranges_only_if_every_branch_has_one() {
 }
 
 #[test]
-fn keys_sequence_numbers_and_times_have_their_own_ways() {
+fn keys_sequence_numbers_and_times_have_their_own_access_paths() {
     let plan = planned(r#"{"$key":{"$in":["b","a",""],"$gt":"a"}}"#, &[], None, &[]);
     assert_eq!(plan.access, Access::Keys { points: vec!["b".into()] });
     let plan = planned(r#"{"$key":{"$prefix":"e-","$lt":"e-5"}}"#, &["-$key"], None, &[]);

@@ -58,7 +58,7 @@ fn widening_is_compatible_and_narrowing_is_not() {
 }
 
 #[test]
-fn the_same_said_differently_is_compatible_both_ways() {
+fn equivalent_schemas_are_compatible_in_both_directions() {
     for (one, other) in [
         (r#"{"type":"string"}"#, r#"{"type":["string"]}"#),
         (r#"{"type":["integer","number"]}"#, r#"{"type":"number"}"#),
@@ -75,7 +75,7 @@ fn the_same_said_differently_is_compatible_both_ways() {
 }
 
 #[test]
-fn what_cannot_be_decided_is_reported() {
+fn undecidable_compatibility_is_reported() {
     assert_change(r#"{"pattern":"^a"}"#, r#"{"pattern":"a"}"#, &["pattern"], &["pattern"]);
     assert_change(
         r#"{"type":"string"}"#,
@@ -199,7 +199,7 @@ fn without_an_older_schema_every_document_was_accepted() {
 }
 
 #[test]
-fn a_schema_is_compatible_with_itself_whatever_it_says() {
+fn every_schema_is_compatible_with_itself() {
     let odd = r#"{"enum":[{"v":1}],"properties":{"v":{"default":1}}}"#;
     assert_eq!(between(odd, odd), [""; 0]);
 }

@@ -106,7 +106,7 @@ fn keywords_refuse_values_of_the_wrong_form() {
 }
 
 #[test]
-fn all_faults_of_a_schema_come_at_once() {
+fn all_errors_of_a_schema_are_reported_at_once() {
     let error = refused(
         r##"{"type":"array","required":"id","oneOf":[],"properties":{
             "a":{"type":"strin","minimum":"0","default":1,"maxLength":1},

@@ -151,7 +151,7 @@ fn bounds_are_inclusive_and_compare_integers_and_floats_exactly() {
 }
 
 #[test]
-fn enum_compares_whole_values_and_numbers_by_worth() {
+fn enum_compares_whole_values_and_compares_numbers_numerically() {
     judge(
         r#"{"enum":["a",1,2.0,null,[1,"x"],{"k":[true]},{"$binary":"AP8Q"}]}"#,
         &[
@@ -189,7 +189,7 @@ fn items_holds_for_every_item() {
 }
 
 #[test]
-fn fields_that_are_not_named_meet_additional_properties() {
+fn unnamed_fields_are_checked_against_additional_properties() {
     let closed = schema(r#"{"properties":{"a":{"type":"integer"}},"additionalProperties":false}"#);
     assert_eq!(checked(&closed, r#"{"a":1}"#), r#"{"a":1}"#);
     let error = breaks(&closed, r#"{"a":1,"b":2,"cc":3}"#);
@@ -204,7 +204,7 @@ fn fields_that_are_not_named_meet_additional_properties() {
 }
 
 #[test]
-fn required_fields_exist_be_they_null() {
+fn a_required_field_can_be_null() {
     let schema = schema(r#"{"required":["a","bb"],"properties":{"n":{"required":["c"]}}}"#);
     assert_eq!(checked(&schema, r#"{"a":null,"bb":1}"#), r#"{"a":null,"bb":1}"#);
     let error = breaks(&schema, r#"{"n":{},"a":1}"#);
@@ -223,7 +223,7 @@ fn required_fields_exist_be_they_null() {
 }
 
 #[test]
-fn all_violations_come_at_once_with_what_was_found() {
+fn all_violations_are_reported_at_once_with_the_values_found() {
     let schema = schema(
         r#"{"required":["id"],"additionalProperties":false,"properties":{
             "id":{"type":"string"},

@@ -306,7 +306,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_compatible_accepts_what_was_accepted(
+    fn a_compatible_schema_accepts_all_documents_of_the_older_one(
         older in source(),
         other in source(),
         edits in prop::collection::vec(edits(), 0..3),
@@ -394,7 +394,7 @@ fn junk() -> impl Strategy<Value = Object> {
 }
 
 #[test]
-fn the_random_comparisons_are_not_idle() {
+fn the_random_comparisons_cover_enough_cases() {
     // The test is only meaningful if enough pairs are compatible and enough documents are valid.
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;

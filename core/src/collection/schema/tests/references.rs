@@ -118,7 +118,7 @@ fn references_that_consume_nothing_are_refused() {
 }
 
 #[test]
-fn keywords_beside_a_reference_apply_too() {
+fn keywords_next_to_a_reference_apply_too() {
     let schema = schema(
         r##"{"properties":{"v":{"$ref":"#/$defs/base","required":["b"],"properties":{
                 "a":{"maximum":5},"b":{"type":"string"}}}},

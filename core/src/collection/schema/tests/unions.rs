@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn values_are_compared_by_what_they_are_worth() {
+fn equal_numbers_of_different_types_are_equal_values() {
     judge(r#"{"const":1}"#, &[("1", &[]), ("1.0", &[]), ("2", &["const"]), ("\"1\"", &["const"])]);
     judge(r#"{"const":{"a":[1]}}"#, &[(r#"{"a":[1.0]}"#, &[]), (r#"{"a":[1,1]}"#, &["const"])]);
     judge(

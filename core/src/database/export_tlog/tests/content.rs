@@ -25,7 +25,7 @@ fn every_size_has_exactly_the_files_of_the_specification() {
 }
 
 #[test]
-fn a_folder_is_a_log_to_whoever_reads_it() {
+fn an_exported_folder_can_be_read_as_a_complete_log() {
     let log = Log::new(600, 0);
     let disk = SimDisk::new();
     log.export(600, &disk).unwrap();
@@ -118,7 +118,7 @@ fn bodies_that_were_erased_change_no_byte() {
 }
 
 #[test]
-fn what_is_not_of_a_log_is_left_alone() {
+fn unrelated_files_in_the_folder_are_not_changed() {
     let log = Log::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();

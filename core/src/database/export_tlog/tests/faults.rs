@@ -31,7 +31,7 @@ fn beginnings(log: &Log) -> [SimDisk; 2] {
 }
 
 #[test]
-fn a_crash_at_any_operation_shows_no_half_log_and_the_next_export_ends_it() {
+fn a_crash_at_any_operation_shows_no_partial_log_and_the_next_export_completes_it() {
     let log = Log::new(260, 0);
     let (earlier, expected) = (log.files(250), log.files(260));
     for beginning in beginnings(&log) {
@@ -65,7 +65,7 @@ fn a_crash_at_any_operation_shows_no_half_log_and_the_next_export_ends_it() {
 }
 
 #[test]
-fn a_fault_at_any_operation_is_told_and_the_next_export_ends_it() {
+fn a_fault_at_any_operation_is_reported_and_the_next_export_completes_the_log() {
     let log = Log::new(260, 0);
     let (earlier, expected) = (log.files(250), log.files(260));
     for beginning in beginnings(&log) {
@@ -95,7 +95,7 @@ fn a_fault_at_any_operation_is_told_and_the_next_export_ends_it() {
 }
 
 #[test]
-fn a_flipped_byte_of_the_ledger_is_told_and_not_exported() {
+fn a_flipped_byte_of_the_ledger_is_reported_and_not_exported() {
     let log = Log::new(1_000, 0);
     let (earlier, all) = (log.files(300), log.files(1_000));
     let position = log.ledger.position();

@@ -13,7 +13,7 @@ use crate::error::Code;
 const NOTE_BYTES: usize = crate::limits::NOTE_BYTES_MAX + 1;
 
 #[test]
-fn what_does_not_fit_together_is_refused_before_anything_is_written() {
+fn an_inconsistent_export_is_refused_before_anything_is_written() {
     let log = Log::new(700, 0);
     let (held, empty) = (SimDisk::new(), SimDisk::new());
     log.export(600, &held).unwrap();
@@ -105,7 +105,7 @@ fn one_export_at_a_time_writes_into_a_folder() {
 }
 
 #[test]
-fn a_lock_whose_file_its_last_holder_removed_holds_nobody_off() {
+fn a_lock_whose_file_was_removed_does_not_block_other_exports() {
     let log = Log::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();

@@ -51,7 +51,7 @@ fn ring(parties: usize, arrivals: &[usize]) -> (Vec<OwnerId>, Vec<Option<Error>>
 }
 
 #[test]
-fn a_ring_of_two_to_ten_costs_its_youngest_member_alone_whoever_closes_it() {
+fn a_cycle_of_two_to_ten_aborts_only_its_youngest_member_in_any_order_of_waits() {
     for parties in 2..=10 {
         for last in 0..parties {
             let mut arrivals: Vec<usize> = (0..parties).collect();
@@ -113,7 +113,7 @@ fn rings_of_two_to_ten_are_resolved_within_100_ms_by_one_victim_each() {
 }
 
 #[test]
-fn of_two_readers_that_both_want_to_write_the_younger_gives_way() {
+fn of_two_readers_that_both_upgrade_the_younger_is_aborted() {
     let manager = manager();
     std::thread::scope(|scope| {
         let (older, younger) = (holding(&manager, 7, Shared), holding(&manager, 7, Shared));
@@ -129,7 +129,7 @@ fn of_two_readers_that_both_want_to_write_the_younger_gives_way() {
 }
 
 #[test]
-fn a_wait_that_closes_two_cycles_costs_one_victim_for_each_or_itself() {
+fn a_wait_that_closes_two_cycles_aborts_itself_or_one_victim_in_each() {
     for wanted_is_oldest in [true, false] {
         let manager = manager();
         std::thread::scope(|scope| {
@@ -203,7 +203,7 @@ fn a_batch_and_an_interactive_transaction_may_meet_in_a_cycle() {
 }
 
 #[test]
-fn a_victim_may_go_on_and_is_found_again_in_the_next_cycle() {
+fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
     let manager = manager();
     std::thread::scope(|scope| {
         let (one, mut two) = (holding(&manager, 1, Exclusive), holding(&manager, 2, Exclusive));

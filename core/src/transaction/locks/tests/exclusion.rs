@@ -15,7 +15,7 @@ fn try_lock(manager: &LockManager, owner: &mut Owner, lock: u64, mode: Mode) -> 
 }
 
 #[test]
-fn shared_holders_stand_beside_each_other_and_exclusive_ones_alone() {
+fn shared_locks_are_compatible_and_exclusive_locks_are_not() {
     let manager = manager();
     for (held, wanted, free) in [
         (Shared, Shared, true),
@@ -35,7 +35,7 @@ fn shared_holders_stand_beside_each_other_and_exclusive_ones_alone() {
 }
 
 #[test]
-fn what_is_held_is_granted_again_and_released_once() {
+fn a_held_lock_is_granted_again_and_released_once() {
     let manager = manager();
     let mut owner = holding(&manager, 7, Exclusive);
     for mode in [Shared, Exclusive, Shared] {
@@ -49,7 +49,7 @@ fn what_is_held_is_granted_again_and_released_once() {
 }
 
 #[test]
-fn a_lone_reader_becomes_a_writer_without_a_wait_even_before_those_who_wait() {
+fn the_only_reader_upgrades_at_once_even_if_others_wait() {
     let manager = manager();
     std::thread::scope(|scope| {
         let mut reader = holding(&manager, 7, Shared);
@@ -64,7 +64,7 @@ fn a_lone_reader_becomes_a_writer_without_a_wait_even_before_those_who_wait() {
 }
 
 #[test]
-fn an_upgrade_waits_for_other_readers_and_goes_before_all_who_wait() {
+fn an_upgrade_waits_for_other_readers_and_precedes_all_waiters() {
     let manager = manager();
     std::thread::scope(|scope| {
         let (one, two) = (holding(&manager, 7, Shared), holding(&manager, 7, Shared));
@@ -80,7 +80,7 @@ fn an_upgrade_waits_for_other_readers_and_goes_before_all_who_wait() {
 }
 
 #[test]
-fn those_who_wait_are_served_in_the_order_they_began() {
+fn waiters_are_served_in_the_order_in_which_they_began() {
     let manager = manager();
     std::thread::scope(|scope| {
         let mut current = holding(&manager, 7, Exclusive);
@@ -99,7 +99,7 @@ fn those_who_wait_are_served_in_the_order_they_began() {
 }
 
 #[test]
-fn whoever_began_earlier_goes_before_those_who_asked_earlier() {
+fn an_older_transaction_precedes_younger_ones_that_asked_earlier() {
     let manager = manager();
     std::thread::scope(|scope| {
         let current = holding(&manager, 7, Exclusive);
@@ -120,7 +120,7 @@ fn whoever_began_earlier_goes_before_those_who_asked_earlier() {
 }
 
 #[test]
-fn a_writer_is_not_overtaken_by_readers_and_those_behind_it_come_in_together() {
+fn readers_do_not_overtake_a_writer_and_are_granted_together_after_it() {
     let manager = manager();
     std::thread::scope(|scope| {
         let first = holding(&manager, 7, Shared);
@@ -140,7 +140,7 @@ fn a_writer_is_not_overtaken_by_readers_and_those_behind_it_come_in_together() {
 }
 
 #[test]
-fn a_wait_ends_at_its_deadline_and_frees_the_way_for_those_behind() {
+fn a_wait_ends_at_its_deadline_and_unblocks_later_waiters() {
     let manager = manager();
     std::thread::scope(|scope| {
         let reader = holding(&manager, 7, Shared);
@@ -172,7 +172,7 @@ fn on_a_host_with_one_thread_no_wait_hangs() {
 }
 
 #[test]
-fn a_batch_takes_each_lock_once_and_goes_on_behind_a_busy_one() {
+fn a_batch_takes_each_lock_once_and_continues_after_a_busy_one() {
     let manager = manager();
     std::thread::scope(|scope| {
         let spread = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -77,7 +77,7 @@ fn a_predicate_may_ask_for_the_document() {
 }
 
 #[test]
-fn a_blocked_writer_goes_on_when_the_last_reader_has_ended() {
+fn a_blocked_writer_continues_when_the_last_reader_has_ended() {
     let manager = manager();
     std::thread::scope(|scope| {
         let (one, two) = (scanned(&manager, "a", "c"), scanned(&manager, "b", "d"));
@@ -92,7 +92,7 @@ fn a_blocked_writer_goes_on_when_the_last_reader_has_ended() {
 }
 
 #[test]
-fn whoever_ended_before_the_wait_began_is_not_waited_for() {
+fn a_writer_does_not_wait_for_a_reader_that_has_already_ended() {
     let manager = manager();
     let reader = scanned(&manager, "a", "c");
     let mut writer = manager.begin();
@@ -131,7 +131,7 @@ fn a_writer_that_waits_is_not_overtaken_by_new_scans() {
 }
 
 #[test]
-fn a_reader_in_the_way_already_may_scan_again() {
+fn a_reader_that_already_blocks_a_writer_can_scan_again() {
     let manager = manager();
     std::thread::scope(|scope| {
         let mut reader = scanned(&manager, "a", "c");
@@ -144,7 +144,7 @@ fn a_reader_in_the_way_already_may_scan_again() {
 }
 
 #[test]
-fn a_courtesy_that_would_close_a_cycle_is_given_up_and_costs_no_victim() {
+fn an_optional_wait_that_would_close_a_cycle_is_cancelled_without_a_victim() {
     let manager = manager();
     std::thread::scope(|scope| {
         // The writer waits for the first reader, and the first reader for a lock of the second one.
@@ -162,7 +162,7 @@ fn a_courtesy_that_would_close_a_cycle_is_given_up_and_costs_no_victim() {
 }
 
 #[test]
-fn a_courtesy_is_given_up_when_somebody_else_closes_the_cycle_later() {
+fn an_optional_wait_is_cancelled_when_another_owner_closes_the_cycle_later() {
     let manager = manager();
     std::thread::scope(|scope| {
         let first = scanned(&manager, "a", "c");
@@ -217,7 +217,7 @@ fn a_cycle_may_mix_predicates_keys_and_upgrades() {
 }
 
 #[test]
-fn a_writer_leaves_word_of_all_its_writes() {
+fn a_waiting_writer_announces_all_its_writes() {
     let manager = manager();
     std::thread::scope(|scope| {
         let first = scanned(&manager, "a", "c");
@@ -243,7 +243,7 @@ fn a_writer_leaves_word_of_all_its_writes() {
 }
 
 #[test]
-fn a_predicate_that_panics_harms_nobody_else() {
+fn a_predicate_that_panics_affects_no_other_owner() {
     let manager = manager();
     let broken = |_: &[u8], _: &Document| -> bool { std::panic::resume_unwind(Box::new("broken")) };
     let mut reader = manager.begin();
@@ -262,7 +262,7 @@ fn a_predicate_that_panics_harms_nobody_else() {
 }
 
 #[test]
-fn a_wait_that_fails_tells_what_it_was_for() {
+fn a_failed_wait_reports_what_it_waited_for() {
     let manager = manager();
     let reader = scanned(&manager, "a", "c");
     let holder = holding(&manager, 7, Exclusive);
@@ -280,7 +280,7 @@ fn a_wait_that_fails_tells_what_it_was_for() {
 }
 
 #[test]
-fn a_writer_that_waits_again_leaves_word_but_once() {
+fn a_writer_that_waits_again_announces_its_writes_only_once() {
     let manager = manager();
     let reader = scanned(&manager, "a", "c");
     let mut writer = manager.begin();

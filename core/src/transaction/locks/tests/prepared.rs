@@ -24,7 +24,7 @@ fn a_detached_owner_keeps_its_locks_until_it_is_released_by_id() {
 }
 
 #[test]
-fn whoever_waits_for_a_prepared_transaction_goes_on_when_it_is_resolved() {
+fn a_waiter_for_a_prepared_transaction_continues_when_it_is_resolved() {
     let manager = manager();
     std::thread::scope(|scope| {
         let id = holding(&manager, 7, Exclusive).detach();
@@ -102,7 +102,7 @@ fn a_prepared_transaction_is_never_a_victim() {
 }
 
 #[test]
-fn what_a_prepare_logs_is_what_a_restart_takes_again() {
+fn a_restart_takes_the_locks_that_a_prepare_has_logged() {
     let manager = manager();
     let mut owner = holding(&manager, 9, Shared);
     owner.lock_all(vec![4, 2, 9], Exclusive, SOME_DAY).expect("free");

@@ -38,7 +38,7 @@ fn a_filter_is_asked_about_the_document_and_its_key() {
 }
 
 #[test]
-fn a_filter_over_what_a_record_to_come_has_not_got_yet_covers_its_range() {
+fn a_filter_on_fields_that_are_assigned_at_commit_covers_its_whole_range() {
     for place in [
         doc! { "$seq": { "$lt": 100 } },
         doc! { "$not": { "$seq": { "$gt": 100 } } },
@@ -60,7 +60,7 @@ fn a_filter_that_matches_missing_fields_covers_documents_without_them() {
 }
 
 #[test]
-fn what_cannot_be_decided_is_covered() {
+fn a_filter_covers_writes_that_it_cannot_evaluate() {
     let red = Scanned::everything().matching(filter(doc! { "tags": "red" }));
     assert!(red.covers(&[0xff, 0xfe], &doc! {}), "not a valid key");
 }

@@ -115,7 +115,7 @@ fn ring(manager: &LockManager, parties: u64) -> Vec<(OwnerId, bool)> {
 }
 
 #[test]
-fn a_ring_closes_once_at_most_and_costs_its_youngest_in_every_schedule() {
+fn a_cycle_closes_at_most_once_and_aborts_its_youngest_member_in_every_schedule() {
     for parties in [2, 3, 5] {
         explore(600, move || {
             let ends = ring(&manager(), parties);
@@ -207,7 +207,7 @@ fn checked<'a>(
 }
 
 #[test]
-fn what_was_scanned_stays_the_same_until_its_reader_ends_in_every_schedule() {
+fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
     explore(2000, || {
         let manager = manager();
         let (gate, records) =
@@ -267,7 +267,7 @@ fn what_was_scanned_stays_the_same_until_its_reader_ends_in_every_schedule() {
 }
 
 #[test]
-fn whoever_runs_again_at_its_age_gets_through_in_every_schedule() {
+fn a_transaction_that_retries_with_its_original_age_succeeds_in_every_schedule() {
     explore(1000, || {
         let (manager, room) = (manager(), Room::default());
         let threads = [[0, 1], [1, 0], [1, 2], [2, 0]].map(|locks| {
@@ -297,7 +297,7 @@ fn whoever_runs_again_at_its_age_gets_through_in_every_schedule() {
 }
 
 #[test]
-fn no_cycle_is_seen_where_there_is_none_in_any_schedule() {
+fn no_false_deadlock_is_detected_in_any_schedule() {
     explore(1500, || {
         let manager = manager();
         let threads = (0..5u64).map(|number| {
