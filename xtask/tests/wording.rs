@@ -1,6 +1,6 @@
 //! Searches the text of the project for phrases that readers had to guess, and prints plain replacements. It reads all
-//! tracked files: comments, messages, test names and pages. Most phrases have several words, so names in code do not
-//! match.
+//! tracked files: comments, messages and pages. The names of Rust and Python tests are read as sentences. Other names
+//! in code do not match, because they are not split at `_`.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
@@ -44,6 +44,19 @@ const PHRASES: &[(&str, &str)] = &[
     ("does not go with", "cannot be combined with"),
 ];
 
+/// Further phrases for the names of tests. In other text, they also have correct uses.
+const PHRASES_IN_NAMES: &[(&str, &str)] = &[
+    ("told", "name the act: returned, reported, logged, printed or sent"),
+    ("tell", "name the act: return, report, log, print or send"),
+    ("tells", "name the act: returns, reports, logs, prints or sends"),
+    ("nobody", "name the actor: no caller, no client, no other thread"),
+    ("somebody", "name the actor: a caller, a client, another thread"),
+    ("go on", "continue, or resume"),
+    ("goes on", "continues, or resumes"),
+    ("gives way", "is aborted, or is replaced"),
+    ("anew", "again"),
+];
+
 /// Correct text that contains one of [`PHRASES`].
 const CORRECT: &[&str] = &[
     "there is no",
@@ -53,6 +66,8 @@ const CORRECT: &[&str] = &[
     "is no more",
     "are no more",
     "stands in for",
+    // Documented commands select tests by this prefix.
+    "writes go on",
 ];
 
 /// The endings of files that contain text.
@@ -94,15 +109,44 @@ fn begin_with(words: &[Word<'_>], phrase: &str) -> bool {
     found.get(1..).map(|rest| rest.trim_end_matches(is_punctuation)) == phrase.get(1..)
 }
 
-/// Returns the line, the phrase and the advice for each phrase in a text.
-fn faults(text: &str) -> Vec<(usize, &'static str, &'static str)> {
-    let words = words(text);
+/// Returns the line and the name of each test in a Rust or Python file.
+fn test_names(text: &str) -> Vec<Word<'_>> {
+    let (mut names, mut is_test) = (Vec::new(), false);
+    for (line, code) in (1..).zip(text.lines().map(str::trim_start)) {
+        // Other attributes and comments can follow this attribute.
+        is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");
+        let code = code.trim_start_matches("pub ").trim_start_matches("async ");
+        let of_rust = code.strip_prefix("fn ").filter(|_| is_test);
+        if let Some(rest) = of_rust.or_else(|| code.strip_prefix("def test_")) {
+            names.extend(rest.split(['(', '<']).next().map(|name| (line, name)));
+            is_test = false;
+        }
+    }
+    names
+}
+
+/// A line number, the phrase found there, and the advice.
+type Fault = (usize, &'static str, &'static str);
+
+/// Returns the faults in a text and in the names of its tests.
+fn faults(text: &str) -> Vec<Fault> {
+    let mut faults = search(&words(text), PHRASES);
+    for (line, name) in test_names(text) {
+        let words: Vec<Word<'_>> = name.split('_').map(|word| (line, word)).collect();
+        faults.extend(search(&words, PHRASES));
+        faults.extend(search(&words, PHRASES_IN_NAMES));
+    }
+    faults
+}
+
+/// Returns a fault for each occurrence of one of `phrases`.
+fn search(words: &[Word<'_>], phrases: &[(&'static str, &'static str)]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (at, (line, _)) in words.iter().enumerate() {
         // Correct text can begin one word earlier: "there is no".
         let [here, before] = [&words[at..], &words[at.saturating_sub(1)..]];
         let is_correct = |text: &&str| begin_with(here, text) || begin_with(before, text);
-        for (phrase, advice) in PHRASES {
+        for (phrase, advice) in phrases {
             if begin_with(here, phrase) && !CORRECT.iter().any(is_correct) {
                 faults.push((*line, *phrase, *advice));
             }
@@ -137,18 +181,23 @@ fn the_project_has_no_text_that_readers_must_guess() {
 }
 
 #[test]
-fn phrases_are_found_in_text_and_not_in_names() {
+fn phrases_are_found_in_text_and_test_names_but_not_in_other_names() {
     let found =
         |text| faults(text).iter().map(|(line, phrase, _)| (*line, *phrase)).collect::<Vec<_>>();
     assert_eq!(found("a\n/// Whoever, asks"), [(2, "whoever")]);
     assert_eq!(found("// an answer that is\n// none."), [(1, "that is none")]);
     assert_eq!(found("panic!(\"{name} is no item\")"), [(1, "is no")]);
+    assert_eq!(found("#[test]\n#[ignore]\nfn a_fault_is_no_panic() {"), [(3, "is no")]);
+    assert_eq!(found("#[tokio::test(start_paused)]\nasync fn it_tells() {"), [(2, "tells")]);
+    assert_eq!(found("async def test_whoever_asks(db):"), [(1, "whoever")]);
     for text in [
         "there is no key",
         "(\"there is no key\")",
         "it is no longer open",
         "if it is None:",
         "let is_told = 1;",
+        "#[test]\nfn there_is_no_key() {}\nfn is_told() {}",
+        "def is_told():",
     ] {
         assert!(found(text).is_empty(), "{text}");
     }
