@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_in_a_transaction_goes_to_the_node_of_the_transaction() {
+    fn a_read_in_a_transaction_is_sent_to_the_node_of_the_transaction() {
         let get = |transaction: Option<&str>| {
             let (collection, transaction) = ("orders".to_owned(), transaction.map(str::to_owned));
             of_message(
