@@ -87,7 +87,8 @@ impl Endpoint {
         } else {
             Kind::Other
         };
-        Endpoint { kind, scope: operations[0].scope, can_repeat: !any(|it| !it.can_repeat) }
+        let can_repeat = operations.iter().all(|it| it.can_repeat);
+        Endpoint { kind, scope: operations[0].scope, can_repeat }
     }
 
     /// Applies the entry of [`EXCEPTIONS`] for `name`, if there is one.
