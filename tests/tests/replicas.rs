@@ -554,7 +554,7 @@ fn a_node_that_lags_refuses_a_moment_of_which_it_may_lack_records() {
         counts.map(|count| count.map_err(|error| error.code()))
     };
     let moments = [LogBound::from(&second), second.seq.into(), second.timestamp.into()];
-    let reads_as_leader = || world.members[0].shard.reads_as_leader();
+    let reads_as_leader = || world.members[0].shard.epoch().reads_as_leader();
     for moment in moments {
         assert_eq!(counts(1, moment), [Err(Code::Unavailable); 7], "{moment}");
         let before = reads_as_leader();

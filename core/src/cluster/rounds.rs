@@ -172,7 +172,7 @@ where
     /// Returns the question for the epoch of `permit`. Fails if this node knows that the epoch has ended.
     fn ballot(&self, permit: Permit) -> Result<Ballot> {
         let ended = || not_leader("another node may lead now");
-        let term = self.shard.term_of(permit).ok_or_else(ended)?;
+        let term = self.shard.epoch().term_of(permit).ok_or_else(ended)?;
         let (own, members) = {
             let metrics = self.node.metrics();
             let metrics = metrics.borrow_watched();

@@ -9,7 +9,6 @@ use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use crate::shard::Shard;
 
 /// Value for "no epoch": this node evaluates no writes.
 const NONE: u64 = u64::MAX;
@@ -37,30 +36,30 @@ fields!(Epoch { id, next });
 
 /// The epoch in which this node evaluates writes, if any.
 #[derive(Debug, Default)]
-pub(super) struct OwnEpoch {
+pub struct OwnEpoch {
     id: AtomicU64,
     /// The Raft term of the entry that opened the epoch.
     term: AtomicU64,
     /// Whether the shard is a replica, so that other nodes may write too.
     is_shared: AtomicBool,
-    /// See [`Shard::reads_as_leader`].
+    /// See [`OwnEpoch::reads_as_leader`].
     reads_as_leader: AtomicU64,
 }
 
 impl OwnEpoch {
     /// Makes the shard a replica. From now on it needs an epoch that the replicas have agreed on.
-    pub fn share(&self) {
+    pub(super) fn share(&self) {
         self.is_shared.store(true, Ordering::Release);
         self.end();
     }
 
     /// Whether the shard is a replica.
-    pub fn is_shared(&self) -> bool {
+    pub(super) fn is_shared(&self) -> bool {
         self.is_shared.load(Ordering::Acquire)
     }
 
     /// Starts to evaluate writes in epoch `id`, which an entry of the Raft term `term` has opened.
-    pub fn begin(&self, id: u64, term: u64) {
+    pub(super) fn begin(&self, id: u64, term: u64) {
         // The term changes only while there is no epoch. `term_of` relies on this.
         self.end();
         self.term.store(term, Ordering::Release);
@@ -68,19 +67,19 @@ impl OwnEpoch {
     }
 
     /// Stops evaluating writes.
-    pub fn end(&self) {
+    pub(super) fn end(&self) {
         self.id.store(NONE, Ordering::Release);
     }
 
-    fn permit(&self) -> Result<Permit> {
+    pub(super) fn permit(&self) -> Result<Permit> {
         match self.id.load(Ordering::Acquire) {
             NONE => Err(not_leader()),
             id => Ok(Permit(id)),
         }
     }
 
-    /// Returns the Raft term of the epoch of `permit`, or `None` if this epoch has ended.
-    fn term_of(&self, permit: Permit) -> Option<u64> {
+    /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
+    pub fn term_of(&self, permit: Permit) -> Option<u64> {
         let is_open = || permit.0 != NONE && self.id.load(Ordering::Acquire) == permit.0;
         // The term belongs to this epoch if the epoch was open before and after the term was read.
         let term = is_open().then(|| self.term.load(Ordering::Acquire))?;
@@ -88,45 +87,22 @@ impl OwnEpoch {
     }
 
     /// Rejects a write that was evaluated in another epoch.
-    pub fn check(&self, permit: Permit) -> Result<()> {
+    pub(super) fn check(&self, permit: Permit) -> Result<()> {
         match self.permit()? == permit || bug!("permit_not_checked") {
             true => Ok(()),
             false => Err(not_leader()),
         }
     }
-}
-
-impl Shard {
-    /// Returns a permit to evaluate writes. Fails with `not_leader` if another node evaluates them.
-    pub fn permit(&self) -> Result<Permit> {
-        self.committer.epoch.permit()
-    }
-
-    /// Returns the Raft term in which this node became the leader that got `permit`. Returns `None` if the epoch of
-    /// `permit` has ended.
-    pub fn term_of(&self, permit: Permit) -> Option<u64> {
-        self.committer.epoch.term_of(permit)
-    }
-
-    /// Whether this node evaluates writes. Always true for a database that is not replicated.
-    pub fn leads(&self) -> bool {
-        self.permit().is_ok()
-    }
 
     /// Notes a read that is complete only if no other node leads.
     pub(crate) fn note_read_as_leader(&self) {
-        self.committer.epoch.reads_as_leader.fetch_add(1, Ordering::AcqRel);
+        self.reads_as_leader.fetch_add(1, Ordering::AcqRel);
     }
 
     /// The number of reads that were complete only if no other node led. A replaced leader may not know that it was
     /// replaced. So if the number changes during a call, the server asks the other nodes before it answers.
     pub fn reads_as_leader(&self) -> u64 {
-        self.committer.epoch.reads_as_leader.load(Ordering::Acquire)
-    }
-
-    /// Whether this shard is one of several replicas.
-    pub fn is_replica(&self) -> bool {
-        self.committer.epoch.is_shared()
+        self.reads_as_leader.load(Ordering::Acquire)
     }
 }
 

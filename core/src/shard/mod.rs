@@ -100,7 +100,7 @@ use crate::shard::committer::{Committer, Work};
 use crate::shard::context::Context;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::shard::epoch::Epoch;
+use crate::shard::epoch::{Epoch, OwnEpoch, Permit};
 use crate::shard::erase::Erasure;
 use crate::shard::expiry::Expiring;
 use crate::shard::heal::Heals;
@@ -206,6 +206,26 @@ impl Shard {
     /// Returns the newest published state for use within one call, without changing a shared reference count.
     pub fn current(&self) -> crate::host::sync::Guard<Arc<ShardState>> {
         self.state.load()
+    }
+
+    /// Returns a permit to evaluate writes. Fails with `not_leader` if another node evaluates them.
+    pub fn permit(&self) -> Result<Permit> {
+        self.committer.epoch.permit()
+    }
+
+    /// Whether this node evaluates writes. Always true for a database that is not replicated.
+    pub fn leads(&self) -> bool {
+        self.permit().is_ok()
+    }
+
+    /// Whether this shard is one of several replicas.
+    pub fn is_replica(&self) -> bool {
+        self.committer.epoch.is_shared()
+    }
+
+    /// Returns the epoch in which this node evaluates writes.
+    pub fn epoch(&self) -> &OwnEpoch {
+        &self.committer.epoch
     }
 
     /// Returns what background work needs that adds no entries.

@@ -127,10 +127,10 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
             own.extensions_mut().insert(Forwardable);
         }
         let shard = &cluster.database.shard;
-        let (permit, reads_before) = (shard.permit(), shard.reads_as_leader());
+        let (permit, reads_before) = (shard.permit(), shard.epoch().reads_as_leader());
         let response = answer(own).await;
         // The answer may be for a moment that only the leader knows completely.
-        if shard.reads_as_leader() != reads_before
+        if shard.epoch().reads_as_leader() != reads_before
             && let Err(error) = async { cluster.confirm(permit?).await }.await
         {
             return refuse(protocol, &error);

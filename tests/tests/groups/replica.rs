@@ -123,7 +123,8 @@ impl Lead for Member {
     fn confirm(&self, permit: Permit) -> Result<()> {
         let (world, shard) = self.parts()?;
         world.travel();
-        let has_led = self.parts().is_ok() && self.leads(&world) && shard.term_of(permit).is_some();
+        let has_led =
+            self.parts().is_ok() && self.leads(&world) && shard.epoch().term_of(permit).is_some();
         if has_led { Ok(()) } else { Err(not_leader()) }
     }
 

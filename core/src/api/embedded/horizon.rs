@@ -42,7 +42,7 @@ impl<'a> Horizon<'a> {
             return Ok(());
         }
         if self.leads {
-            self.shard.note_read_as_leader();
+            self.shard.epoch().note_read_as_leader();
             return Ok(());
         }
         let detail = format!(
