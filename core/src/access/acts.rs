@@ -349,7 +349,7 @@ impl<'a> Manager<'a> {
     /// Waits until no other change of access is running, so that nothing changes between reading and writing.
     fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
         database.check_writable()?;
-        Ok(Manager { database, turn: database.shard.begin_access_act()?.by(actor) })
+        Ok(Manager { database, turn: shard::acts::Act::begin_access(&database.shard)?.by(actor) })
     }
 
     fn now_us(&self) -> i64 {
@@ -362,7 +362,7 @@ impl<'a> Manager<'a> {
 
     fn store(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {
         let body = Document::from_serialize(value)?;
-        self.database.shard.record_system(&self.turn, &format!("{prefix}{name}"), &body)
+        self.turn.record_system(&format!("{prefix}{name}"), &body)
     }
 
     fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {

@@ -225,27 +225,27 @@ pub fn assign_number(
     known: &BTreeSet<NodeId>,
     new: &NewNode,
 ) -> Result<NodeId> {
-    let act = database.shard.begin_act()?;
+    let act = Act::begin(&database.shard)?;
     let mut given: Vec<NodeId> = assigned(database)?.iter().map(|it| it.number).collect();
     if bug!("reuse_node_number") {
         given.retain(|number| known.contains(number));
     }
     let number = given.iter().chain(known).max().map_or(1, |last| last + 1);
-    record(database, &act, number, new)?;
+    record(&act, number, new)?;
     Ok(number)
 }
 
 /// Records the number of a member that is about to be removed, so that it is never assigned again. The first nodes of a
 /// cluster have no record yet, because they did not join.
 pub(super) fn keep_number(database: &Database, number: NodeId, member: Member) -> Result<()> {
-    let act = database.shard.begin_act()?;
+    let act = Act::begin(&database.shard)?;
     match assigned(database)?.iter().any(|assigned| assigned.number == number) {
         true => Ok(()),
-        false => record(database, &act, number, &NewNode { member, ..NewNode::default() }),
+        false => record(&act, number, &NewNode { member, ..NewNode::default() }),
     }
 }
 
-fn record(database: &Database, act: &Act<'_>, number: NodeId, node: &NewNode) -> Result<()> {
+fn record(act: &Act<'_>, number: NodeId, node: &NewNode) -> Result<()> {
     let mut object = Object::new();
     object.insert("role", Value::String(node.role.as_str().to_owned()));
     object.insert("peer_address", Value::String(node.member.peer_address().to_owned()));
@@ -254,7 +254,7 @@ fn record(database: &Database, act: &Act<'_>, number: NodeId, node: &NewNode) ->
         object.insert("folder", Value::String(folder.clone()));
     }
     let body = Document::from_value(&object)?;
-    database.shard.record_system(act, &format!("{RECORD_PREFIX}{number}"), &body)
+    act.record_system(&format!("{RECORD_PREFIX}{number}"), &body)
 }
 
 /// Returns the role of each of the `members` of group 0. A node without a record has founded the cluster. So has a voter with the

@@ -10,6 +10,7 @@ use crate::database::Database;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, LeafKind};
+use crate::shard::acts::Act;
 use crate::shard::entry::Actor;
 use crate::shard::retention::Retention;
 use crate::shard::state::View;
@@ -38,7 +39,7 @@ impl Database {
         self.check_writable()?;
         let settings = options.settings()?;
         let schema = options.schema.as_ref().map(|source| self.first_schema(source)).transpose()?;
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         if let Ok(view) = self.shard.snapshot().by_name(name) {
             return existing(view, options, &settings);
         }
@@ -68,7 +69,7 @@ impl Database {
             holds: Vec::new(),
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Genesis, &genesis)))?;
+        act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
         self.shard.snapshot().by_name(name).cloned()
     }
 
@@ -87,7 +88,7 @@ impl Database {
     ) -> Result<Descriptor> {
         self.check_writable()?;
         refuse_system(name, "configured")?;
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let _gate = view.core.gate.write();
         self.shard.refuse_prepared(view.core.id, name)?;
@@ -101,7 +102,7 @@ impl Database {
             return Ok(descriptor);
         }
         let body = Document::from_value(&descriptor.rules())?;
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))?;
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(descriptor)
     }
 
@@ -111,7 +112,7 @@ impl Database {
     pub fn drop_collection(&self, name: &str, purge: bool, actor: &Actor) -> Result<Tombstone> {
         self.check_writable()?;
         refuse_system(name, "dropped")?;
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let _gate = view.core.gate.write();
         self.shard.refuse_prepared(view.core.id, name)?;
@@ -129,7 +130,7 @@ impl Database {
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.status = if purge { Status::Purged } else { Status::Dropped };
         descriptor.tombstone = Some(tombstone.clone());
-        self.shard.record_act(&act, &descriptor, None)?;
+        act.record(&descriptor, None)?;
         if !purge {
             return Ok(tombstone);
         }

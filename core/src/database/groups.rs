@@ -18,6 +18,7 @@ use crate::database::{Database, Keyring, Options};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
+use crate::shard::acts::Act;
 use crate::shard::restart::{PartOf, RestartPoint};
 
 /// The folder with the folders of the other groups.
@@ -180,7 +181,7 @@ impl Database {
             return Err(Error::new(Code::Unsupported, detail));
         }
         // No other group is created meanwhile, and no collection.
-        let act = self.shard.begin_act()?;
+        let act = Act::begin(&self.shard)?;
         let exists = self.groups.open.lock().contains_key(&number);
         if !exists {
             // The group exists as soon as the restart point names it. After a crash before that, the next attempt uses the

@@ -9,6 +9,7 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{HOLD_KEYS_MAX, HOLDS_MAX};
 use crate::proof::LeafKind;
+use crate::shard::acts::Act;
 use crate::shard::entry::Actor;
 use crate::shard::retention::{Due, Retention};
 use crate::shard::state::View;
@@ -73,7 +74,7 @@ impl Database {
     ) -> Result<()> {
         self.check_writable()?;
         refuse_system(name, "changed")?;
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         // No erasure is decided at the same time.
         let _gate = view.core.gate.write();
@@ -82,7 +83,7 @@ impl Database {
         let now_us = self.shard.env.times.now_us();
         change(self.shard.snapshot().by_name(name)?, &mut descriptor, now_us)?;
         let body = Document::from_value(&descriptor.rules())?;
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))
     }
 
     /// Returns what the retention rules of a collection will erase within the next `days` days.

@@ -95,7 +95,7 @@ impl Keyring {
         if pairs.is_empty() {
             let secrets = made(host, &shard.env.dir, &name, 1, source)?;
             let pair = KeyPair::of(1, &secrets, host.clock.wall_us());
-            record(shard, &shard.begin_act()?, &pair)?;
+            record(&Act::begin(shard)?, &pair)?;
             pairs.push(pair);
         }
         let mut keyring = Keyring { name, pairs, secrets: Vec::new(), clock: host.clock.clone() };
@@ -179,7 +179,7 @@ impl Keyring {
         let statement = pair.rotation_text();
         pair.rotation =
             Some(sign_statement(&statement, &[&*old_secrets.log, &*secrets.log])?.to_string());
-        record(shard, act, &pair)?;
+        record(act, &pair)?;
         let mut pairs = self.pairs.clone();
         pairs.push(pair);
         let mut all = self.secrets.clone();
@@ -189,13 +189,7 @@ impl Keyring {
 
     /// Revokes an older pair. `sizes` lists, by origin, the last size of each log for which its
     /// signatures stay valid. The newest pair cannot be revoked; it must be rotated first.
-    pub fn revoke(
-        &self,
-        shard: &Shard,
-        act: &Act<'_>,
-        id: u32,
-        sizes: &[(String, u64)],
-    ) -> Result<Keyring> {
+    pub fn revoke(&self, act: &Act<'_>, id: u32, sizes: &[(String, u64)]) -> Result<Keyring> {
         let at = self.pairs.iter().position(|pair| pair.log.id() == id);
         let Some(at) = at else {
             return Err(Error::new(Code::NotFound, format!("no signing key has the id {id:08x}")));
@@ -222,7 +216,7 @@ impl Keyring {
                 lines,
                 VERIFIER_KEYS_MAX,
             )?;
-            record(shard, act, &pairs[at])?;
+            record(act, &pairs[at])?;
         }
         let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[at].number);
         let secrets = secrets.cloned().collect();
@@ -267,6 +261,6 @@ fn full_name(name: &str, shard: &Shard) -> String {
 }
 
 /// Records a new pair, or the revocation of an existing one.
-fn record(shard: &Shard, act: &Act<'_>, pair: &KeyPair) -> Result<()> {
-    shard.record_system(act, &record_key(pair.number), &pair.to_document()?)
+fn record(act: &Act<'_>, pair: &KeyPair) -> Result<()> {
+    act.record_system(&record_key(pair.number), &pair.to_document()?)
 }

@@ -16,6 +16,7 @@ use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
+use crate::shard::acts::Act;
 use crate::shard::entry::Actor;
 use crate::shard::state::View;
 
@@ -87,7 +88,7 @@ impl Database {
             check(&view, 0, &changes)?;
             seen_seq = view.end_seq;
         }
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let old = view.descriptor.schema.as_ref();
         if let Some(old) = old.filter(|old| is_known(old)) {
@@ -112,7 +113,7 @@ impl Database {
         let body = Document::from_value(&schema.to_object())?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.schema = Some(schema);
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))?;
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(version)
     }
 
@@ -148,7 +149,7 @@ impl Database {
         options: &IndexOptions,
         actor: &Actor,
     ) -> Result<CollectionId> {
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let wanted: Vec<String> = fields.iter().map(|field| (*field).to_owned()).collect();
         if let Some(there) = view.descriptor.index(index_name) {
@@ -188,7 +189,7 @@ impl Database {
         };
         let body = Document::from_value(&index.to_object())?;
         descriptor.indexes.push(index);
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))?;
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(view.core.id)
     }
 
@@ -227,7 +228,7 @@ impl Database {
     pub fn drop_index(&self, name: &str, index_name: &str, actor: &Actor) -> Result<()> {
         self.check_writable()?;
         let (id, number) = {
-            let act = self.shard.begin_act()?.by(actor);
+            let act = Act::begin(&self.shard)?.by(actor);
             let view = self.shard.snapshot().by_name(name)?.clone();
             let index = view.descriptor.index(index_name);
             let number = index.ok_or_else(|| no_index(name, index_name))?.id;
@@ -235,7 +236,7 @@ impl Database {
             self.shard.refuse_prepared(view.core.id, name)?;
             let mut descriptor = Descriptor::clone(&view.descriptor);
             descriptor.indexes.retain(|index| index.id != number);
-            self.shard.record_act(&act, &descriptor, None)?;
+            act.record(&descriptor, None)?;
             (view.core.id, number)
         };
         self.shard.tables.forget_index(&self.shard, id, number)

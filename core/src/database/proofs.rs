@@ -16,6 +16,7 @@ use crate::proof::{
     self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, Note,
     Opening, Receipt, TlogProof, VerifierKey,
 };
+use crate::shard::acts::Act;
 use crate::shard::environment::Durability;
 use crate::shard::signing::{CheckpointSigner, SignedNote};
 use crate::shard::state::View;
@@ -107,7 +108,7 @@ impl Database {
             return Err(Error::new(Code::Unsupported, detail));
         }
         self.check_has_keys()?;
-        let act = self.shard.begin_act()?;
+        let act = Act::begin(&self.shard)?;
         let keyring = self.own_keyring()?;
         let next = self.adopt(keyring.rotate(&self.shard, &act, source, overlap)?);
         let newest = next.pairs().last().expect("a pair was added");
@@ -119,7 +120,7 @@ impl Database {
     pub fn revoke_key(&self, id: u32) -> Result<()> {
         self.check_writable()?;
         self.check_has_keys()?;
-        let act = self.shard.begin_act()?;
+        let act = Act::begin(&self.shard)?;
         let keyring = self.own_keyring()?;
         let mut sizes: Vec<(String, u64)> = Vec::new();
         for shard in self.shards() {
@@ -129,7 +130,7 @@ impl Database {
             }
         }
         sizes.sort();
-        self.adopt(keyring.revoke(&self.shard, &act, id, &sizes)?);
+        self.adopt(keyring.revoke(&act, id, &sizes)?);
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use super::calls::{At, BRIEF, Call, messages};
 use super::hub::{Hub, LEADER_WITHIN};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::shard::acts::Act;
 use crate::shard::directory::{Directory, Listing, Place};
 
 /// How often a call follows a collection, or begins again because one has moved.
@@ -168,7 +169,7 @@ impl Hub {
         before: Option<&Place>,
         next: Place,
     ) -> Result<bool> {
-        let act = self.root.shard.begin_act()?;
+        let act = Act::begin(&self.root.shard)?;
         if self.directory().places.get(name) != before {
             return Ok(false);
         }

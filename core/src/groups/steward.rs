@@ -8,6 +8,7 @@ use super::hub::Hub;
 use super::plan::Step;
 use super::survey::{HandOver, Survey};
 use crate::error::{Code, Error, Result};
+use crate::shard::acts::Act;
 use crate::shard::directory::{Group, Listing, Wishes, node_of};
 
 /// Only one group of at least this size gets new replicas at a time, so that copies do not use all of the network.
@@ -83,7 +84,7 @@ impl Hub {
         if before == Some(&next) {
             return Ok(());
         }
-        let act = self.root.shard.begin_act()?;
+        let act = Act::begin(&self.root.shard)?;
         let directory = self.directory();
         let is_used = before.is_none() && number <= directory.last_number;
         if is_used || directory.groups.get(&number).map(|group| &**group) != before {
@@ -107,7 +108,7 @@ impl Hub {
         if changed().is_none() {
             return Ok(());
         }
-        let act = self.root.shard.begin_act()?;
+        let act = Act::begin(&self.root.shard)?;
         changed()
             .map_or(Ok(()), |next| self.root.shard.record_listing(&act, &Listing::Wishes(next)))
     }

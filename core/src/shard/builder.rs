@@ -21,6 +21,7 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
+use crate::shard::acts::Act;
 use crate::shard::core::Core;
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::flusher::{open_tables, write_index_memtable};
@@ -437,7 +438,7 @@ fn doubles(
 }
 
 fn set_index_state(shard: &Shard, id: CollectionId, number: u32, to: IndexState) -> Result<()> {
-    let act = shard.begin_act()?;
+    let act = Act::begin(shard)?;
     let state = shard.snapshot();
     let Some(view) = state.live(id) else { return Ok(()) };
     let mut descriptor = Descriptor::clone(&view.descriptor);
@@ -450,7 +451,7 @@ fn set_index_state(shard: &Shard, id: CollectionId, number: u32, to: IndexState)
         return Ok(());
     }
     index.state = to;
-    shard.record_act(&act, &descriptor, None)
+    act.record(&descriptor, None)
 }
 
 /// Syncs the log if writes are not synced anyway. A manifest must not depend on a logged operation that a power

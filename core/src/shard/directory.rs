@@ -312,7 +312,7 @@ impl Shard {
     /// Logs a record of the directory.
     pub fn record_listing(&self, act: &Act<'_>, listing: &Listing) -> Result<()> {
         let (key, body) = listing.encode()?;
-        self.record_system(act, &key, &body)
+        act.record_system(&key, &body)
     }
 
     /// Records that all collections are in group 0, and that there is no other one. This is the state after a restore.

@@ -13,7 +13,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::acts::Act;
+use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::retention::{Retention, days_us};
@@ -209,7 +209,7 @@ impl Shard {
         let erasure = Erasure { positions, records, keys, reason };
         let mut batch = BatchBuilder::new(act.permit, None);
         batch.part(id);
-        self.add_own_leaf(&mut batch, LeafKind::Erasure, &erasure.to_document()?);
+        add_own_leaf(&self.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
         self.commit(Work::Write(batch.finish()))?;
         Ok(next_seq)
     }

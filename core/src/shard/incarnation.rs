@@ -14,7 +14,7 @@ use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::acts::Act;
+use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::restart::{Copied, RestartPoint};
@@ -61,7 +61,7 @@ impl Shard {
     pub fn cut_everywhere(&self) -> Result<Cut> {
         // While this operation is in progress, no collection can be created. So each has its first leaf or does not
         // exist.
-        let act = self.begin_act()?;
+        let act = Act::begin(self)?;
         let state = self.snapshot();
         let mut ids: Vec<CollectionId> = state.collections.keys().copied().collect();
         ids.sort();
@@ -108,7 +108,7 @@ impl Shard {
     }
 
     fn record_all_incarnations(&self, incarnation: u64) -> Result<()> {
-        let act = self.begin_act()?;
+        let act = Act::begin(self)?;
         let RestartPoint { lost_erasures: lost, described, .. } = self.restart_point();
         let state = self.snapshot();
         let mut due: Vec<&View> = state
@@ -127,7 +127,7 @@ impl Shard {
         // The live collections of other groups were recorded with their new incarnation.
         let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
         for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
-            self.record_act(&act, &view.descriptor, None)?;
+            act.record(&view.descriptor, None)?;
         }
         let is_lost = |view: &&View| {
             view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id)
@@ -149,7 +149,7 @@ impl Shard {
                 let root = proof::root_at(&view.core.ledger.tiles(), size)?;
                 descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
             }
-            self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+            act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
         }
         self.commit(Work::Write(batch.finish())).map(drop)
     }
@@ -170,7 +170,7 @@ impl Shard {
         for view in views {
             let mut descriptor = Descriptor::clone(&view.descriptor);
             descriptor.predecessors = incarnation - 1;
-            self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+            act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
         }
         for view in views.iter().filter(|view| view.core.id != system) {
             batch.part(view.core.id);
@@ -212,7 +212,7 @@ impl Shard {
         if records > 0 {
             let reason = "erased before the restore of an earlier state".to_owned();
             let erasure = Erasure { positions: lost, records, keys, reason };
-            self.add_own_leaf(batch, LeafKind::Erasure, &erasure.to_document()?);
+            add_own_leaf(&self.env, batch, LeafKind::Erasure, &erasure.to_document()?);
         }
         Ok(())
     }
@@ -232,7 +232,7 @@ impl Shard {
         object.insert("size", Value::Int(view.end_seq as i64));
         object.insert("root", Value::Binary(root.to_vec()));
         object.insert("restored_at", Value::Timestamp(Timestamp::from_micros(now_us)));
-        self.add_own_leaf(batch, LeafKind::Incarnation, &Document::from_value(&object)?);
+        add_own_leaf(&self.env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);
         Ok(())
     }
 }

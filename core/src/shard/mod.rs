@@ -330,4 +330,11 @@ impl Shard {
         }
         self.rotate_group(&mut lane, &[id])
     }
+
+    /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that are still
+    /// running change nothing. Must be called before another process can open the folder.
+    pub fn end_writes(&self) {
+        drop(self.committer.lane().take_log());
+        drop((acts::wait_for(&self.admin), acts::wait_for(&self.access_admin)));
+    }
 }

@@ -276,7 +276,7 @@ impl Shard {
 
     /// Begins a step, unless a later one was taken.
     fn begin_step(&self, order: Order) -> Result<Act<'_>> {
-        let act = self.begin_act()?;
+        let act = Act::begin(self)?;
         let is_late = self.stamp_of(order.id)?.is_some_and(|stamp| stamp > order.stamp);
         if is_late && !bug!("stale_place_accepted") { Err(outdated(order.id)) } else { Ok(act) }
     }
@@ -300,10 +300,10 @@ impl Shard {
         batch.part(self.env.database_id);
         if let Some((descriptor, status)) = changed {
             let descriptor = Descriptor { status, ..descriptor.clone() };
-            self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+            act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
         }
         let record = Object::from_iter([("stamp", Value::Int(order.stamp as i64))]);
-        self.add_system_record(&mut batch, &stamp_key(order.id), &Document::from_value(&record)?)?;
+        act.add_system_record(&mut batch, &stamp_key(order.id), &Document::from_value(&record)?)?;
         self.commit(Work::Write(batch.finish())).map(drop)
     }
 }

@@ -93,7 +93,7 @@ impl Purges {
             return Ok(self.is_awaited(shard).then_some(next_us));
         }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.
-        let Some(act) = shard.try_begin_act()? else { return Ok(Some(now_us + LOOK_AGAIN_US)) };
+        let Some(act) = Act::try_begin(shard)? else { return Ok(Some(now_us + LOOK_AGAIN_US)) };
         self.next_us.store(now_us + LOOK_US, Ordering::Release);
         if !shard.expiring.is_in_round() {
             self.purge_older(shard, RETENTION, &act)?;
@@ -123,7 +123,7 @@ impl Purges {
         if !self.is_awaited(shard) {
             return Ok(0);
         }
-        let act = shard.begin_act()?;
+        let act = Act::begin(shard)?;
         while shard.erase_some_expired(&act)? {}
         self.purge_older(shard, retention, &act)
     }
@@ -137,7 +137,7 @@ impl Purges {
             if view.descriptor.status == Status::Dropped && due_us <= now_us {
                 let mut descriptor = Descriptor::clone(&view.descriptor);
                 descriptor.status = Status::Purged;
-                shard.record_act(act, &descriptor, None)?;
+                act.record(&descriptor, None)?;
                 accept_damage(self.purge(shard, *id))?;
                 count += 1;
             }

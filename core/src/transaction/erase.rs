@@ -12,6 +12,7 @@ use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
+use crate::shard::acts::add_own_leaf;
 use crate::shard::committer::Work;
 use crate::shard::core::Core;
 use crate::shard::entry::BatchBuilder;
@@ -109,7 +110,7 @@ pub fn erase(
     core.check_end()?;
     let mut batch = BatchBuilder::new(permit, None).by(caller.actor);
     batch.part(core.id);
-    shard.add_own_leaf(&mut batch, LeafKind::Erasure, &erasure.to_document()?);
+    add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     let committed = shard.commit(Work::Write(batch.finish().named(caller.request)))?;
     drop((gate, owner));
     let (seq, records) = (committed.first_seqs.first().copied(), erasure.records);

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use blockdb::cluster::{Member, Membership, founding};
 use blockdb::disk::simulated::SimDisk;
 use blockdb::host::simulated::SimClock;
+use blockdb::shard::acts::Act;
 use blockdb::shard::directory::{Group, Listing};
 use blockdb::{CollectionOptions, Result, doc};
 use blockdb_tests::simulation::FOLDER;
@@ -71,7 +72,7 @@ fn list_groups(world: &World) -> Result<()> {
     for &number in &GROUPS[1..] {
         let replicas = nodes_of(number).to_vec();
         let group = Group { wanted: 2, replicas, is_founded: true, ..Group::default() };
-        root.shard().record_listing(&root.shard().begin_act()?, &Listing::Group(number, group))?;
+        root.shard().record_listing(&Act::begin(root.shard())?, &Listing::Group(number, group))?;
     }
     Ok(())
 }

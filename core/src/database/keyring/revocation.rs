@@ -89,10 +89,10 @@ mod tests {
         let id = keyring.pairs()[0].log.id();
         let size = |n: u64| (format!("{}/{n:0>100}", keyring.name()), n);
         let sizes: Vec<(String, u64)> = (0..8000).map(size).collect();
-        let act = || shard.begin_act().unwrap();
-        let revoked = keyring.revoke(shard, &act(), id, &sizes).unwrap();
+        let act = || crate::shard::acts::Act::begin(shard).unwrap();
+        let revoked = keyring.revoke(&act(), id, &sizes).unwrap();
         // A second revocation changes nothing.
-        revoked.revoke(shard, &act(), id, &[size(9000)]).unwrap();
+        revoked.revoke(&act(), id, &[size(9000)]).unwrap();
 
         let pairs = Keyring::recorded(shard).unwrap();
         assert_eq!(pairs[0].more_revocations.len(), 2);

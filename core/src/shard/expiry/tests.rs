@@ -28,7 +28,7 @@ fn expired_records_are_erased_in_steps_and_held_ones_stay() {
     clock.advance_us(2 * DAY_US);
     logs.insert(("new", doc! {})).unwrap();
     let shard = &db.database().shard;
-    let act = shard.begin_act().unwrap();
+    let act = super::Act::begin(shard).unwrap();
     let mut steps = 0;
     while shard.erase_some_expired(&act).unwrap() {
         steps += 1;

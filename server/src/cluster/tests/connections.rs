@@ -6,6 +6,7 @@ use std::time::Duration;
 use blockdb::cluster::peer::Peer;
 use blockdb::cluster::{TypeConfig, Vote};
 use blockdb::doc;
+use blockdb::shard::acts::Act;
 use openraft::RaftNetworkV2;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
@@ -36,7 +37,7 @@ fn many_requests_of_other_nodes_leave_threads_for_the_log() {
     let shard = &cluster.database.shard;
     // No event can be stored before this operation ends, because the first one creates the audit log.
     let act = loop {
-        match shard.begin_act() {
+        match Act::begin(shard) {
             Ok(act) => break act,
             Err(_) => std::thread::sleep(Duration::from_millis(10)),
         }
