@@ -20,6 +20,7 @@ use crate::log::{self, FrameKind, LogOptions, LogWriter, Recovered};
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::committer::Work;
+use crate::shard::directory;
 use crate::shard::entry::{self, BatchBuilder, NewRecord};
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::erase::orders_erasure;
@@ -133,7 +134,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         }
     }
     shard.register(descriptors.into_values().collect())?;
-    shard.register_directory()?;
+    directory::register(&shard)?;
     if options.member {
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });

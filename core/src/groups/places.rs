@@ -174,7 +174,7 @@ impl Hub {
             return Ok(false);
         }
         let next = Place { stamp: before.map_or(1, |before| before.stamp + 1), ..next };
-        self.root.shard.record_listing(&act, &Listing::Place(name.to_owned(), next)).map(|()| true)
+        Listing::Place(name.to_owned(), next).record(&act).map(|()| true)
     }
 }
 

@@ -93,7 +93,7 @@ impl Hub {
                 format!("group {number} was changed meanwhile; try again"),
             ));
         }
-        self.root.shard.record_listing(&act, &Listing::Group(number, next))
+        Listing::Group(number, next).record(&act)
     }
 
     /// Changes the wishes of operators. This node must lead group 0.
@@ -109,8 +109,7 @@ impl Hub {
             return Ok(());
         }
         let act = Act::begin(&self.root.shard)?;
-        changed()
-            .map_or(Ok(()), |next| self.root.shard.record_listing(&act, &Listing::Wishes(next)))
+        changed().map_or(Ok(()), |next| Listing::Wishes(next).record(&act))
     }
 }
 

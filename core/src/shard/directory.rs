@@ -204,6 +204,12 @@ impl Listing {
             Error::new(Code::Unsupported, detail).note("a newer version may have written it")
         })
     }
+
+    /// Logs this record as a part of the operation `act`.
+    pub fn record(&self, act: &Act<'_>) -> Result<()> {
+        let (key, body) = self.encode()?;
+        act.record_system(&key, &body)
+    }
 }
 
 /// The directory as of one log entry.
@@ -291,48 +297,39 @@ impl ShardState {
     }
 }
 
-impl Shard {
-    /// Reads the directory from the system collection while the database is opened.
-    pub fn register_directory(&self) -> Result<()> {
-        let mut lane = self.committer.lane();
-        let mut state = ShardState::clone(&lane.state);
-        let system = lane.state.collections[&state.system].clone();
-        for leaf in system.scan(&KeyRange::prefix(PREFIX.as_bytes())) {
-            let leaf = leaf?;
-            if let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) {
-                state.apply_listing(leaf.seq, &key, &Document::from_canonical(body)?)?;
-            }
+/// Reads the directory from the system collection while the database is opened.
+pub fn register(shard: &Shard) -> Result<()> {
+    let mut lane = shard.committer.lane();
+    let mut state = ShardState::clone(&lane.state);
+    let system = lane.state.collections[&state.system].clone();
+    for leaf in system.scan(&KeyRange::prefix(PREFIX.as_bytes())) {
+        let leaf = leaf?;
+        if let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) {
+            state.apply_listing(leaf.seq, &key, &Document::from_canonical(body)?)?;
         }
-        if state.directory.is_some() {
-            self.publish(&mut lane, state);
-        }
-        Ok(())
     }
+    if state.directory.is_some() {
+        shard.publish(&mut lane, state);
+    }
+    Ok(())
+}
 
-    /// Logs a record of the directory.
-    pub fn record_listing(&self, act: &Act<'_>, listing: &Listing) -> Result<()> {
-        let (key, body) = listing.encode()?;
-        act.record_system(&key, &body)
-    }
-
-    /// Records that all collections are in group 0, and that there is no other one. This is the state after a restore.
-    pub(super) fn retire_groups(&self, act: &Act<'_>) -> Result<()> {
-        let state = self.snapshot();
-        let Some(directory) = state.groups() else { return Ok(()) };
-        for (name, place) in &directory.places {
-            if place.group != 0 || place.moving.is_some() {
-                let place =
-                    Place { group: 0, moving: None, stamp: place.stamp + 1, ..place.clone() };
-                self.record_listing(act, &Listing::Place(name.clone(), place))?;
-            }
+/// Records that all collections are in group 0, and that there is no other one. This is the state after a restore.
+pub(super) fn retire_groups(act: &Act<'_>) -> Result<()> {
+    let state = act.shard.snapshot();
+    let Some(directory) = state.groups() else { return Ok(()) };
+    for (name, place) in &directory.places {
+        if place.group != 0 || place.moving.is_some() {
+            let place = Place { group: 0, moving: None, stamp: place.stamp + 1, ..place.clone() };
+            Listing::Place(name.clone(), place).record(act)?;
         }
-        self.record_listing(act, &Listing::Wishes(Wishes::default()))?;
-        // The groups come last, so that the next opening continues after a crash.
-        directory.groups.keys().try_for_each(|number| {
-            let retired = Group { is_retired: true, ..Group::default() };
-            self.record_listing(act, &Listing::Group(*number, retired))
-        })
     }
+    Listing::Wishes(Wishes::default()).record(act)?;
+    // The groups come last, so that the next opening continues after a crash.
+    directory.groups.keys().try_for_each(|number| {
+        let retired = Group { is_retired: true, ..Group::default() };
+        Listing::Group(*number, retired).record(act)
+    })
 }
 
 /// Stores the id of a collection in the same form as its descriptor does.

@@ -16,6 +16,7 @@ use crate::proof::{self, Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
+use crate::shard::directory::retire_groups;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::restart::{Copied, RestartPoint};
 use crate::shard::state::{ShardState, View};
@@ -123,7 +124,7 @@ impl Shard {
             self.record_incarnations(&act, views, incarnation, &lost)?;
         }
         // Only now, because the first new leaf of a log has to be its incarnation.
-        self.retire_groups(&act)?;
+        retire_groups(&act)?;
         // The live collections of other groups were recorded with their new incarnation.
         let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
         for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {

@@ -72,7 +72,7 @@ fn list_groups(world: &World) -> Result<()> {
     for &number in &GROUPS[1..] {
         let replicas = nodes_of(number).to_vec();
         let group = Group { wanted: 2, replicas, is_founded: true, ..Group::default() };
-        root.shard().record_listing(&Act::begin(root.shard())?, &Listing::Group(number, group))?;
+        Listing::Group(number, group).record(&Act::begin(root.shard())?)?;
     }
     Ok(())
 }
