@@ -76,8 +76,8 @@ impl Database {
             encryption.inherit_keys(&env.dir, dir)?;
         }
         let cut = match self.other_leader() {
-            None => self.shard.cut_everywhere()?,
-            Some(leader) => self.shard.cut_at(leader.end_blocks()?)?,
+            None => Cut::everywhere(&self.shard)?,
+            Some(leader) => Cut::at(&self.shard, leader.end_blocks()?)?,
         };
         if cut.state.groups().is_some() {
             return Err(Error::new(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::Result;
+use crate::shard::incarnation::Cut;
 
 pub use crate::shard::incarnation::CommonEnd;
 
@@ -32,7 +33,7 @@ impl Database {
 
     /// Seals the current blocks of all collections at one log entry. Only the leader can do this.
     pub fn end_blocks(&self) -> Result<CommonEnd> {
-        let cut = self.shard.cut_everywhere()?;
+        let cut = Cut::everywhere(&self.shard)?;
         let applied = self.shard.snapshot().applied;
         Ok(CommonEnd { applied, time_us: cut.time_us, ends: cut.ends })
     }

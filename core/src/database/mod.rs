@@ -63,6 +63,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::shard::Shard;
 use crate::shard::environment::Durability;
+use crate::shard::incarnation::begin_incarnation;
 use crate::transaction::LockManager;
 
 pub use background::Workers;
@@ -233,7 +234,7 @@ impl Database {
 
     /// Starts normal operation after the log has been replayed.
     fn begin_work(&self, options: &Options) -> Result<()> {
-        self.shard.begin_incarnation()?;
+        begin_incarnation(&self.shard)?;
         self.shard.rendering.render_at_opening(self.shard.context())?;
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);

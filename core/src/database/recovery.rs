@@ -128,7 +128,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             let position = restart.collections.get(&descriptor.id);
             descriptor.cut_indexes(position.map_or(0, |position| position.end_seq));
             if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
-                // It was purged after the restored state. `Shard::begin_incarnation` logs this.
+                // It was purged after the restored state. `begin_incarnation` logs this.
                 descriptor.status = Status::Purged;
             }
         }

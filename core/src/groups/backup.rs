@@ -18,6 +18,7 @@ use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::proof::LeafKind;
+use crate::shard::incarnation::Cut;
 use crate::shard::two_phase::TxnId;
 
 /// How many cuts one backup takes at most.
@@ -35,7 +36,7 @@ impl Call for EndBlocks {
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let shard = at.shard();
-        let cut = at.take_held(self.cut, || shard.cut_everywhere())?;
+        let cut = at.take_held(self.cut, || Cut::everywhere(shard))?;
         let mut originals = Vec::new();
         for (id, end_seq) in cut.ends {
             let view = &cut.state.collections[&id];

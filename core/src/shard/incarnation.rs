@@ -18,6 +18,7 @@ use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::directory::retire_groups;
 use crate::shard::entry::BatchBuilder;
+use crate::shard::environment::Environment;
 use crate::shard::restart::{Copied, RestartPoint};
 use crate::shard::state::{ShardState, View};
 
@@ -56,184 +57,176 @@ fn replaced_records(view: &View, erased: &Positions) -> Result<HashSet<u64>> {
     Ok(replaced)
 }
 
-impl Shard {
+impl Cut {
     /// Ends the blocks of all collections with one entry, and waits until they are in the ledgers. Writers are not
     /// blocked.
-    pub fn cut_everywhere(&self) -> Result<Cut> {
+    pub fn everywhere(shard: &Shard) -> Result<Cut> {
         // While this operation is in progress, no collection can be created. So each has its first leaf or does not
         // exist.
-        let act = Act::begin(self)?;
-        let state = self.snapshot();
+        let act = Act::begin(shard)?;
+        let state = shard.snapshot();
         let mut ids: Vec<CollectionId> = state.collections.keys().copied().collect();
         ids.sort();
-        let sealed = self.commit(Work::Seal(ids.clone()))?;
+        let sealed = shard.commit(Work::Seal(ids.clone()))?;
         drop(act);
-        self.write_blocks()?;
+        shard.write_blocks()?;
         let ends = ids.into_iter().zip(sealed.first_seqs).collect();
         Ok(Cut { state, ends, time_us: sealed.time_us })
     }
 
     /// Returns the state at `end`, which another node has logged. Waits until this node has all blocks up to it.
-    pub fn cut_at(&self, end: CommonEnd) -> Result<Cut> {
-        let has_applied = || Ok((self.snapshot().applied >= end.applied).then_some(()));
+    pub fn at(shard: &Shard, end: CommonEnd) -> Result<Cut> {
+        let has_applied = || Ok((shard.snapshot().applied >= end.applied).then_some(()));
         let no_work =
             || Err(Error::new(Code::Unavailable, "no thread applies the entries of other nodes"));
-        self.env.wait_for_workers("the entries of another node", has_applied, no_work)?;
-        self.write_blocks()?;
-        Ok(Cut { state: self.snapshot(), ends: end.ends, time_us: end.time_us })
+        shard.env.wait_for_workers("the entries of another node", has_applied, no_work)?;
+        shard.write_blocks()?;
+        Ok(Cut { state: shard.snapshot(), ends: end.ends, time_us: end.time_us })
     }
+}
 
-    /// Starts the new incarnation of all logs in a restored database, if this is still to be done. If a crash
-    /// interrupts it, the next opening completes it.
-    pub fn begin_incarnation(&self) -> Result<()> {
-        let copied = self.sealer.lock().copied;
-        match copied {
-            Some(Copied::Whole { incarnation }) => self.record_all_incarnations(incarnation)?,
-            Some(Copied::Replica) => {}
-            _ => return Ok(()),
-        }
-        self.make_restart_point()?;
-        let mut restart = self.sealer.lock();
-        let mut next = restart.clone();
-        next.copied = None;
-        next.lost_erasures.clear();
-        next.described.clear();
-        next.store(
-            &*self.env.host.vfs,
-            &self.env.dir,
-            self.env.database_id,
-            self.env.shard_number,
-        )?;
-        *restart = next;
-        Ok(())
+/// Starts the new incarnation of all logs in a restored database, if this is still to be done. If a crash
+/// interrupts it, the next opening completes it.
+pub fn begin_incarnation(shard: &Shard) -> Result<()> {
+    let copied = shard.sealer.lock().copied;
+    match copied {
+        Some(Copied::Whole { incarnation }) => record_all_incarnations(shard, incarnation)?,
+        Some(Copied::Replica) => {}
+        _ => return Ok(()),
     }
+    shard.make_restart_point()?;
+    let mut restart = shard.sealer.lock();
+    let mut next = restart.clone();
+    next.copied = None;
+    next.lost_erasures.clear();
+    next.described.clear();
+    let env = &shard.env;
+    next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+    *restart = next;
+    Ok(())
+}
 
-    fn record_all_incarnations(&self, incarnation: u64) -> Result<()> {
-        let act = Act::begin(self)?;
-        let RestartPoint { lost_erasures: lost, described, .. } = self.restart_point();
-        let state = self.snapshot();
-        let mut due: Vec<&View> = state
-            .collections
-            .values()
-            .filter(|view| view.descriptor.status == Status::Live)
-            .filter(|view| view.descriptor.incarnation() < incarnation)
-            .collect();
-        // The system collection comes first, because the descriptors of the others are records of it.
-        due.sort_by_key(|view| (view.core.id != state.system, view.core.id));
-        for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
-            self.record_incarnations(&act, views, incarnation, &lost)?;
-        }
-        // Only now, because the first new leaf of a log has to be its incarnation.
-        retire_groups(&act)?;
-        // The live collections of other groups were recorded with their new incarnation.
-        let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
-        for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
-            act.record(&view.descriptor, None)?;
-        }
-        let is_lost = |view: &&View| {
-            view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id)
-        };
-        let purged: Vec<&View> = state.collections.values().filter(is_lost).collect();
-        purged
-            .chunks(COLLECTIONS_OF_ENTRY_MAX)
-            .try_for_each(|views| self.record_lost_purges(&act, views))
+fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
+    let act = Act::begin(shard)?;
+    let RestartPoint { lost_erasures: lost, described, .. } = shard.restart_point();
+    let state = shard.snapshot();
+    let mut due: Vec<&View> = state
+        .collections
+        .values()
+        .filter(|view| view.descriptor.status == Status::Live)
+        .filter(|view| view.descriptor.incarnation() < incarnation)
+        .collect();
+    // The system collection comes first, because the descriptors of the others are records of it.
+    due.sort_by_key(|view| (view.core.id != state.system, view.core.id));
+    for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
+        record_incarnations(&act, views, incarnation, &lost)?;
     }
+    // Only now, because the first new leaf of a log has to be its incarnation.
+    retire_groups(&act)?;
+    // The live collections of other groups were recorded with their new incarnation.
+    let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
+    for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
+        act.record(&view.descriptor, None)?;
+    }
+    let is_lost =
+        |view: &&View| view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id);
+    let purged: Vec<&View> = state.collections.values().filter(is_lost).collect();
+    purged.chunks(COLLECTIONS_OF_ENTRY_MAX).try_for_each(|views| record_lost_purges(&act, views))
+}
 
-    /// Logs the purges of collections that were purged after the restored state. Their documents are missing in the backup.
-    fn record_lost_purges(&self, act: &Act<'_>, views: &[&View]) -> Result<()> {
-        let mut batch = BatchBuilder::new(act.permit, None);
-        batch.part(self.env.database_id);
-        for view in views {
-            let mut descriptor = Descriptor::clone(&view.descriptor);
-            if descriptor.tombstone.is_none() {
-                let (dropped_us, size) = (self.env.times.now_us(), view.end_seq);
-                let root = proof::root_at(&view.core.ledger.tiles(), size)?;
-                descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
-            }
-            act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+/// Logs the purges of collections that were purged after the restored state. Their documents are missing in the backup.
+fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Result<()> {
+    let mut batch = BatchBuilder::new(act.permit, None);
+    batch.part(act.shard.env.database_id);
+    for view in views {
+        let mut descriptor = Descriptor::clone(&view.descriptor);
+        if descriptor.tombstone.is_none() {
+            let (dropped_us, size) = (act.shard.env.times.now_us(), view.end_seq);
+            let root = proof::root_at(&view.core.ledger.tiles(), size)?;
+            descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
-        self.commit(Work::Write(batch.finish())).map(drop)
+        act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
+    act.shard.commit(Work::Write(batch.finish())).map(drop)
+}
 
-    fn record_incarnations(
-        &self,
-        act: &Act<'_>,
-        views: &[&View],
-        incarnation: u64,
-        lost: &BTreeMap<CollectionId, Positions>,
-    ) -> Result<()> {
-        let system = self.env.database_id;
-        let mut batch = BatchBuilder::new(act.permit, None);
-        batch.part(system);
-        for view in views.iter().filter(|view| view.core.id == system) {
-            self.add_incarnation(&mut batch, view, incarnation)?;
-        }
-        for view in views {
-            let mut descriptor = Descriptor::clone(&view.descriptor);
-            descriptor.predecessors = incarnation - 1;
-            act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
-        }
-        for view in views.iter().filter(|view| view.core.id != system) {
-            batch.part(view.core.id);
-            self.add_incarnation(&mut batch, view, incarnation)?;
-            if let Some(positions) = lost.get(&view.core.id) {
-                self.add_lost_erasure(&mut batch, view, positions)?;
-            }
-        }
-        self.commit(Work::Write(batch.finish())).map(drop)
+fn record_incarnations(
+    act: &Act<'_>,
+    views: &[&View],
+    incarnation: u64,
+    lost: &BTreeMap<CollectionId, Positions>,
+) -> Result<()> {
+    let system = act.shard.env.database_id;
+    let mut batch = BatchBuilder::new(act.permit, None);
+    batch.part(system);
+    for view in views.iter().filter(|view| view.core.id == system) {
+        add_incarnation(&act.shard.env, &mut batch, view, incarnation)?;
     }
+    for view in views {
+        let mut descriptor = Descriptor::clone(&view.descriptor);
+        descriptor.predecessors = incarnation - 1;
+        act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+    }
+    for view in views.iter().filter(|view| view.core.id != system) {
+        batch.part(view.core.id);
+        add_incarnation(&act.shard.env, &mut batch, view, incarnation)?;
+        if let Some(positions) = lost.get(&view.core.id) {
+            add_lost_erasure(&act.shard.env, &mut batch, view, positions)?;
+        }
+    }
+    act.shard.commit(Work::Write(batch.finish())).map(drop)
+}
 
-    /// Adds an erasure of records whose erasures are in blocks that were not restored. The new log would otherwise not
-    /// explain why their documents are missing.
-    fn add_lost_erasure(
-        &self,
-        batch: &mut BatchBuilder,
-        view: &View,
-        positions: &Positions,
-    ) -> Result<()> {
-        let known = view.core.erasures.load_full();
-        let mut lost = positions.clone();
-        lost.remove(&known.positions);
-        let replaced = match view.core.has_personal_keys {
-            true => replaced_records(view, &lost)?,
-            false => HashSet::new(),
-        };
-        let (mut records, mut keys) = (0, 0);
-        let mut reader = view.core.ledger.reader();
-        for seq in lost.iter() {
-            let leaf = reader.read_leaf(seq)?;
-            let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
-            records += 1;
-            keys += u64::from(match &leaf.key {
-                Some(key) => view.core.is_newest_of(key, seq, view.end_seq)?,
-                // The erasure has removed the key too.
-                None => !replaced.contains(&seq),
-            });
-        }
-        if records > 0 {
-            let reason = "erased before the restore of an earlier state".to_owned();
-            let erasure = Erasure { positions: lost, records, keys, reason };
-            add_own_leaf(&self.env, batch, LeafKind::Erasure, &erasure.to_document()?);
-        }
-        Ok(())
+/// Adds an erasure of records whose erasures are in blocks that were not restored. The new log would otherwise not
+/// explain why their documents are missing.
+fn add_lost_erasure(
+    env: &Environment,
+    batch: &mut BatchBuilder,
+    view: &View,
+    positions: &Positions,
+) -> Result<()> {
+    let known = view.core.erasures.load_full();
+    let mut lost = positions.clone();
+    lost.remove(&known.positions);
+    let replaced = match view.core.has_personal_keys {
+        true => replaced_records(view, &lost)?,
+        false => HashSet::new(),
+    };
+    let (mut records, mut keys) = (0, 0);
+    let mut reader = view.core.ledger.reader();
+    for seq in lost.iter() {
+        let leaf = reader.read_leaf(seq)?;
+        let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
+        records += 1;
+        keys += u64::from(match &leaf.key {
+            Some(key) => view.core.is_newest_of(key, seq, view.end_seq)?,
+            // The erasure has removed the key too.
+            None => !replaced.contains(&seq),
+        });
     }
+    if records > 0 {
+        let reason = "erased before the restore of an earlier state".to_owned();
+        let erasure = Erasure { positions: lost, records, keys, reason };
+        add_own_leaf(env, batch, LeafKind::Erasure, &erasure.to_document()?);
+    }
+    Ok(())
+}
 
-    /// Adds the leaf that begins the new log. It names the previous log with its size and root.
-    fn add_incarnation(
-        &self,
-        batch: &mut BatchBuilder,
-        view: &View,
-        incarnation: u64,
-    ) -> Result<()> {
-        let root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
-        let now_us = self.env.times.now_us();
-        let mut object = Object::new();
-        object.insert("incarnation", Value::Int(incarnation as i64));
-        object.insert("continues", Value::String(view.descriptor.log_name()));
-        object.insert("size", Value::Int(view.end_seq as i64));
-        object.insert("root", Value::Binary(root.to_vec()));
-        object.insert("restored_at", Value::Timestamp(Timestamp::from_micros(now_us)));
-        add_own_leaf(&self.env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);
-        Ok(())
-    }
+/// Adds the leaf that begins the new log. It names the previous log with its size and root.
+fn add_incarnation(
+    env: &Environment,
+    batch: &mut BatchBuilder,
+    view: &View,
+    incarnation: u64,
+) -> Result<()> {
+    let root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
+    let now_us = env.times.now_us();
+    let mut object = Object::new();
+    object.insert("incarnation", Value::Int(incarnation as i64));
+    object.insert("continues", Value::String(view.descriptor.log_name()));
+    object.insert("size", Value::Int(view.end_seq as i64));
+    object.insert("root", Value::Binary(root.to_vec()));
+    object.insert("restored_at", Value::Timestamp(Timestamp::from_micros(now_us)));
+    add_own_leaf(env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);
+    Ok(())
 }
