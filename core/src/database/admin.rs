@@ -91,7 +91,7 @@ impl Database {
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.settings = descriptor.settings.changed(changes)?;
         if descriptor.settings.personal_keys != view.descriptor.settings.personal_keys {
@@ -115,7 +115,7 @@ impl Database {
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         Retention::of(&view, self.shard.env.times.now_us())?.check_all()?;
         self.shard.seal(view.core.id)?;
         self.wait_for_ledger(view.core.id)?;

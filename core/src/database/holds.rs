@@ -78,7 +78,7 @@ impl Database {
         let view = self.shard.snapshot().by_name(name)?.clone();
         // No erasure is decided at the same time.
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         let now_us = self.shard.env.times.now_us();
         change(self.shard.snapshot().by_name(name)?, &mut descriptor, now_us)?;

@@ -103,7 +103,7 @@ impl Database {
         }
         let seen_seq = view.end_seq;
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if !fits {
             check(&view, seen_seq, &changes)?;
@@ -173,7 +173,7 @@ impl Database {
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.next_index_id += 1;
@@ -217,7 +217,7 @@ impl Database {
             if let Some(view) = state.live(id) {
                 // Without background threads, no other thread would resolve the prepared
                 // transactions.
-                self.shard.refuse_prepared(id, &view.descriptor.name)?;
+                self.shard.readers().refuse_prepared(id, &view.descriptor.name)?;
             }
             self.shard.run_background()
         };
@@ -233,7 +233,7 @@ impl Database {
             let index = view.descriptor.index(index_name);
             let number = index.ok_or_else(|| no_index(name, index_name))?.id;
             let _gate = view.core.gate.write();
-            self.shard.refuse_prepared(view.core.id, name)?;
+            self.shard.readers().refuse_prepared(view.core.id, name)?;
             let mut descriptor = Descriptor::clone(&view.descriptor);
             descriptor.indexes.retain(|index| index.id != number);
             act.record(&descriptor, None)?;

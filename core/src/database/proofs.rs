@@ -180,7 +180,7 @@ impl Database {
     /// Like [`Database::prove_record`], for callers that check the proof themselves.
     pub fn locate_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
         self.check_open()?;
-        let view = self.shard.settled_view(name, Reach::Key(key.as_bytes()))?;
+        let view = self.shard.readers().settled_view(name, Reach::Key(key.as_bytes()))?;
         view.check_live()?;
         let found = view.get(key.as_bytes(), revision)?;
         let leaf = found.ok_or_else(|| {

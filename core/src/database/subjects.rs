@@ -127,7 +127,7 @@ impl Database {
             return Err(Error::invalid("the subject is empty"));
         }
         let reason = reason.trim();
-        let state = self.shard.after_all_prepared()?;
+        let state = self.shard.readers().after_all_prepared()?;
         let mut report = SubjectReport { reason: reason.to_owned(), ..SubjectReport::default() };
         let mut marked = Vec::new();
         // All schemas are checked before anything is erased.

@@ -42,7 +42,7 @@ impl Call for LastTime {
 
     fn answer(&self, at: &At<'_>) -> Result<i64> {
         at.newest(|| match self.is_whole {
-            true => Ok(at.shard().after_all_prepared()?.last_time_us),
+            true => Ok(at.shard().readers().after_all_prepared()?.last_time_us),
             false => Ok(at.shard().current().last_time_us),
         })
     }

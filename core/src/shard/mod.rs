@@ -114,7 +114,7 @@ use crate::shard::sealer::Sealer;
 use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
 use crate::shard::table_workers::TableWorkers;
-use crate::shard::two_phase::Machinery;
+use crate::shard::two_phase::{Machinery, Readers};
 
 /// One sequence of log entries and its collections.
 pub struct Shard {
@@ -226,6 +226,12 @@ impl Shard {
     /// Returns the epoch in which this node evaluates writes.
     pub fn epoch(&self) -> &OwnEpoch {
         &self.committer.epoch
+    }
+
+    /// Returns the reads that wait for prepared transactions.
+    #[inline]
+    pub fn readers(&self) -> Readers<'_> {
+        Readers { shard: self }
     }
 
     /// Returns what background work needs that adds no entries.

@@ -190,7 +190,7 @@ impl Shard {
             check_indexes(&descriptor, target)?;
             let _gate = core.gate.write();
             let end_us = self.env.host.clock.monotonic_us() + PREPARED_WITHIN_US;
-            self.settled_collection(id, end_us)?;
+            self.readers().settled_collection(id, end_us)?;
             self.seal(id)?;
             self.write_blocks()?;
             self.signing.sign_if_possible(self, &[id])?;

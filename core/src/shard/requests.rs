@@ -342,7 +342,8 @@ impl Shard {
         let Some(txn) = answer.txn.map(TxnId).filter(is_prepared) else {
             return Ok(Some(answer.clone()));
         };
-        let state = self.after_end_of(&BTreeSet::from([txn]), self.patience_end_us())?;
+        let readers = self.readers();
+        let state = readers.after_end_of(&BTreeSet::from([txn]), readers.patience_end_us())?;
         Ok(state.requests.find(mark)?.cloned())
     }
 
@@ -352,7 +353,7 @@ impl Shard {
         let prepared = state.two_phase.prepared().into_iter();
         let own = prepared.filter(|it| it.request.is_some_and(|known| known.lane == mark.lane));
         let own: BTreeSet<TxnId> = own.map(|prepared| prepared.terms.txn).collect();
-        let state = self.after_end_of(&own, self.patience_end_us())?;
+        let state = self.readers().after_end_of(&own, self.readers().patience_end_us())?;
         Ok(state.requests.find(mark)?.cloned())
     }
 

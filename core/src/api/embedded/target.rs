@@ -49,7 +49,7 @@ impl Target<'_> {
     /// resolved there, waits for its end.
     pub fn settled(&self, reach: Reach<'_>) -> Result<View> {
         self.database.check_open()?;
-        self.database.shard.settled_view(self.name, reach)
+        self.database.shard.readers().settled_view(self.name, reach)
     }
 
     /// Returns the view for reading `reach` in the newest state or at an earlier moment: after the commit of the record
@@ -233,7 +233,7 @@ impl Target<'_> {
     pub fn get(&self, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
         self.database.check_open()?;
         let reach = Reach::Key(key.as_bytes());
-        let found = self.database.shard.read_settled(self.name, reach, |view| {
+        let found = self.database.shard.readers().read_settled(self.name, reach, |view| {
             self.counted(view, Operation::Get, || view.get(key.as_bytes(), revision))
         })?;
         found.map_or(Ok(None), |leaf| Record::found(self.name, key, leaf))

@@ -111,6 +111,16 @@ impl Request {
 }
 
 impl Shard {
+    /// Whether any transaction is prepared.
+    pub fn has_prepared(&self) -> bool {
+        self.current().two_phase.has_prepared()
+    }
+
+    /// Sets how decisions are fetched.
+    pub fn attach_decider(&self, decider: Option<Arc<dyn Decider>>) {
+        *self.two_phase.decider.write() = decider;
+    }
+
     /// Prepares evaluated records. They are logged, and durable in mode `interval` too. The exclusive locks of `holder`
     /// are kept until the transaction is resolved. Its shared locks and predicates are released by this call. The
     /// caller must have evaluated the records under these locks, and must hold the locks of the collections shared

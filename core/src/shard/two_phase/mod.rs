@@ -76,7 +76,7 @@ mod trail;
 pub use act::NewPrepare;
 pub use close::NewClose;
 pub use locks::{LockHolder, LockKeeper};
-pub use readers::{Decider, Reach};
+pub use readers::{Decider, Reach, Readers};
 pub use state::{Effect, Standing, Tombstone, TwoPhase};
 pub use step::{Prepared, Resolve, Step};
 pub use terms::{Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, staged_digest};

@@ -80,22 +80,18 @@ impl TwoPhase {
     }
 }
 
-impl Shard {
-    /// Whether any transaction is prepared.
-    pub fn has_prepared(&self) -> bool {
-        self.current().two_phase.has_prepared()
-    }
+/// Reads the state of a shard after the end of the prepared transactions that the read meets.
+#[derive(Clone, Copy, Debug)]
+pub struct Readers<'a> {
+    pub(in crate::shard) shard: &'a Shard,
+}
 
-    /// Sets how decisions are fetched.
-    pub fn attach_decider(&self, decider: Option<Arc<dyn Decider>>) {
-        *self.two_phase.decider.write() = decider;
-    }
-
+impl Readers<'_> {
     /// Returns the newest view of the live collection `name`, after waiting for all prepared transactions that write
     /// data covered by `reach`. Fails with `lock_timeout` if one of them is not decided in time.
-    pub fn settled_view(&self, name: &str, reach: Reach<'_>) -> Result<View> {
+    pub fn settled_view(self, name: &str, reach: Reach<'_>) -> Result<View> {
         {
-            let state = self.current();
+            let state = self.shard.current();
             let view = state.by_name(name)?;
             if self.is_settled(&state) {
                 return Ok(view.clone());
@@ -110,16 +106,16 @@ impl Shard {
         })
     }
 
-    /// Calls `read` with the view that [`Shard::settled_view`] returns. Usually it does not clone the view, because the
+    /// Calls `read` with the view that [`Readers::settled_view`] returns. Usually it does not clone the view, because the
     /// reference counts of a clone are written by all threads that read.
     pub fn read_settled<T>(
-        &self,
+        self,
         name: &str,
         reach: Reach<'_>,
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<T> {
         {
-            let state = self.current();
+            let state = self.shard.current();
             let view = state.by_name(name)?;
             if self.is_settled(&state) {
                 return read(view);
@@ -129,13 +125,13 @@ impl Shard {
     }
 
     /// Whether no reader of `state` has to wait for a prepared transaction.
-    fn is_settled(&self, state: &ShardState) -> bool {
+    fn is_settled(self, state: &ShardState) -> bool {
         // While another process writes, the views contain only sealed records, which do not change.
-        !state.two_phase.has_prepared() || self.env.beside_writer
+        !state.two_phase.has_prepared() || self.shard.env.beside_writer
     }
 
     /// Returns the newest state without any prepared transaction, for a consistent read of many records without locks.
-    pub fn settled_snapshot(&self, deadline_us: u64) -> Result<Arc<ShardState>> {
+    pub fn settled_snapshot(self, deadline_us: u64) -> Result<Arc<ShardState>> {
         self.settled(deadline_us, |state| {
             let first = state.two_phase.prepared().first().map(|prepared| prepared.terms.txn);
             Ok(first.map_or_else(|| Ok(state.clone()), Err))
@@ -144,7 +140,7 @@ impl Shard {
 
     /// Waits until no transaction is prepared in a collection. Fails with `lock_timeout` after `deadline_us`.
     pub(in crate::shard) fn settled_collection(
-        &self,
+        self,
         id: CollectionId,
         deadline_us: u64,
     ) -> Result<()> {
@@ -156,7 +152,7 @@ impl Shard {
     /// afterwards: the predicate keeps later transactions from changing the range, so the reader need not wait for them.
     /// Fails with `lock_timeout` if one is not decided before `deadline_us`.
     pub fn after_prepared(
-        &self,
+        self,
         state: Arc<ShardState>,
         id: CollectionId,
         range: &KeyRange,
@@ -173,15 +169,16 @@ impl Shard {
     }
 
     /// Returns the newest state after the end of all transactions that are prepared now. Their homes may have acknowledged them already.
-    pub fn after_all_prepared(&self) -> Result<Arc<ShardState>> {
-        let met = self.snapshot().two_phase.prepared().iter().map(|met| met.terms.txn).collect();
+    pub fn after_all_prepared(self) -> Result<Arc<ShardState>> {
+        let met =
+            self.shard.snapshot().two_phase.prepared().iter().map(|met| met.terms.txn).collect();
         self.after_end_of(&met, self.patience_end_us())
     }
 
     /// Returns the newest state as soon as none of these transactions is prepared any more. Fails with `lock_timeout` if
     /// one is not decided before `deadline_us`.
     pub(in crate::shard) fn after_end_of(
-        &self,
+        self,
         met: &BTreeSet<TxnId>,
         deadline_us: u64,
     ) -> Result<Arc<ShardState>> {
@@ -194,15 +191,15 @@ impl Shard {
     /// Fails if a transaction stays prepared in the collection, because an administrative operation must not change it
     /// then. The caller must hold the collection's lock exclusively, so that no other transaction can be prepared in
     /// it.
-    pub fn refuse_prepared(&self, id: CollectionId, name: &str) -> Result<()> {
+    pub fn refuse_prepared(self, id: CollectionId, name: &str) -> Result<()> {
         // Between the groups of a cluster, a decision usually arrives within milliseconds.
-        if self.env.group != 0 || self.current().groups().is_some() {
+        if self.shard.env.group != 0 || self.shard.current().groups().is_some() {
             match self.settled_collection(id, self.now_us() + DECISION_WITHIN_US) {
                 Err(error) if error.code() != Code::LockTimeout => return Err(error),
                 _ => {}
             }
         }
-        match self.current().two_phase.prepared_in(id) {
+        match self.shard.current().two_phase.prepared_in(id) {
             None => Ok(()),
             Some(txn) => Err(conflict(format!(
                 "collection {name:?} cannot be changed while transaction {txn} is prepared in \
@@ -212,31 +209,31 @@ impl Shard {
     }
 
     /// Returns when a call that begins to wait now has to fail, on the monotonic clock.
-    pub(in crate::shard) fn patience_end_us(&self) -> u64 {
+    pub(in crate::shard) fn patience_end_us(self) -> u64 {
         self.now_us().saturating_add(patience::limited(LOCK_WAIT_MS_MAX) * 1000)
     }
 
-    fn now_us(&self) -> u64 {
-        self.env.host.clock.monotonic_us()
+    fn now_us(self) -> u64 {
+        self.shard.env.host.clock.monotonic_us()
     }
 
     /// Calls `look` with the newest state until it returns a value instead of a transaction to wait for.
     fn settled<T>(
-        &self,
+        self,
         deadline_us: u64,
         look: impl Fn(&Arc<ShardState>) -> Result<Result<T, TxnId>>,
     ) -> Result<T> {
-        let mut fetched = Vec::new();
+        let (ended, mut fetched) = (&self.shard.two_phase.ended, Vec::new());
         loop {
-            let seen = self.two_phase.ended.seen();
-            let state = self.snapshot();
+            let seen = ended.seen();
+            let state = self.shard.snapshot();
             let txn = match look(&state)? {
                 Ok(found) => return Ok(found),
                 Err(txn) => txn,
             };
             quick::check()?;
             supervision::rest();
-            let decider = self.two_phase.decider.read().clone();
+            let decider = self.shard.two_phase.decider.read().clone();
             if let (Some(decider), Some(met)) = (decider, state.two_phase.get(txn))
                 && !fetched.contains(&txn)
             {
@@ -257,14 +254,13 @@ impl Shard {
                     ),
                 ));
             }
-            self.two_phase.ended.wait(seen, Some(Duration::from_micros(left_us).min(LOOK_AGAIN)));
+            ended.wait(seen, Some(Duration::from_micros(left_us).min(LOOK_AGAIN)));
         }
     }
 
     /// Whether another thread can end the prepared transactions.
-    fn can_end(&self) -> bool {
-        self.env.host.background == Background::Threads
-            && !self.env.read_only
-            && self.env.check_healthy().is_ok()
+    fn can_end(self) -> bool {
+        let env = &self.shard.env;
+        env.host.background == Background::Threads && !env.read_only && env.check_healthy().is_ok()
     }
 }

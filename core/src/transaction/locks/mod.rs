@@ -50,7 +50,7 @@
 //! - Register a predicate while holding the gate exclusively, and take the snapshot to read from
 //!   before releasing the gate. A writer holds the gate shared from its check until its commit is
 //!   visible. So each write is either in the snapshot or checked against the predicate. Then wait
-//!   for the transactions that are prepared in this snapshot (`Shard::after_prepared`), because they
+//!   for the transactions that are prepared in this snapshot (`Readers::after_prepared`), because they
 //!   may be committed already.
 //! - If a transaction over several shards releases its gates between the check of its writes and its
 //!   prepare, it registers the writes with [`Owner::hold_writes`] before. From the prepare on, scans

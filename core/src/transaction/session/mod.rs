@@ -137,7 +137,7 @@ impl Session {
         let random: [u8; 10] = host.random.array();
         let millis = (begun_us / 1000).max(0) as u64;
         let (snapshot, permit) = match options.read_only {
-            true => (Some(shard.settled_snapshot(deadline_us)?), Permit::to_read()),
+            true => (Some(shard.readers().settled_snapshot(deadline_us)?), Permit::to_read()),
             false => (None, shard.permit()?),
         };
         let new = || uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();

@@ -130,8 +130,8 @@ impl Session {
                     let mut state = self.shard.snapshot();
                     drop(gate);
                     if !bug!("scan_past_prepared") {
-                        let settled =
-                            self.shard.after_prepared(state, core.id, range, deadline.us());
+                        let readers = self.shard.readers();
+                        let settled = readers.after_prepared(state, core.id, range, deadline.us());
                         state = settled.map_err(note)?;
                     }
                     // Only now, because the next call does not wait again for a known range.
