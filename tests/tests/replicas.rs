@@ -307,7 +307,7 @@ impl World {
     fn prepare(&self, node: usize, key: &str) -> Result<(TxnId, Hash)> {
         let (terms, proposal, owner) = self.evaluate(node, key)?;
         let txn = terms.txn;
-        Ok((txn, self.members[node].shard.prepare(terms, proposal, Box::new(owner))?))
+        Ok((txn, self.members[node].shard.participant().prepare(terms, proposal, Box::new(owner))?))
     }
 
     /// Evaluates an insert of `key` under its lock.
@@ -344,9 +344,9 @@ impl World {
         assert_eq!(refused.expect_err("it is locked").code(), Code::LockTimeout);
         let leader = &self.members[node].shard;
         let shares = vec![Share { shard: 0, digest: Some(digest) }];
-        let decided = leader.decide(txn, Verdict::Commit, 1, shares);
+        let decided = leader.participant().decide(txn, Verdict::Commit, 1, shares);
         let (verdict, decided_us) = decided.expect("it is prepared");
-        leader.resolve(txn, verdict, decided_us).expect("it is decided");
+        leader.participant().resolve(txn, verdict, decided_us).expect("it is decided");
         self.check_committed(key);
     }
 
@@ -470,7 +470,7 @@ fn a_leader_applies_its_own_late_prepare_whose_locks_another_call_holds() {
     world.members[0].catch_up(usize::MAX).unwrap();
     world.elect(0).unwrap();
     assert_eq!(outdated.commit().unwrap_err().code(), Code::Conflict);
-    let prepared = world.members[0].shard.prepared();
+    let prepared = world.members[0].shard.participant().prepared();
     world.complete(0, "p", prepared[0].terms.txn, prepared[0].digest);
 }
 
@@ -480,7 +480,7 @@ fn a_close_is_one_entry_of_the_replicated_log() {
     world.elect(0).unwrap();
     let close = |world: &World, node: usize| {
         let (terms, proposal, owner) = world.evaluate(node, "p").unwrap();
-        world.members[node].shard.close(terms, proposal, Vec::new(), Box::new(owner))
+        world.members[node].shard.participant().close(terms, proposal, Vec::new(), Box::new(owner))
     };
     world.log().fate = Some(Fate::Refused);
     assert_eq!(close(&world, 0).unwrap_err().code(), Code::NotLeader);

@@ -130,7 +130,7 @@ impl Database {
         // The sealer does not run yet. Later it holds this lock while it writes the blocks of replayed records.
         let groups = opened.shard.sealer.lock().groups.clone();
         if !options.read_only {
-            opened.shard.attach_locks(Arc::new(locks.clone()))?;
+            opened.shard.participant().attach_locks(Arc::new(locks.clone()))?;
         }
         let database = Arc::new(Database {
             shard: opened.shard,

@@ -54,8 +54,10 @@ impl Call for Hold {
         let hold = || branches.try_hold(self.cut, at.hub.now_us(), within_us).then_some(());
         at.hub.wait(HOLD / 2, hold).ok_or_else(disturbed)?;
         // In this order, because a branch is prepared before it ends.
-        let is_calm =
-            || bug!("cut_without_hold") || (!branches.has_checked() && !at.shard().has_prepared());
+        let is_calm = || {
+            bug!("cut_without_hold")
+                || (!branches.has_checked() && !at.shard().participant().has_prepared())
+        };
         at.hub.wait(HOLD / 2, || is_calm().then_some(())).ok_or_else(disturbed)?;
         branches.note_permit(self.cut, at.permit);
         Ok(())

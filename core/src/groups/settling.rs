@@ -39,7 +39,7 @@ impl Call for Decide {
                 "the coordinator of the transaction is still committing it",
             ));
         }
-        at.shard().decide_for_prepared(&self.asking)
+        at.shard().participant().decide_for_prepared(&self.asking)
     }
 }
 
@@ -47,8 +47,8 @@ impl Call for Resolve {
     type Reply = Vec<Committed>;
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
-        let resolved =
-            at.shard().resolve_each(&self.decided).into_iter().collect::<Result<Vec<_>>>();
+        let resolved = at.shard().participant().resolve_each(&self.decided);
+        let resolved = resolved.into_iter().collect::<Result<Vec<_>>>();
         // A deposed leader may not know the transaction at all.
         resolved.or_else(|error| at.confirm().and(Err(error)))
     }
@@ -76,7 +76,7 @@ impl Hub {
     pub fn settle(self: &Arc<Self>, group: u32, seen: &mut BTreeMap<TxnId, u64>) -> Result<()> {
         let Some(replica) = self.replica(group) else { return Ok(()) };
         let (shard, now_us) = (&replica.database.shard, self.now_us());
-        let prepared = shard.prepared();
+        let prepared = shard.participant().prepared();
         // Followers note the times too, so that a new leader need not wait again.
         *seen = prepared
             .iter()
@@ -105,7 +105,8 @@ impl Hub {
             }
         }
         if !decided.is_empty() {
-            shard.resolve_each(&decided).into_iter().try_for_each(|resolved| resolved.map(drop))?;
+            let resolved = shard.participant().resolve_each(&decided);
+            resolved.into_iter().try_for_each(|resolved| resolved.map(drop))?;
         }
         failure
     }
@@ -141,7 +142,7 @@ impl Hub {
             }
         }
         if !txns.is_empty() {
-            shard.acknowledge_each(&Vec::from_iter(txns))?;
+            shard.participant().acknowledge_each(&Vec::from_iter(txns))?;
         }
         failure
     }

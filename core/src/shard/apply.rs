@@ -74,7 +74,7 @@ impl Shard {
                     }
                 }
                 Staged::TwoPhase { step, holder } => {
-                    ended.extend(self.apply_step(&mut state, step, holder)?);
+                    ended.extend(self.participant().apply_step(&mut state, step, holder)?);
                 }
                 Staged::Answers(answers) => state.requests.merge(&answers),
                 Staged::Signed(all) => {
@@ -87,7 +87,7 @@ impl Shard {
             act();
         }
         self.publish(lane, state);
-        self.let_go(&ended);
+        self.participant().let_go(&ended);
         Ok(())
     }
 

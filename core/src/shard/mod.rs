@@ -114,7 +114,7 @@ use crate::shard::sealer::Sealer;
 use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
 use crate::shard::table_workers::TableWorkers;
-use crate::shard::two_phase::{Machinery, Readers};
+use crate::shard::two_phase::{Machinery, Participant, Readers};
 
 /// One sequence of log entries and its collections.
 pub struct Shard {
@@ -226,6 +226,11 @@ impl Shard {
     /// Returns the epoch in which this node evaluates writes.
     pub fn epoch(&self) -> &OwnEpoch {
         &self.committer.epoch
+    }
+
+    /// Returns the steps of two-phase commit.
+    pub fn participant(&self) -> Participant<'_> {
+        Participant { shard: self }
     }
 
     /// Returns the reads that wait for prepared transactions.

@@ -242,7 +242,7 @@ impl Shard {
                 stage.rotations.push(id);
                 Ok(Ok(Committed::default()))
             }
-            Work::TwoPhase(request) => self.stage_request(lane, stage, request),
+            Work::TwoPhase(request) => self.participant().stage_request(lane, stage, request),
             Work::Sign(all) => stage_signed(&self.env, lane, stage, all),
             Work::Carry(carried) => self.stage_carried(lane, stage, carried),
         }

@@ -35,7 +35,7 @@ impl Session {
         let mut digest = Hash::default();
         let commit = self.hand_over(request, |proposal, owner| {
             let first_seqs = proposal.parts().map(|_| 0).collect();
-            digest = self.shard.prepare(terms, proposal, Box::new(owner))?;
+            digest = self.shard.participant().prepare(terms, proposal, Box::new(owner))?;
             Ok(Committed { time_us: 0, first_seqs })
         })?;
         Ok((digest, commit))
@@ -49,7 +49,7 @@ impl Session {
         request: Option<Mark>,
     ) -> Result<Commit> {
         self.hand_over(request, |proposal, owner| {
-            self.shard.close(terms, proposal, others, Box::new(owner))
+            self.shard.participant().close(terms, proposal, others, Box::new(owner))
         })
     }
 

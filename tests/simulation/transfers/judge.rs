@@ -89,7 +89,7 @@ impl World {
     pub(super) fn check_locks(&self) -> Result<(), String> {
         for node in &self.nodes {
             let (figures, prepared) =
-                (node.db().database().locks.figures(), node.shard().prepared().len());
+                (node.db().database().locks.figures(), node.participant().prepared().len());
             if figures.detached != prepared {
                 return Err(format!(
                     "node {}: {prepared} are prepared, and {figures:?}",

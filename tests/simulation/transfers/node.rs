@@ -14,7 +14,9 @@ use blockdb::shard::entry::{BatchBuilder, NewRecord, Proposal};
 use blockdb::shard::read::KeyRange;
 use blockdb::shard::requests::Mark;
 use blockdb::shard::state::View;
-use blockdb::shard::two_phase::{Decider, LockHolder, PrepareTerms, PreparedInfo, Share, TxnId};
+use blockdb::shard::two_phase::{
+    Decider, LockHolder, Participant, PrepareTerms, PreparedInfo, Share, TxnId,
+};
 use blockdb::transaction::locks::{Mode, lock_of};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, IndexOptions, Result, TransactionOptions, doc,
@@ -64,14 +66,14 @@ impl Decider for AskHome {
         let (home, own) = (shards.get(met.terms.home), shards.get(met.terms.own));
         let (Some(home), Some(own)) = (home, own) else { return };
         let waits_us = own.env.host.clock.wall_us() - met.since_us;
-        let decided = match home.decision(met.terms.txn) {
+        let decided = match home.participant().decision(met.terms.txn) {
             None if waits_us < PATIENCE_US => return,
-            None => home.decide_for_prepared(met),
+            None => home.participant().decide_for_prepared(met),
             Some(decided) => Ok(decided),
         };
         if let Ok((verdict, decided_us)) = decided {
             // If this fails, the reader waits and reports the lock timeout.
-            let _ = own.resolve(met.terms.txn, verdict, decided_us);
+            let _ = own.participant().resolve(met.terms.txn, verdict, decided_us);
         }
     }
 }
@@ -171,13 +173,19 @@ impl Node {
         &self.db().database().shard
     }
 
+    /// Its steps of two-phase commit.
+    pub fn participant(&self) -> Participant<'_> {
+        self.shard().participant()
+    }
+
     fn open(&mut self) -> Result<()> {
         self.openings += 1;
         let machine = self.machine.with_disk(self.machine.disk.clone(), self.openings);
         let db = machine.open()?;
         let shard = db.database().shard.clone();
         let decider = AskHome { shards: Arc::downgrade(&self.shards.0) };
-        shard.attach_decider(self.fetches.then(|| Arc::new(decider) as Arc<dyn Decider>));
+        let decider = self.fetches.then(|| Arc::new(decider) as Arc<dyn Decider>);
+        shard.participant().attach_decider(decider);
         self.shards.with().insert(self.number, shard);
         self.db = Some(db);
         Ok(())
@@ -240,7 +248,7 @@ impl Node {
             return Ok(there.digest);
         }
         self.evaluate(terms, legs, |proposal, holder| {
-            self.shard().prepare(terms.clone(), proposal.named(request), holder)
+            self.participant().prepare(terms.clone(), proposal.named(request), holder)
         })
     }
 
@@ -252,7 +260,7 @@ impl Node {
         others: &[Share],
     ) -> Result<Committed> {
         self.evaluate(terms, legs, |proposal, holder| {
-            self.shard().close(terms.clone(), proposal, others.to_vec(), holder)
+            self.participant().close(terms.clone(), proposal, others.to_vec(), holder)
         })
     }
 

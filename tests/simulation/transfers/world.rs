@@ -124,15 +124,15 @@ impl World {
         let answer = match message {
             Message::Prepare(terms, legs) => node.prepare(terms, legs).map(Answer::Prepared),
             Message::Decide(_, _, verdict, shares) => {
-                let decided = node.shard().decide(txn, *verdict, 1, shares.clone());
+                let decided = node.participant().decide(txn, *verdict, 1, shares.clone());
                 decided.map(|(verdict, time_us)| Answer::Decided(verdict, time_us))
             }
             Message::Resolve(_, _, verdict, decided_us) => {
-                let resolved = node.shard().resolve(txn, *verdict, *decided_us);
+                let resolved = node.participant().resolve(txn, *verdict, *decided_us);
                 resolved.map(|_| Answer::Resolved)
             }
             Message::Acknowledge(..) => {
-                node.shard().acknowledge(txn).map(|()| Answer::Acknowledged)
+                node.participant().acknowledge(txn).map(|()| Answer::Acknowledged)
             }
             Message::Close(terms, legs, others) => {
                 let closed = node.close_transfer(terms, legs, others);
@@ -282,7 +282,7 @@ impl World {
         self.figures.crashes += 1;
         let node = &mut self.nodes[number as usize];
         node.crash(crash).map_err(|error| format!("node {number} after {crash}: {error}"))?;
-        self.figures.survived += node.shard().prepared().len() as u64;
+        self.figures.survived += node.participant().prepared().len() as u64;
         self.check_locks()
     }
 
@@ -315,7 +315,7 @@ impl World {
         }
         let after = node.shard().snapshot().two_phase.clone();
         self.figures.crashes += 1;
-        self.figures.survived += after.prepared().len() as u64;
+        self.figures.survived += after.participant().prepared().len() as u64;
         match before == after {
             true => self.check_locks(),
             false => Err(format!("node {number}: before {before:?}, after {after:?}")),
@@ -356,7 +356,7 @@ impl World {
                 let closed = node.close_transfer(&terms, &legs, &others);
                 closed.map(|committed| (Verdict::Commit, committed.time_us))
             }
-            _ => node.shard().decide(txn, Verdict::Commit, 1, running.shares()),
+            _ => node.participant().decide(txn, Verdict::Commit, 1, running.shares()),
         };
         match decided {
             Err(error) if failed(&error) => self.revive(home),
@@ -418,7 +418,7 @@ impl World {
     /// Settles a transaction that has been prepared for too long, by a decision of its home shard.
     fn settle_one(&mut self) -> Result<(), String> {
         let long_ago_us = self.clock.wall_us() - PATIENCE_US;
-        let prepared = self.nodes.iter().flat_map(|node| node.shard().prepared());
+        let prepared = self.nodes.iter().flat_map(|node| node.participant().prepared());
         let mut waiting: Vec<PreparedInfo> =
             prepared.filter(|info| info.since_us < long_ago_us).collect();
         match pick(&mut self.dice, &mut waiting) {
@@ -432,14 +432,14 @@ impl World {
 
     fn settle(&mut self, info: &PreparedInfo) -> Result<(), String> {
         let PrepareTerms { txn, home, own, .. } = info.terms;
-        let decided = self.nodes[home as usize].shard().decide_for_prepared(info);
+        let decided = self.nodes[home as usize].participant().decide_for_prepared(info);
         self.tell(format!("node {own} asks home {home} for {txn}: {decided:?}"));
         let (verdict, decided_us) = match decided {
             Err(error) if failed(&error) => return self.revive(home),
             decided => decided.map_err(|error| format!("home {home} asked for {txn}: {error}"))?,
         };
         self.note_told(txn, verdict)?;
-        let resolved = self.nodes[own as usize].shard().resolve(txn, verdict, decided_us);
+        let resolved = self.nodes[own as usize].participant().resolve(txn, verdict, decided_us);
         match resolved {
             Err(error) if failed(&error) => return self.revive(own),
             resolved => drop(resolved.map_err(|error| format!("resolving {txn}: {error}"))?),
@@ -459,7 +459,9 @@ impl World {
             self.look()?;
         }
         self.running.clear();
-        while let Some(info) = self.nodes.iter().find_map(|node| node.shard().prepared().pop()) {
+        while let Some(info) =
+            self.nodes.iter().find_map(|node| node.participant().prepared().pop())
+        {
             self.settle(&info)?;
             self.look()?;
         }
@@ -474,10 +476,11 @@ impl World {
             for (txn, decision) in state.two_phase.decisions() {
                 for share in &decision.shares {
                     let shard = self.nodes[share.shard as usize].shard();
-                    let resolved = shard.resolve(txn, decision.verdict, decision.time_us);
+                    let resolved =
+                        shard.participant().resolve(txn, decision.verdict, decision.time_us);
                     resolved.map_err(|error| format!("resolving {txn} at the end: {error}"))?;
                 }
-                let done = self.nodes[home].shard().acknowledge(txn);
+                let done = self.nodes[home].participant().acknowledge(txn);
                 done.map_err(|error| format!("acknowledging {txn}: {error}"))?;
             }
         }

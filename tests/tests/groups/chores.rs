@@ -64,7 +64,8 @@ impl World {
     fn check_prepared(&self, since: &mut BTreeMap<TxnId, u64>) -> Checked {
         let (now_us, calm_us) = (self.tasks.now_us(), locked(&self.plan).calm_us);
         let leaders = GROUPS.into_iter().filter_map(|group| self.leader(group));
-        for txn in leaders.flat_map(|leader| leader.shard().prepared()).map(|it| it.terms.txn) {
+        let prepared = leaders.flat_map(|leader| leader.shard().participant().prepared());
+        for txn in prepared.map(|it| it.terms.txn) {
             let since_us = *since.entry(txn).or_insert(now_us);
             if now_us - since_us == 3 * REGULARLY_US {
                 self.count("left prepared");
@@ -129,7 +130,8 @@ impl World {
     pub fn calm_down(&self) {
         self.await_clients();
         locked(&self.plan).tasks = &[];
-        let is_calm = |group| self.leader(group).is_some_and(|it| !it.shard().has_prepared());
+        let is_calm =
+            |group| self.leader(group).is_some_and(|it| !it.shard().participant().has_prepared());
         while self.tasks.now_us() <= locked(&self.plan).calm_us || !GROUPS.into_iter().all(is_calm)
         {
             self.tasks.sleep(100_000);

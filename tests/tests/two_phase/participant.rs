@@ -48,23 +48,23 @@ fn what_is_prepared_outlives_the_log_that_held_it() {
     assert!(before.iter().all(|old| !segments(&node).contains(old)), "the log was not recycled");
     for crash in [None, Some(CrashMode::M3)] {
         node.crash(Crash { power: crash, seed: 3 }).expect("it opens");
-        assert_eq!(node.shard().prepared()[0].digest, digest);
+        assert_eq!(node.participant().prepared()[0].digest, digest);
         let refused = node.db().collection("accounts").put(&account(1), doc! {}, None);
         assert_eq!(refused.expect_err("locked").code(), Code::LockTimeout);
     }
     let (verdict, time_us) =
-        node.shard().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
     assert_eq!(verdict, Verdict::Commit);
-    let landed = node.shard().resolve(terms.txn, verdict, time_us).expect("decided");
-    assert_eq!(node.shard().resolve(terms.txn, verdict, time_us).expect("again"), landed);
+    let landed = node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
+    assert_eq!(node.participant().resolve(terms.txn, verdict, time_us).expect("again"), landed);
     let record = node.db().collection("accounts").get(&account(0)).expect("free").expect("there");
     assert_eq!((record.revision, record.seq), (2, landed.first_seqs[0]));
     assert_eq!(record.transaction, Some(terms.txn.to_string()));
-    node.shard().acknowledge(terms.txn).expect("all have resolved");
+    node.participant().acknowledge(terms.txn).expect("all have resolved");
     assert_eq!(node.db().database().locks.figures(), LockFigures::default());
     node.reopen().expect("it opens");
     // After all participants have resolved, the decision has the time of the records.
-    assert_eq!(node.shard().decision(terms.txn), Some((Verdict::Commit, landed.time_us)));
+    assert_eq!(node.participant().decision(terms.txn), Some((Verdict::Commit, landed.time_us)));
     oracle::verify(node.db()).expect("clean");
 }
 
@@ -79,7 +79,8 @@ fn a_resolve_is_not_older_than_its_decision_nor_than_its_shard() {
         let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(number));
         let terms = PrepareTerms { txn, ..terms.clone() };
         node.prepare(&terms, &legs).expect("prepared");
-        let landed = node.shard().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
+        let landed =
+            node.participant().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
         assert!(is_just_after(landed.time_us), "{}", landed.time_us);
         assert!(is_just_after(node.shard().snapshot().last_time_us));
     }
@@ -102,7 +103,8 @@ fn commit_times_grow_from_resolve_to_resolve_so_that_a_resumed_feed_misses_nothi
     let (first, second) = (prepare(1, &legs), prepare(2, &others));
     // Both are decided at the same time, which is later than all commits of this shard.
     let decided_us = node.shard().snapshot().last_time_us + 60_000_000;
-    let resolve = |txn| node.shard().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
+    let resolve =
+        |txn| node.participant().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
     let earlier = resolve(first);
     let seen = node.db().changes("", None).expect("a feed");
     let last = seen.last().expect("the first transaction").expect("readable");
@@ -130,8 +132,8 @@ fn acts_on_a_collection_with_something_prepared_are_refused_and_name_it() {
         assert!(error.detail().contains(&terms.txn.to_string()), "{error}");
     }
     let (verdict, time_us) =
-        node.shard().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("home");
-    node.shard().resolve(terms.txn, verdict, time_us).expect("decided");
+        node.participant().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("home");
+    node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     accounts.drop_index("by_balance").expect("nothing is prepared any more");
 }
 
@@ -148,10 +150,10 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
         node.db().settle().expect("it settles");
         assert_eq!(state(), "building");
     }
-    let digest = node.shard().prepared()[0].digest;
+    let digest = node.participant().prepared()[0].digest;
     let (verdict, time_us) =
-        node.shard().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
-    node.shard().resolve(terms.txn, verdict, time_us).expect("decided");
+        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     node.db().settle().expect("it settles");
     assert_eq!(state(), "failed");
 }
@@ -164,11 +166,11 @@ fn steps_are_durable_in_mode_interval_too() {
     let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0, 1] };
     let digest = node.prepare(&terms, &[Leg { shard: 0, account: 0, delta: 5 }]).expect("free");
     node.crash(Crash { power: Some(CrashMode::M0), seed: 1 }).expect("it opens");
-    assert_eq!(node.shard().prepared().len(), 1);
-    node.shard().decide(txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    assert_eq!(node.participant().prepared().len(), 1);
+    node.participant().decide(txn, Verdict::Commit, 1, shares(digest)).expect("complete");
     node.crash(Crash { power: Some(CrashMode::M0), seed: 2 }).expect("it opens");
-    let (verdict, time_us) = node.shard().decision(txn).expect("decided");
-    node.shard().resolve(txn, verdict, time_us).expect("decided");
+    let (verdict, time_us) = node.participant().decision(txn).expect("decided");
+    node.participant().resolve(txn, verdict, time_us).expect("decided");
     node.crash(Crash { power: Some(CrashMode::M0), seed: 3 }).expect("it opens");
     assert!(node.shows(txn).expect("readable"));
 }
@@ -200,7 +202,7 @@ fn a_scan_in_a_transaction_does_not_miss_records_that_are_committed_and_not_visi
     let digest = node.prepare(&terms, &legs).expect("prepared");
     // From here on, the coordinator tells its client that the transfer is committed.
     let (verdict, time_us) =
-        node.shard().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
     let begin = || node.db().begin(TransactionOptions::default()).expect("a transaction");
     for count in COUNTS {
         let refused = count(&begin()).expect_err("the old balances are not valid any more");
@@ -209,7 +211,7 @@ fn a_scan_in_a_transaction_does_not_miss_records_that_are_committed_and_not_visi
     }
     let others = begin().collection("accounts").scan("a-2"..).map(Iterator::count);
     assert_eq!(others.expect("nothing is prepared in this range"), 2);
-    node.shard().resolve(terms.txn, verdict, time_us).expect("decided");
+    node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     for count in COUNTS {
         assert_eq!(count(&begin()).expect("nothing is prepared"), ACCOUNTS);
     }
@@ -230,13 +232,13 @@ fn a_request_is_not_executed_again_as_soon_as_its_transaction_is_committed() {
     assert_eq!(repeat(&node).expect("not decided"), None);
     node.db().make_restart_point().expect("it is stored");
     let (verdict, time_us) =
-        node.shard().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
     for power in [None, Some(CrashMode::M3)] {
         assert_eq!(repeat(&node).expect_err("not resolved").code(), Code::LockTimeout);
         node.db().make_restart_point().expect("it is stored");
         node.crash(Crash { power, seed: 4 }).expect("it opens");
     }
-    let landed = node.shard().resolve(terms.txn, verdict, time_us).expect("decided");
+    let landed = node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     let answer = repeat(&node).expect("resolved").expect("the result is stored");
     assert_eq!((answer.txn, answer.time_us), (Some(terms.txn.0), landed.time_us));
     let first_seqs: Vec<u64> = answer.parts.iter().map(|(_, first_seq, _)| *first_seq).collect();
@@ -254,7 +256,7 @@ fn of_two_transactions_for_one_request_the_home_commits_one() {
     let digests = [(&terms, &legs), (&second, &others)].map(|(terms, legs)| {
         node.prepare_for(Some(REQUEST), terms, legs).expect("not decided, and other accounts")
     });
-    let decide = |txn, verdict, digest| node.shard().decide(txn, verdict, 1, shares(digest));
+    let decide = |txn, verdict, digest| node.participant().decide(txn, verdict, 1, shares(digest));
     decide(terms.txn, Verdict::Commit, digests[0]).expect("the first one");
     let refused = decide(second.txn, Verdict::Commit, digests[1]).expect_err("executed before");
     assert_eq!(refused.code(), Code::Conflict);
@@ -268,12 +270,16 @@ fn the_home_closes_a_transaction_only_with_the_digests_of_all_others() {
     for incomplete in [Vec::new(), other(None), shares([1; 32])] {
         let refused = node.close_transfer(&terms, &legs, &incomplete).expect_err("incomplete");
         assert_eq!(refused.code(), Code::Conflict);
-        assert_eq!((node.shard().prepared().len(), node.shard().decision(terms.txn)), (0, None));
+        assert_eq!(
+            (node.participant().prepared().len(), node.participant().decision(terms.txn)),
+            (0, None)
+        );
     }
     let complete = other(Some([1; 32]));
     let closed = node.close_transfer(&terms, &legs, &complete).expect("complete");
     assert!(node.shows(terms.txn).expect("nothing is prepared"));
-    let (verdict, decided_us) = node.shard().decision(terms.txn).expect("kept for the others");
+    let (verdict, decided_us) =
+        node.participant().decision(terms.txn).expect("kept for the others");
     assert!(verdict == Verdict::Commit && decided_us <= closed.time_us);
     let again = node.close_transfer(&terms, &legs, &complete).expect("the locks are free");
     assert_eq!(again, closed);
@@ -285,7 +291,7 @@ fn the_home_does_not_close_a_transaction_that_another_participant_has_aborted() 
     let (node, terms, legs) = alone(23);
     let complete = [Share { shard: 1, digest: Some([1; 32]) }];
     // Another participant has waited too long.
-    node.shard().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("it is the home");
+    node.participant().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("it is the home");
     let late = node.close_transfer(&terms, &legs, &complete).expect_err("aborted");
     assert_eq!(late.code(), Code::Conflict);
     assert!(!node.shows(terms.txn).expect("nothing is prepared"));

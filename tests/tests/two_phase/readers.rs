@@ -114,22 +114,23 @@ impl Threads {
                 own: *shard,
                 participants: participants.clone(),
             };
-            let prepared = database.shard.prepare(terms, batch.finish(), Box::new(owner));
+            let prepared =
+                database.shard.participant().prepare(terms, batch.finish(), Box::new(owner));
             let digest = Some(prepared.expect("prepared"));
             digests.push(Share { shard: *shard, digest });
         }
         let home = &self.nodes[home as usize].database().shard;
         let (verdict, time_us) =
-            home.decide(txn, Verdict::Commit, 1, digests).expect("all are prepared");
+            home.participant().decide(txn, Verdict::Commit, 1, digests).expect("all are prepared");
         told();
         let from = dice.below(3) as usize;
         for number in 0..participants.len() {
             let shard = participants[(from + number) % participants.len()];
             (0..dice.below(20)).for_each(|_| std::thread::yield_now());
             let shard = &self.nodes[shard as usize].database().shard;
-            shard.resolve(txn, verdict, time_us).expect("decided");
+            shard.participant().resolve(txn, verdict, time_us).expect("decided");
         }
-        home.acknowledge(txn).expect("all have resolved");
+        home.participant().acknowledge(txn).expect("all have resolved");
     }
 
     /// Reads the first account of a shard in a transaction, by a scan or by a query.
@@ -147,7 +148,7 @@ impl Threads {
     fn finish(self) {
         for db in &self.nodes {
             assert_eq!(db.database().locks.figures(), LockFigures::default());
-            assert!(!db.database().shard.has_prepared());
+            assert!(!db.database().shard.participant().has_prepared());
             oracle::verify(db).expect("clean");
         }
     }

@@ -33,6 +33,21 @@ pub(in crate::shard) struct Machinery {
     pub(super) ended: Signal,
 }
 
+impl Machinery {
+    fn keep_locks(&self, step: &Step, holder: Option<Box<dyn LockHolder>>) -> Result<()> {
+        let Step::Prepare(prepared) = step else { return Ok(()) };
+        let mut owners = self.owners.lock();
+        let number = match (holder, &owners.keeper) {
+            (Some(holder), _) => holder.detach(),
+            (None, Some(_)) if bug!("forget_agreed_locks") => return Ok(()),
+            (None, Some(keeper)) => keeper.adopt(&prepared.locks)?,
+            (None, None) => return Ok(()),
+        };
+        owners.numbers.insert(prepared.terms.txn, number);
+        Ok(())
+    }
+}
+
 /// The locks of prepared transactions.
 #[derive(Debug, Default)]
 struct Owners {
@@ -110,15 +125,21 @@ impl Request {
     }
 }
 
-impl Shard {
+/// A shard in its role as a participant or as the home of transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct Participant<'a> {
+    pub(in crate::shard) shard: &'a Shard,
+}
+
+impl Participant<'_> {
     /// Whether any transaction is prepared.
-    pub fn has_prepared(&self) -> bool {
-        self.current().two_phase.has_prepared()
+    pub fn has_prepared(self) -> bool {
+        self.shard.current().two_phase.has_prepared()
     }
 
     /// Sets how decisions are fetched.
-    pub fn attach_decider(&self, decider: Option<Arc<dyn Decider>>) {
-        *self.two_phase.decider.write() = decider;
+    pub fn attach_decider(self, decider: Option<Arc<dyn Decider>>) {
+        *self.shard.two_phase.decider.write() = decider;
     }
 
     /// Prepares evaluated records. They are logged, and durable in mode `interval` too. The exclusive locks of `holder`
@@ -133,7 +154,7 @@ impl Shard {
     /// - `conflict` if the transaction is decided, has ended, or is prepared with other records;
     /// - `transaction_expired`, `rate_limited`, `too_large`.
     pub fn prepare(
-        &self,
+        self,
         terms: PrepareTerms,
         proposal: Proposal,
         holder: Box<dyn LockHolder>,
@@ -141,8 +162,8 @@ impl Shard {
         let txn = terms.txn;
         let new = NewPrepare::of(terms, proposal, holder)?;
         let digest = new.draft.digest;
-        self.commit(Work::TwoPhase(Request::Prepare(Box::new(new))))?;
-        match self.current().two_phase.standing(txn) {
+        self.shard.commit(Work::TwoPhase(Request::Prepare(Box::new(new))))?;
+        match self.shard.current().two_phase.standing(txn) {
             Standing::Ended(ended) if ended.verdict == Verdict::Abort => {
                 Err(conflict(format!("transaction {txn} was aborted as soon as it was prepared")))
             }
@@ -159,13 +180,13 @@ impl Shard {
     ///   Prepare, or belongs to a request that was executed before;
     /// - `transaction_expired` if the outcome is no longer stored.
     pub fn decide(
-        &self,
+        self,
         txn: TxnId,
         verdict: Verdict,
         attempt: u32,
         shares: Vec<Share>,
     ) -> Result<(Verdict, i64)> {
-        self.commit(Work::TwoPhase(Request::Decide { txn, verdict, attempt, shares }))?;
+        self.shard.commit(Work::TwoPhase(Request::Decide { txn, verdict, attempt, shares }))?;
         let known = self.decision(txn);
         known.ok_or_else(|| conflict(format!("the decision of transaction {txn} was forgotten")))
     }
@@ -176,7 +197,7 @@ impl Shard {
     /// If the home has forgotten all transactions of that time, there never was a decision, because a decision is kept
     /// until every participant has resolved. There will not be one either, so the answer is ABORT and nothing is
     /// logged. This conclusion is valid only for a participant that still has the transaction prepared.
-    pub fn decide_for_prepared(&self, asking: &PreparedInfo) -> Result<(Verdict, i64)> {
+    pub fn decide_for_prepared(self, asking: &PreparedInfo) -> Result<(Verdict, i64)> {
         let PrepareTerms { txn, attempt, own, participants, .. } = &asking.terms;
         let digest = |shard: &u32| (shard == own).then_some(asking.digest);
         let share = |shard: &u32| Share { shard: *shard, digest: digest(shard) };
@@ -188,50 +209,50 @@ impl Shard {
     }
 
     /// Returns outcome and time of a transaction, if this shard knows them. On the home shard, this is the decision.
-    pub fn decision(&self, txn: TxnId) -> Option<(Verdict, i64)> {
-        self.current().two_phase.verdict(txn)
+    pub fn decision(self, txn: TxnId) -> Option<(Verdict, i64)> {
+        self.shard.current().two_phase.verdict(txn)
     }
 
     /// Ends a transaction on this shard with the decision that its home made at `decided_us`. Its records become
     /// visible together, or are dropped, and its locks are released. Repeating the call has no effect and returns the
     /// same result. An ABORT of a transaction that is not prepared here makes a late Prepare fail. Fails with
     /// `conflict` if the transaction has another outcome, or cannot be committed here.
-    pub fn resolve(&self, txn: TxnId, verdict: Verdict, decided_us: i64) -> Result<Committed> {
-        self.commit(Work::TwoPhase(Request::Resolve { txn, verdict, decided_us }))
+    pub fn resolve(self, txn: TxnId, verdict: Verdict, decided_us: i64) -> Result<Committed> {
+        self.shard.commit(Work::TwoPhase(Request::Resolve { txn, verdict, decided_us }))
     }
 
     /// Notes that every participant has resolved the transaction. The home then replaces the decision by a tombstone,
     /// for late requests. Fails with `conflict` if the home itself has not resolved it.
-    pub fn acknowledge(&self, txn: TxnId) -> Result<()> {
-        self.commit(Work::TwoPhase(Request::Acknowledge(txn))).map(drop)
+    pub fn acknowledge(self, txn: TxnId) -> Result<()> {
+        self.shard.commit(Work::TwoPhase(Request::Acknowledge(txn))).map(drop)
     }
 
-    /// [`Shard::acknowledge`] for many transactions, with few log entries. Returns the first error.
-    pub fn acknowledge_each(&self, txns: &[TxnId]) -> Result<()> {
+    /// [`Participant::acknowledge`] for many transactions, with few log entries. Returns the first error.
+    pub fn acknowledge_each(self, txns: &[TxnId]) -> Result<()> {
         let works = txns.iter().map(|txn| Work::TwoPhase(Request::Acknowledge(*txn)));
-        self.commit_each(works.collect()).into_iter().try_for_each(|done| done.map(drop))
+        self.shard.commit_each(works.collect()).into_iter().try_for_each(|done| done.map(drop))
     }
 
-    /// [`Shard::resolve`] for many transactions, with few log entries. Returns a result for each.
-    pub fn resolve_each(&self, decided: &[(TxnId, Verdict, i64)]) -> Vec<Result<Committed>> {
+    /// [`Participant::resolve`] for many transactions, with few log entries. Returns a result for each.
+    pub fn resolve_each(self, decided: &[(TxnId, Verdict, i64)]) -> Vec<Result<Committed>> {
         let works = decided.iter().map(|&(txn, verdict, decided_us)| {
             Work::TwoPhase(Request::Resolve { txn, verdict, decided_us })
         });
-        self.commit_each(works.collect())
+        self.shard.commit_each(works.collect())
     }
 
     /// Returns the prepared transactions, oldest first. If one is old, its home should be asked for the decision.
-    pub fn prepared(&self) -> Vec<PreparedInfo> {
-        let state = self.snapshot();
+    pub fn prepared(self) -> Vec<PreparedInfo> {
+        let state = self.shard.snapshot();
         state.two_phase.prepared().into_iter().map(|prepared| prepared.info()).collect()
     }
 
     /// Acquires the locks of all prepared transactions, and uses `keeper` for locks from now on. Must be called after
     /// recovery, before anything else acquires locks. From then on, a replica acquires the locks of what another
     /// leader prepares when it applies the Prepare, so that it holds them if it leads next.
-    pub fn attach_locks(&self, keeper: Arc<dyn LockKeeper>) -> Result<()> {
-        let lane = self.committer.lane();
-        let mut owners = self.two_phase.owners.lock();
+    pub fn attach_locks(self, keeper: Arc<dyn LockKeeper>) -> Result<()> {
+        let lane = self.shard.committer.lane();
+        let mut owners = self.shard.two_phase.owners.lock();
         for prepared in lane.state.two_phase.prepared() {
             if bug!("forget_prepared_locks") {
                 continue;
@@ -245,7 +266,7 @@ impl Shard {
 
     /// Checks a request and stages its entry. The inner error rejects the request.
     pub(in crate::shard) fn stage_request(
-        &self,
+        self,
         lane: &mut Lane,
         stage: &mut Stage,
         request: Request,
@@ -288,14 +309,14 @@ impl Shard {
     }
 
     fn stage_prepare(
-        &self,
+        self,
         lane: &mut Lane,
         stage: &mut Stage,
         new: NewPrepare,
         now_ms: u64,
     ) -> Result<Result<Committed>> {
         let NewPrepare { permit, draft, holder } = new;
-        if let Err(refusal) = self.committer.epoch.check(permit) {
+        if let Err(refusal) = self.shard.committer.epoch.check(permit) {
             return Ok(Err(refusal));
         }
         let judged = stage.two_phase.judge_prepare(&draft, now_ms);
@@ -317,7 +338,7 @@ impl Shard {
 
     /// Stages the end of a transaction that was decided at `decided_us`. The inner error rejects it.
     pub(super) fn stage_resolve(
-        &self,
+        self,
         lane: &mut Lane,
         stage: &mut Stage,
         txn: TxnId,
@@ -338,18 +359,18 @@ impl Shard {
         let (first_seqs, full) = match &landing {
             Some(prepared) => {
                 let bytes = prepared.staged_bytes() as u64;
-                self.stage_parts(lane, stage, prepared.parts(), bytes)
+                self.shard.stage_parts(lane, stage, prepared.parts(), bytes)
             }
             None => Default::default(),
         };
         let resolve = Resolve { txn, verdict, time_us, first_seqs };
         let committed = self.stage_step(lane, stage, Step::Resolve(resolve), None)?;
-        self.stage_seals(lane, stage, &full)?;
+        self.shard.stage_seals(lane, stage, &full)?;
         Ok(Ok(committed))
     }
 
     pub(super) fn stage_step(
-        &self,
+        self,
         lane: &mut Lane,
         stage: &mut Stage,
         step: Step,
@@ -360,7 +381,7 @@ impl Shard {
             Step::Resolve(resolve) => resolve.first_seqs.clone(),
             _ => Vec::new(),
         };
-        stage.append(lane, self.env.shard_number, Some(step.txn().0), &step.encode())?;
+        stage.append(lane, self.shard.env.shard_number, Some(step.txn().0), &step.encode())?;
         stage.note_time(time_us);
         stage.built_on = true;
         Arc::make_mut(&mut stage.two_phase).apply(&step)?;
@@ -368,9 +389,9 @@ impl Shard {
         Ok(Committed { time_us, first_seqs })
     }
 
-    /// Applies a step. If it ends the transaction, returns its id, to be passed to [`Shard::let_go`].
+    /// Applies a step. If it ends the transaction, returns its id, to be passed to [`Participant::let_go`].
     pub(in crate::shard) fn apply_step(
-        &self,
+        self,
         state: &mut ShardState,
         step: Step,
         holder: Option<Box<dyn LockHolder>>,
@@ -379,7 +400,7 @@ impl Shard {
         let ended = match effect {
             Effect::Nothing => None,
             Effect::Prepared => {
-                self.keep_locks(&step, holder)?;
+                self.shard.two_phase.keep_locks(&step, holder)?;
                 None
             }
             Effect::Committing(prepared) => {
@@ -394,41 +415,32 @@ impl Shard {
                     if let Some(request) = &prepared.request {
                         state.requests.note_prepared(request, &batch);
                     }
-                    self.apply_batch(state, batch, None)?;
+                    self.shard.apply_batch(state, batch, None)?;
                 }
                 for (id, _) in prepared.parts() {
                     // Unique indexes could not be marked as ready while the transaction was prepared. Try again.
                     if let Some(view) = state.collections.get(&id) {
-                        self.tables.queue_builds(&self.env, &view.core, &view.descriptor);
+                        self.shard.tables.queue_builds(
+                            &self.shard.env,
+                            &view.core,
+                            &view.descriptor,
+                        );
                     }
                 }
                 Some(resolve.txn)
             }
         };
-        self.sealer.two_phase.lock().note(state.applied, step);
+        self.shard.sealer.two_phase.lock().note(state.applied, step);
         Ok(ended)
-    }
-
-    fn keep_locks(&self, step: &Step, holder: Option<Box<dyn LockHolder>>) -> Result<()> {
-        let Step::Prepare(prepared) = step else { return Ok(()) };
-        let mut owners = self.two_phase.owners.lock();
-        let number = match (holder, &owners.keeper) {
-            (Some(holder), _) => holder.detach(),
-            (None, Some(_)) if bug!("forget_agreed_locks") => return Ok(()),
-            (None, Some(keeper)) => keeper.adopt(&prepared.locks)?,
-            (None, None) => return Ok(()),
-        };
-        owners.numbers.insert(prepared.terms.txn, number);
-        Ok(())
     }
 
     /// Releases the locks of ended transactions and wakes the threads that wait for them. Called after the new state is
     /// published.
-    pub(in crate::shard) fn let_go(&self, ended: &[TxnId]) {
+    pub(in crate::shard) fn let_go(self, ended: &[TxnId]) {
         if ended.is_empty() {
             return;
         }
-        let mut owners = self.two_phase.owners.lock();
+        let mut owners = self.shard.two_phase.owners.lock();
         for txn in ended {
             let number = owners.numbers.remove(txn);
             if let (Some(number), Some(keeper)) = (number, &owners.keeper) {
@@ -436,9 +448,9 @@ impl Shard {
             }
         }
         drop(owners);
-        self.two_phase.ended.notify();
-        if !self.tables.builds.lock().is_idle() {
-            self.env.work.notify();
+        self.shard.two_phase.ended.notify();
+        if !self.shard.tables.builds.lock().is_idle() {
+            self.shard.env.work.notify();
         }
     }
 }

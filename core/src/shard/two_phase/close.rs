@@ -7,12 +7,11 @@
 
 use std::sync::Arc;
 
-use super::act::{NewPrepare, Request, check_parts};
+use super::act::{NewPrepare, Participant, Request, check_parts};
 use super::locks::LockHolder;
 use super::step::Step;
 use super::terms::{Decision, PrepareTerms, Share, Verdict};
 use crate::error::Result;
-use crate::shard::Shard;
 use crate::shard::committer::{Committed, Work};
 use crate::shard::entry::Proposal;
 use crate::shard::lane::Lane;
@@ -33,17 +32,17 @@ impl NewClose {
     }
 }
 
-impl Shard {
+impl Participant<'_> {
     /// Commits a transaction. Must be called on its home shard, which has not prepared it. `others` contains the digests of
-    /// all other participants, sorted by shard. The conditions of [`Shard::prepare`] apply to the records and their locks.
+    /// all other participants, sorted by shard. The conditions of [`Participant::prepare`] apply to the records and their locks.
     ///
     /// Returns the time of the records, which the other participants need as time of the decision, and their sequence
     /// numbers. Repeating the call after a commit has no effect and returns the same result. Errors:
     /// - `conflict` if a digest is missing, if the transaction was aborted, or if its request was executed before;
-    /// - `timeout` if the outcome is unknown; [`Shard::decision`] returns it later;
-    /// - the other errors of [`Shard::prepare`].
+    /// - `timeout` if the outcome is unknown; [`Participant::decision`] returns it later;
+    /// - the other errors of [`Participant::prepare`].
     pub fn close(
-        &self,
+        self,
         terms: PrepareTerms,
         proposal: Proposal,
         others: Vec<Share>,
@@ -54,19 +53,19 @@ impl Shard {
         let mut shares = others;
         let at = shares.partition_point(|share| share.shard < own);
         shares.insert(at, Share { shard: own, digest: Some(new.draft.digest) });
-        self.commit(Work::TwoPhase(Request::Close(Box::new(NewClose { new, shares }))))
+        self.shard.commit(Work::TwoPhase(Request::Close(Box::new(NewClose { new, shares }))))
     }
 
     /// Checks a Close and stages its three entries. The inner error rejects it.
     pub(super) fn stage_close(
-        &self,
+        self,
         lane: &mut Lane,
         stage: &mut Stage,
         close: NewClose,
         now_ms: u64,
     ) -> Result<Result<Committed>> {
         let NewClose { new: NewPrepare { permit, draft, holder }, shares } = close;
-        let permitted = self.committer.epoch.check(permit);
+        let permitted = self.shard.committer.epoch.check(permit);
         match permitted.and_then(|()| stage.two_phase.judge_close(&draft, &shares, now_ms)) {
             Err(refusal) => return Ok(Err(refusal)),
             Ok(Some(committed)) => return Ok(Ok(committed)),

@@ -73,7 +73,7 @@ mod terms;
 mod tests;
 mod trail;
 
-pub use act::NewPrepare;
+pub use act::{NewPrepare, Participant};
 pub use close::NewClose;
 pub use locks::{LockHolder, LockKeeper};
 pub use readers::{Decider, Reach, Readers};
