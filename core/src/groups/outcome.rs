@@ -93,7 +93,7 @@ impl Call for Outcome {
             .ok_or_else(running)?;
         // A commit with an unknown outcome has ended the epoch, so the lead is not confirmed then.
         at.newest(|| {
-            let answer = at.shard().final_answer_to(&named::mark(&self.request, &[]))?;
+            let answer = named::mark(&self.request, &[]).final_answer(at.shard())?;
             let state = at.shard().snapshot();
             let own = |answer: Answer| {
                 let is_own = |id| {

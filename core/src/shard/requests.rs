@@ -68,6 +68,55 @@ impl Mark {
         let bytes: &[u8; MARK_BYTES] = bytes.try_into().ok()?;
         Field::take(&mut &bytes[..])
     }
+
+    /// Executes the request with this id. If it was executed before, calls `again` with the stored result.
+    /// Otherwise calls `act`, which has to commit a batch with this id. Waits up to `wait_ms` while another request is in
+    /// progress on the lane, then fails with `conflict`. Errors are not stored, so a repeated request is executed again
+    /// after an error.
+    pub fn once<T>(
+        &self,
+        shard: &Shard,
+        wait_ms: u64,
+        again: impl FnOnce(&Answer) -> Result<T>,
+        act: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let _turn = shard.requests.take(self.lane, wait_ms, &*shard.env.host.clock)?;
+        match self.answer(shard)? {
+            Some(answer) => again(&answer),
+            None => act(),
+        }
+    }
+
+    /// Returns the stored result of the request. If its transaction is committed but not visible yet, waits until it is, and
+    /// fails with `lock_timeout` if that takes too long.
+    pub fn answer(&self, shard: &Shard) -> Result<Option<Answer>> {
+        let state = shard.snapshot();
+        let Some(answer) = state.requests.find(self)? else { return Ok(None) };
+        let is_prepared = |txn: &TxnId| state.two_phase.get(*txn).is_some();
+        let Some(txn) = answer.txn.map(TxnId).filter(is_prepared) else {
+            return Ok(Some(answer.clone()));
+        };
+        let readers = shard.readers();
+        let state = readers.after_end_of(&BTreeSet::from([txn]), readers.patience_end_us())?;
+        Ok(state.requests.find(self)?.cloned())
+    }
+
+    /// Like [`Mark::answer`], but first waits for undecided transactions of the request.
+    pub fn final_answer(&self, shard: &Shard) -> Result<Option<Answer>> {
+        let state = shard.snapshot();
+        let prepared = state.two_phase.prepared().into_iter();
+        let own = prepared.filter(|it| it.request.is_some_and(|known| known.lane == self.lane));
+        let own: BTreeSet<TxnId> = own.map(|prepared| prepared.terms.txn).collect();
+        let state = shard.readers().after_end_of(&own, shard.readers().patience_end_us())?;
+        Ok(state.requests.find(self)?.cloned())
+    }
+
+    /// Reserves the lane of a request that was not executed before and is not in progress. The caller must keep the
+    /// reservation until the request is committed. Returns `None` in all other cases; use [`Mark::once`] then.
+    pub fn first_time<'s>(&self, shard: &'s Shard) -> Option<Turn<'s>> {
+        let turn = shard.requests.try_take(self.lane)?;
+        matches!(shard.snapshot().requests.find(self), Ok(None)).then_some(turn)
+    }
 }
 
 /// The stored result of a request: the positions of its records.
@@ -311,57 +360,6 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.turns.busy.lock().remove(&self.lane);
         self.turns.freed.notify_all();
-    }
-}
-
-impl Shard {
-    /// Executes a request with the id `mark`. If it was executed before, calls `again` with the stored result.
-    /// Otherwise calls `act`, which has to commit a batch with this id. Waits up to `wait_ms` while another request is in
-    /// progress on the lane, then fails with `conflict`. Errors are not stored, so a repeated request is executed again
-    /// after an error.
-    pub fn once<T>(
-        &self,
-        mark: &Mark,
-        wait_ms: u64,
-        again: impl FnOnce(&Answer) -> Result<T>,
-        act: impl FnOnce() -> Result<T>,
-    ) -> Result<T> {
-        let _turn = self.requests.take(mark.lane, wait_ms, &*self.env.host.clock)?;
-        match self.answer_to(mark)? {
-            Some(answer) => again(&answer),
-            None => act(),
-        }
-    }
-
-    /// Returns the stored result of a request. If its transaction is committed but not visible yet, waits until it is, and
-    /// fails with `lock_timeout` if that takes too long.
-    pub fn answer_to(&self, mark: &Mark) -> Result<Option<Answer>> {
-        let state = self.snapshot();
-        let Some(answer) = state.requests.find(mark)? else { return Ok(None) };
-        let is_prepared = |txn: &TxnId| state.two_phase.get(*txn).is_some();
-        let Some(txn) = answer.txn.map(TxnId).filter(is_prepared) else {
-            return Ok(Some(answer.clone()));
-        };
-        let readers = self.readers();
-        let state = readers.after_end_of(&BTreeSet::from([txn]), readers.patience_end_us())?;
-        Ok(state.requests.find(mark)?.cloned())
-    }
-
-    /// Like [`Shard::answer_to`], but first waits for undecided transactions of the request.
-    pub fn final_answer_to(&self, mark: &Mark) -> Result<Option<Answer>> {
-        let state = self.snapshot();
-        let prepared = state.two_phase.prepared().into_iter();
-        let own = prepared.filter(|it| it.request.is_some_and(|known| known.lane == mark.lane));
-        let own: BTreeSet<TxnId> = own.map(|prepared| prepared.terms.txn).collect();
-        let state = self.readers().after_end_of(&own, self.readers().patience_end_us())?;
-        Ok(state.requests.find(mark)?.cloned())
-    }
-
-    /// Reserves the lane of a request that was not executed before and is not in progress. The caller must keep the
-    /// reservation until the request is committed. Returns `None` in all other cases; use [`Shard::once`] then.
-    pub fn first_time(&self, mark: &Mark) -> Option<Turn<'_>> {
-        let turn = self.requests.try_take(mark.lane)?;
-        matches!(self.snapshot().requests.find(mark), Ok(None)).then_some(turn)
     }
 }
 

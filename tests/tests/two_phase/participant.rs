@@ -222,7 +222,7 @@ const REQUEST: Mark = Mark { lane: [7; 16], number: 1, digest: 5, keep_seconds: 
 
 /// Repeats the request. Returns its stored result, or `None` if it would be executed now.
 fn repeat(node: &Node) -> Result<Option<Answer>> {
-    node.shard().once(&REQUEST, 0, |answer| Ok(Some(answer.clone())), || Ok(None))
+    REQUEST.once(node.shard(), 0, |answer| Ok(Some(answer.clone())), || Ok(None))
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn try_each(
         let Ok(Insert { item, request }) = insert else { continue };
         let mark = request.as_ref().map(|id| target.insert_mark(item, id));
         if let Some(mark) = &mark {
-            let Some(turn) = shard.first_time(mark) else { continue };
+            let Some(turn) = mark.first_time(shard) else { continue };
             turns.push(turn);
         }
         let Ok(item) = target.item(&view, item.clone()) else { continue };

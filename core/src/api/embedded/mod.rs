@@ -111,12 +111,12 @@ impl Engine for Embedded {
             list.again(commit, |name, key| self.get(name, key, None))
         };
         let mark = named::mark(&id, &[]);
-        shard.once(&mark, id.wait_ms, again, || blocking(|| list.run(begin, Some(&id))))
+        mark.once(shard, id.wait_ms, again, || blocking(|| list.run(begin, Some(&id))))
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
-        let answer = self.database.shard.answer_to(&named::mark(request, &[]))?;
+        let answer = named::mark(request, &[]).answer(&self.database.shard)?;
         answer.map(|answer| named::commit_of(&self.database, &answer)).transpose()
     }
 

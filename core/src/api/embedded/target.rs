@@ -154,7 +154,7 @@ impl Target<'_> {
         let mark = self.insert_mark(&item, id);
         let again = |answer: &Answer| named::record_of(self.database, answer);
         let insert = || self.insert_as(item, Some(mark));
-        self.database.shard.once(&mark, id.wait_ms, again, insert)
+        mark.once(&self.database.shard, id.wait_ms, again, insert)
     }
 
     /// The request id with a hash of the insert's content.
@@ -203,7 +203,7 @@ impl Target<'_> {
         let mark = named::mark(id, &asked);
         let again = |answer: &Answer| named::record_of(self.database, answer);
         let put = || self.put_as(key, document, expect, Some(mark));
-        self.database.shard.once(&mark, id.wait_ms, again, put)
+        mark.once(&self.database.shard, id.wait_ms, again, put)
     }
 
     fn put_as(

@@ -151,7 +151,7 @@ pub fn put(
         [b"put if", name.as_bytes(), key.as_bytes(), document.as_bytes(), asked.as_bytes()];
     let mark = named::mark(id, &asked);
     let again = |answer: &Answer| named::record_of(database, answer);
-    database.shard.once(&mark, id.wait_ms, again, || put(document, Some(mark)))
+    mark.once(&database.shard, id.wait_ms, again, || put(document, Some(mark)))
 }
 
 /// Returns the revision that must be the newest of `key` in the log of `view`; `None` if any revision is
