@@ -297,7 +297,7 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let rotate_us = shard.tables.rotate_due(shard)?;
     shard.purges.purge_agreed(shard)?;
     let delete_us = shard.delete_departed()?;
-    let remove_us = shard.removals_due();
+    let remove_us = shard.removals.queue_due(&shard.env);
     let erase_us = shard.erasure.continue_erasure(shard)?;
     shard.sealer.make_due_restart_point(shard)?;
     let render_us = shard.rendering.render_due(shard.context())?;

@@ -4,6 +4,7 @@ use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::error::{Error, Result};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
+use crate::shard::removal::finish_erasures;
 use crate::transaction::{self, Caller, Chosen, ErasedRevisions};
 
 /// Options of an erasure.
@@ -47,7 +48,7 @@ impl Database {
             transaction::erase(&self.shard, &self.locks, &view, keys, chosen, reason, caller)?;
         let is_removed = match options.in_background {
             true => false,
-            false => self.shard.finish_erasures(view.core.id)?,
+            false => finish_erasures(&self.shard, view.core.id)?,
         };
         Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
     }

@@ -21,6 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::shard::entry::Actor;
 use crate::shard::find::{Query, encoded};
+use crate::shard::removal::finish_erasures;
 use crate::shard::state::{ShardState, View};
 use crate::transaction::{self, Caller, Chosen};
 
@@ -143,7 +144,7 @@ impl Database {
         report.not_searched.extend(dropped(&state));
         for (view, filter) in marked {
             let retained = self.erase_matching(view, &filter, reason, actor)?;
-            let is_removed = match self.shard.finish_erasures(view.core.id) {
+            let is_removed = match finish_erasures(&self.shard, view.core.id) {
                 // The damaged file is reported by `verify`.
                 Err(error) if error.code() == Code::Corrupt => false,
                 removed => removed?,

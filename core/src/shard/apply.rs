@@ -218,7 +218,7 @@ impl Shard {
             match (slot.kind, slot.prev_seq(payload)) {
                 (LeafKind::Erasure, _) => {
                     core.erase(seq, slot.body_bytes(payload))?;
-                    self.note_removal(core.id);
+                    self.removals.note(&self.env, core.id);
                 }
                 (LeafKind::Record, Some(prev_seq)) => core.note_revision(prev_seq),
                 _ => {}
@@ -341,7 +341,7 @@ impl Shard {
                 let progress = *core.progress.lock();
                 let erased_keys = core.erasures.load().keys;
                 if !core.removals.lock().is_empty() {
-                    self.note_removal(id);
+                    self.removals.note(&self.env, id);
                 }
                 let view = View {
                     core: Arc::new(core),

@@ -133,7 +133,7 @@ pub struct Shard {
     pub(crate) purges: Purges,
     pub(crate) erasure: Erasure,
     expiring: Expiring,
-    removals: Removals,
+    pub(crate) removals: Removals,
     heals: Heals,
     departed: departed::Departed,
     pub(crate) rendering: Rendering,

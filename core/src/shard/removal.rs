@@ -29,6 +29,7 @@ use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasure, Erasures, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::shard::environment::Environment;
 use crate::shard::flusher::compact;
 use crate::shard::index::{Index, record_keys};
 use crate::shard::state::{ShardState, View};
@@ -44,7 +45,7 @@ pub type Waiting = VecDeque<(u64, Positions)>;
 
 /// Collections with erased documents in their files.
 #[derive(Default)]
-pub(super) struct Removals {
+pub(crate) struct Removals {
     /// Each with the time from which the files can be rewritten, in monotonic microseconds.
     later: Mutex<BTreeMap<CollectionId, u64>>,
     /// Those that a table worker has to process now.
@@ -65,6 +66,56 @@ impl Removals {
     /// Whether no collection waits.
     pub fn is_idle(&self) -> bool {
         self.later.lock().is_empty() && self.ready.lock().is_empty()
+    }
+
+    /// Notes that files of a collection contain documents of erased records.
+    pub fn note(&self, env: &Environment, id: CollectionId) {
+        if !env.read_only {
+            self.add(id, env.host.clock.monotonic_us() + GATHER_US);
+            env.work.notify();
+        }
+    }
+
+    /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again, in
+    /// monotonic microseconds.
+    pub fn queue_due(&self, env: &Environment) -> Option<u64> {
+        let now_us = env.host.clock.monotonic_us();
+        let mut later = self.later.lock();
+        let due: Vec<CollectionId> =
+            later.iter().filter(|(_, at_us)| **at_us <= now_us).map(|(id, _)| *id).collect();
+        if !due.is_empty() {
+            later.retain(|_, at_us| *at_us > now_us);
+            self.ready.lock().extend(due);
+            env.work.notify();
+        }
+        later.values().min().copied()
+    }
+
+    /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
+    pub fn remove_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+        let Some(id) = self.ready.lock().pop_first() else { return Ok(false) };
+        let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
+        match remove_documents(shard, id, cancel) {
+            Ok(Removed::Nothing) => {}
+            Ok(Removed::All) => shard.erasure.note_due(),
+            Ok(Removed::Later) => again(),
+            // The damaged file keeps its documents. The next opening tries again.
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.env.pool.damages().note(&error);
+                shard.erasure.note_due();
+            }
+            Err(error) => {
+                again();
+                shard.env.work.notify();
+                let is_later = matches!(error.code(), Code::Unavailable | Code::Closed)
+                    || shard.is_replica()
+                        && matches!(error.code(), Code::NotLeader | Code::Timeout);
+                return if is_later { Ok(false) } else { Err(error) };
+            }
+        }
+        shard.env.work.notify();
+        shard.env.progress.notify();
+        Ok(true)
     }
 }
 
@@ -174,242 +225,190 @@ enum Removed {
 /// The index of a table, its level, and its number. Tables without an index map personal keys.
 type FoundTable = (Option<Arc<Index>>, u8, u32);
 
-impl Shard {
-    /// Notes that files of a collection contain documents of erased records.
-    pub(super) fn note_removal(&self, id: CollectionId) {
-        if !self.env.read_only {
-            self.removals.add(id, self.env.host.clock.monotonic_us() + GATHER_US);
-            self.env.work.notify();
-        }
-    }
+/// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
+/// false if other nodes of the cluster may still need the log entries. They are removed later, in the background.
+///
+/// Returns `corrupt` if damaged files keep some documents.
+pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
+    let cancel = AtomicBool::new(false);
+    let look = || match remove_documents(shard, id, &cancel) {
+        Ok(Removed::Later) => Ok(None),
+        Ok(_) => Ok(Some(Ok(()))),
+        Err(error) if error.code() == Code::Corrupt => Ok(Some(Err(error))),
+        Err(error) => Err(error),
+    };
+    let removed = shard
+        .env
+        .wait_for_workers("erased documents to be removed", look, || shard.run_background())?;
+    let is_erased = shard.erasure.erase_log(shard)?;
+    removed.map(|()| is_erased).map_err(|error| {
+        error.note(
+            "the records are erased, but a damaged file still contains some of their documents",
+        )
+    })
+}
 
-    /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again, in
-    /// monotonic microseconds.
-    pub fn removals_due(&self) -> Option<u64> {
-        let now_us = self.env.host.clock.monotonic_us();
-        let mut later = self.removals.later.lock();
-        let due: Vec<CollectionId> =
-            later.iter().filter(|(_, at_us)| **at_us <= now_us).map(|(id, _)| *id).collect();
-        if !due.is_empty() {
-            later.retain(|_, at_us| *at_us > now_us);
-            self.removals.ready.lock().extend(due);
-            self.env.work.notify();
-        }
-        later.values().min().copied()
+/// Removes erased documents from tables and ledger.
+fn remove_documents(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
+    let state = shard.snapshot();
+    let view = state.collections.get(&id);
+    let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
+        return Ok(Removed::Nothing);
+    };
+    let core = &view.core;
+    let Some(_turn) = core.removal_turn.try_lock() else { return Ok(Removed::Later) };
+    let waiting = core.removals.lock().clone();
+    let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
+    let due = Positions::from_runs(runs);
+    let Some(last) = due.last() else { return Ok(Removed::Nothing) };
+    // Blocks that end from now on have no documents of erased records.
+    if !core.pending.is_below_floor(last) && shard.leads() {
+        shard.seal(id)?;
+        shard.write_blocks()?;
     }
-
-    /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
-    pub(super) fn remove_one(&self, cancel: &AtomicBool) -> Result<bool> {
-        let Some(id) = self.removals.ready.lock().pop_first() else { return Ok(false) };
-        let again = || self.removals.add(id, self.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
-        match self.remove_documents(id, cancel) {
-            Ok(Removed::Nothing) => {}
-            Ok(Removed::All) => self.erasure.note_due(),
-            Ok(Removed::Later) => again(),
-            // The damaged file keeps its documents. The next opening tries again.
-            Err(error) if error.code() == Code::Corrupt => {
-                self.env.pool.damages().note(&error);
-                self.erasure.note_due();
-            }
-            Err(error) => {
-                again();
-                self.env.work.notify();
-                let is_later = matches!(error.code(), Code::Unavailable | Code::Closed)
-                    || self.is_replica() && matches!(error.code(), Code::NotLeader | Code::Timeout);
-                return if is_later { Ok(false) } else { Err(error) };
-            }
-        }
-        self.env.work.notify();
-        self.env.progress.notify();
-        Ok(true)
+    if !core.pending.is_below_floor(last) || !clean_tables(shard, view, &due, cancel)? {
+        return Ok(Removed::Later);
     }
-
-    /// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
-    /// false if other nodes of the cluster may still need the log entries. They are removed later, in the background.
-    ///
-    /// Returns `corrupt` if damaged files keep some documents.
-    pub fn finish_erasures(&self, id: CollectionId) -> Result<bool> {
-        let cancel = AtomicBool::new(false);
-        let look = || match self.remove_documents(id, &cancel) {
-            Ok(Removed::Later) => Ok(None),
-            Ok(_) => Ok(Some(Ok(()))),
-            Err(error) if error.code() == Code::Corrupt => Ok(Some(Err(error))),
-            Err(error) => Err(error),
-        };
-        let removed = self
-            .env
-            .wait_for_workers("erased documents to be removed", look, || self.run_background())?;
-        let is_erased = self.erasure.erase_log(self)?;
-        removed.map(|()| is_erased).map_err(|error| {
-            error.note(
-                "the records are erased, but a damaged file still contains some of their documents",
-            )
-        })
+    // Records after the watermark are in memtables. A new one has no erased keys.
+    if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
+        shard.rotate(id)?;
     }
+    let erased = core.ledger.erase(&due, &|| shard.env.workers.advance());
+    // The restart point names the end of the ledger in its new file.
+    shard.sealer.note_dirty([id]);
+    forget_requests(shard, id, &due);
+    // If a damaged file keeps some documents, they stay hidden.
+    erased?;
+    core.ledger.show(&due);
+    // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
+    // this removal as complete.
+    drop(shard.sealer.lock());
+    core.removals.lock().drain(..waiting.len());
+    Ok(Removed::All)
+}
 
-    /// Removes erased documents from tables and ledger.
-    fn remove_documents(&self, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
-        let state = self.snapshot();
-        let view = state.collections.get(&id);
-        let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
-            return Ok(Removed::Nothing);
-        };
-        let core = &view.core;
-        let Some(_turn) = core.removal_turn.try_lock() else { return Ok(Removed::Later) };
-        let waiting = core.removals.lock().clone();
-        let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
-        let due = Positions::from_runs(runs);
-        let Some(last) = due.last() else { return Ok(Removed::Nothing) };
-        // Blocks that end from now on have no documents of erased records.
-        if !core.pending.is_below_floor(last) && self.leads() {
-            self.seal(id)?;
-            self.write_blocks()?;
-        }
-        if !core.pending.is_below_floor(last) || !self.clean_tables(view, &due, cancel)? {
-            return Ok(Removed::Later);
-        }
-        // Records after the watermark are in memtables. A new one has no erased keys.
-        if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
-            self.rotate(id)?;
-        }
-        let erased = core.ledger.erase(&due, &|| self.env.workers.advance());
-        // The restart point names the end of the ledger in its new file.
-        self.sealer.note_dirty([id]);
-        self.forget_requests(id, &due);
-        // If a damaged file keeps some documents, they stay hidden.
-        erased?;
-        core.ledger.show(&due);
-        // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
-        // this removal as complete.
-        drop(self.sealer.lock());
-        core.removals.lock().drain(..waiting.len());
-        Ok(Removed::All)
+/// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
+/// Returns false if this has to wait for other work.
+fn clean_tables(shard: &Shard, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
+    let core = &view.core;
+    let indexes = core.indexes.load_full();
+    if indexes.is_empty() && !core.has_personal_keys {
+        return Ok(true);
     }
-
-    /// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
-    /// Returns false if this has to wait for other work.
-    fn clean_tables(&self, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
-        let core = &view.core;
+    // A flush or a build step that began before the erasure can still add entries.
+    let is_building = indexes.iter().any(|index| index.building.try_lock().is_none());
+    if is_building || core.flushing.lock().running {
+        return Ok(false);
+    }
+    loop {
+        // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
+        core.check_keys()?;
+        // Indexes may have been dropped since the last look.
         let indexes = core.indexes.load_full();
-        if indexes.is_empty() && !core.has_personal_keys {
+        let found = match tables_with(core, &indexes, due, cancel) {
+            // A table is damaged. It is rebuilt without the entries.
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.heals.note_tables(&shard.env, core);
+                return Ok(false);
+            }
+            found => found?,
+        };
+        if found.is_empty() {
             return Ok(true);
         }
-        // A flush or a build step that began before the erasure can still add entries.
-        let is_building = indexes.iter().any(|index| index.building.try_lock().is_none());
-        if is_building || core.flushing.lock().running {
-            return Ok(false);
-        }
-        loop {
-            // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
-            core.check_keys()?;
-            // Indexes may have been dropped since the last look.
-            let indexes = core.indexes.load_full();
-            let found = match self.tables_with(core, &indexes, due, cancel) {
-                // A table is damaged. It is rebuilt without the entries.
-                Err(error) if error.code() == Code::Corrupt => {
-                    self.heals.note_tables(&self.env, core);
-                    return Ok(false);
-                }
-                found => found?,
-            };
-            if found.is_empty() {
-                return Ok(true);
+        for (index, level, number) in found {
+            let mut work = core.table_work.lock();
+            if work.are_damaged || !work.busy.insert(number) {
+                return Ok(false);
             }
-            for (index, level, number) in found {
-                let mut work = core.table_work.lock();
-                if work.are_damaged || !work.busy.insert(number) {
-                    return Ok(false);
-                }
-                drop(work);
-                // A compaction may have replaced or moved the table since it was found.
-                let tables = index.as_ref().map_or(&core.tables, |index| &index.tables).load_full();
-                let mut on_level = tables.level(usize::from(level)).iter();
-                if !on_level.any(|table| table.meta().number == number) {
-                    core.table_work.lock().busy.remove(&number);
-                    continue;
-                }
-                drop(tables);
-                let job = Job {
-                    level_from: level,
-                    level_to: level,
-                    inputs: vec![number],
-                    trivial_move: false,
-                };
-                let cleaned = compact(&self.env, view, index.as_deref(), &job, cancel);
+            drop(work);
+            // A compaction may have replaced or moved the table since it was found.
+            let tables = index.as_ref().map_or(&core.tables, |index| &index.tables).load_full();
+            let mut on_level = tables.level(usize::from(level)).iter();
+            if !on_level.any(|table| table.meta().number == number) {
                 core.table_work.lock().busy.remove(&number);
-                match cleaned {
-                    // The tables are rebuilt from the ledger, where the documents are hidden.
-                    Err(error) if error.code() == Code::Corrupt => {
-                        self.heals.note_tables(&self.env, core);
-                        return Ok(false);
-                    }
-                    cleaned => cleaned?,
-                }
-                self.env.workers.advance();
-            }
-        }
-    }
-
-    /// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
-    /// personal keys.
-    fn tables_with(
-        &self,
-        core: &Core,
-        indexes: &[Arc<Index>],
-        due: &Positions,
-        cancel: &AtomicBool,
-    ) -> Result<Vec<FoundTable>> {
-        let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
-        sets.push(core.tables.load_full());
-        let mut found = BTreeSet::new();
-        let mut reader = core.ledger.reader_of_hidden();
-        for seq in due.iter() {
-            if cancel.load(Ordering::Relaxed) {
-                return Err(Error::new(Code::Unavailable, "removing documents was cancelled"));
-            }
-            let leaf = match reader.read(seq) {
-                // The entries of a damaged document cannot be found.
-                Err(error) if error.code() == Code::Corrupt => continue,
-                leaf => leaf?,
-            };
-            let Some(StoredLeaf { key, slot: Slot::Live { body, .. }, .. }) = leaf else {
                 continue;
+            }
+            drop(tables);
+            let job = Job {
+                level_from: level,
+                level_to: level,
+                inputs: vec![number],
+                trivial_move: false,
             };
-            // A record without valid index keys has no entries in indexes.
-            let document = Document::from_trusted(body);
-            let mut keys = record_keys(indexes, &document).unwrap_or_default();
-            for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
-                keys.keys.extend(index.outdated_keys(&document)?);
+            let cleaned = compact(&shard.env, view, index.as_deref(), &job, cancel);
+            core.table_work.lock().busy.remove(&number);
+            match cleaned {
+                // The tables are rebuilt from the ledger, where the documents are hidden.
+                Err(error) if error.code() == Code::Corrupt => {
+                    shard.heals.note_tables(&shard.env, core);
+                    return Ok(false);
+                }
+                cleaned => cleaned?,
             }
-            let mut entries: Vec<(usize, &[u8])> = Vec::new();
-            for (at, (_, keys)) in keys.iter().enumerate() {
-                entries.extend(keys.keys.iter().map(|key| (at, &key[..])));
-            }
-            if let Some(key) = key.as_deref().filter(|_| core.has_personal_keys) {
-                entries.push((indexes.len(), key));
-            }
-            for (at, key) in entries {
-                for level in 0..sets[at].level_count() {
-                    for table in sets[at].level(level) {
-                        let place = (at, level as u8, table.meta().number);
-                        if !found.contains(&place) && table.has_entry(key, seq)? {
-                            found.insert(place);
-                        }
+            shard.env.workers.advance();
+        }
+    }
+}
+
+/// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
+/// personal keys.
+fn tables_with(
+    core: &Core,
+    indexes: &[Arc<Index>],
+    due: &Positions,
+    cancel: &AtomicBool,
+) -> Result<Vec<FoundTable>> {
+    let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
+    sets.push(core.tables.load_full());
+    let mut found = BTreeSet::new();
+    let mut reader = core.ledger.reader_of_hidden();
+    for seq in due.iter() {
+        if cancel.load(Ordering::Relaxed) {
+            return Err(Error::new(Code::Unavailable, "removing documents was cancelled"));
+        }
+        let leaf = match reader.read(seq) {
+            // The entries of a damaged document cannot be found.
+            Err(error) if error.code() == Code::Corrupt => continue,
+            leaf => leaf?,
+        };
+        let Some(StoredLeaf { key, slot: Slot::Live { body, .. }, .. }) = leaf else {
+            continue;
+        };
+        // A record without valid index keys has no entries in indexes.
+        let document = Document::from_trusted(body);
+        let mut keys = record_keys(indexes, &document).unwrap_or_default();
+        for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
+            keys.keys.extend(index.outdated_keys(&document)?);
+        }
+        let mut entries: Vec<(usize, &[u8])> = Vec::new();
+        for (at, (_, keys)) in keys.iter().enumerate() {
+            entries.extend(keys.keys.iter().map(|key| (at, &key[..])));
+        }
+        if let Some(key) = key.as_deref().filter(|_| core.has_personal_keys) {
+            entries.push((indexes.len(), key));
+        }
+        for (at, key) in entries {
+            for level in 0..sets[at].level_count() {
+                for table in sets[at].level(level) {
+                    let place = (at, level as u8, table.meta().number);
+                    if !found.contains(&place) && table.has_entry(key, seq)? {
+                        found.insert(place);
                     }
                 }
             }
         }
-        let found = found.into_iter();
-        Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
     }
+    let found = found.into_iter();
+    Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
+}
 
-    /// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.
-    fn forget_requests(&self, id: CollectionId, due: &Positions) {
-        let mut lane = self.committer.lane();
-        let mut requests = lane.state.requests.clone();
-        if requests.forget(id, due) {
-            let state = ShardState { requests, ..ShardState::clone(&lane.state) };
-            self.publish(&mut lane, state);
-        }
+/// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.
+fn forget_requests(shard: &Shard, id: CollectionId, due: &Positions) {
+    let mut lane = shard.committer.lane();
+    let mut requests = lane.state.requests.clone();
+    if requests.forget(id, due) {
+        let state = ShardState { requests, ..ShardState::clone(&lane.state) };
+        shard.publish(&mut lane, state);
     }
 }

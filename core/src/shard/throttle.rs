@@ -132,7 +132,7 @@ impl Shard {
         self.tables.rotate_due(self)?;
         self.write_blocks()?;
         self.signing.sign_due(self)?;
-        self.removals_due();
+        self.removals.queue_due(&self.env);
         while self.work_on_tables(&cancel)? {}
         self.purges.purge_agreed(self)?;
         self.erasure.continue_erasure(self)?;
@@ -145,7 +145,7 @@ impl Shard {
             || self.sealer.sync_ledger_early(self.context())?
             || self.tables.flush_one(self)?
             || self.tables.build_one(self, cancel)?
-            || self.remove_one(cancel)?
+            || self.removals.remove_one(self, cancel)?
             || self.tables.compact_one(self, cancel)?)
     }
 
