@@ -16,6 +16,7 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::thread::JoinHandle;
 use crate::host::threads::not_started;
 use crate::shard::Shard;
+use crate::shard::departed::delete_departed;
 use crate::shard::environment::Durability;
 
 pub(crate) use crew::Crew;
@@ -296,7 +297,7 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let sign_us = shard.signing.sign_due(shard)?;
     let rotate_us = shard.tables.rotate_due(shard)?;
     shard.purges.purge_agreed(shard)?;
-    let delete_us = shard.delete_departed()?;
+    let delete_us = delete_departed(shard)?;
     let remove_us = shard.removals.queue_due(&shard.env);
     let erase_us = shard.erasure.continue_erasure(shard)?;
     shard.sealer.make_due_restart_point(shard)?;

@@ -159,7 +159,8 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let (env, last_commit_us) = (&shard.env, shard.snapshot().last_time_us);
     env.keys.continue_after(last_commit_us);
     shard.opening.end();
-    shard.postpone_departed();
+    let applied = shard.current().applied;
+    shard.departed.postpone(applied);
     if env.read_only && shard.current().groups().is_some() {
         let shown = match shard.current().light {
             Some(_) => "the system collection",

@@ -17,6 +17,7 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
 use crate::proof::LeafKind;
 use crate::shard::carried::CarriedLeaf;
+use crate::shard::departed::has_no_trace_of;
 use crate::shard::directory::{Move, Phase, Place, node_of};
 use crate::shard::moving::{Departure, Order};
 
@@ -97,7 +98,7 @@ impl Call for HasNoTrace {
     const WITHIN: Duration = BRIEF;
 
     fn answer(&self, at: &At<'_>) -> Result<bool> {
-        Ok(at.shard().current().applied >= self.index && at.shard().has_no_trace_of(self.id))
+        Ok(at.shard().current().applied >= self.index && has_no_trace_of(at.shard(), self.id))
     }
 }
 

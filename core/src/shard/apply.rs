@@ -296,7 +296,7 @@ impl Shard {
             Arc::make_mut(light).note(descriptor);
             return Ok(());
         }
-        self.note_departed(id, (status == Status::Moved).then_some(state.applied));
+        self.departed.note(id, (status == Status::Moved).then_some(state.applied));
         if status == Status::Moved
             && state.collections.get(&id).is_none()
             && !self.opening.expects(id)

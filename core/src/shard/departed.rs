@@ -24,89 +24,88 @@ const LOOK_AGAIN_US: u64 = 100_000;
 
 /// The collections that have moved and still have files, each with the index of an entry that comes after all its own.
 #[derive(Debug, Default)]
-pub(super) struct Departed(Mutex<BTreeMap<CollectionId, u64>>);
+pub(crate) struct Departed(Mutex<BTreeMap<CollectionId, u64>>);
 
-impl Shard {
+impl Departed {
     /// Notes that a collection has moved, as of the entry `index`. Without an index, it has not, or it comes back.
-    pub(super) fn note_departed(&self, id: CollectionId, index: Option<u64>) {
+    pub fn note(&self, id: CollectionId, index: Option<u64>) {
         match index {
-            Some(index) => self.departed.0.lock().insert(id, index),
-            None => self.departed.0.lock().remove(&id),
+            Some(index) => self.0.lock().insert(id, index),
+            None => self.0.lock().remove(&id),
         };
     }
 
-    /// Whether this replica has neither the collection `id` nor any of its files.
-    pub fn has_no_trace_of(&self, id: CollectionId) -> bool {
-        self.current().collections.get(&id).is_none() && !self.departed.0.lock().contains_key(&id)
-    }
-
-    /// Moves the entries of all departed collections to the end of the log. When the database is opened, their descriptors can be
+    /// Moves the entries of all departed collections to `applied`, the end of the log. When the database is opened, their descriptors can be
     /// from a ledger that is ahead of the restart point.
-    pub fn postpone_departed(&self) {
-        let applied = self.current().applied;
-        self.departed.0.lock().values_mut().for_each(|index| *index = applied);
+    pub fn postpone(&self, applied: u64) {
+        self.0.lock().values_mut().for_each(|index| *index = applied);
     }
+}
 
-    /// Deletes what can be deleted now. Returns when to call this again, in monotonic microseconds.
-    pub fn delete_departed(&self) -> Result<Option<u64>> {
-        let departed = self.departed.0.lock().clone();
-        let mut is_left = false;
-        for (id, index) in departed {
-            if !self.remove_departed(id, index)? {
-                is_left = true;
-                continue;
-            }
-            // If the collection comes back meanwhile, no block of it is written before this has ended.
-            let _sealer = self.sealer.lock();
-            if self.core(id).is_err() {
-                remove_folder(&self.env, &self.env.collection_dir(id))?;
-                self.departed.0.lock().remove(&id);
-            }
+/// Whether this replica has neither the collection `id` nor any of its files.
+pub fn has_no_trace_of(shard: &Shard, id: CollectionId) -> bool {
+    shard.current().collections.get(&id).is_none() && !shard.departed.0.lock().contains_key(&id)
+}
+
+/// Deletes what can be deleted now. Returns when to call this again, in monotonic microseconds.
+pub fn delete_departed(shard: &Shard) -> Result<Option<u64>> {
+    let departed = shard.departed.0.lock().clone();
+    let mut is_left = false;
+    for (id, index) in departed {
+        if !remove_departed(shard, id, index)? {
+            is_left = true;
+            continue;
         }
-        Ok(is_left.then(|| self.env.host.clock.monotonic_us() + LOOK_AGAIN_US))
+        // If the collection comes back meanwhile, no block of it is written before this has ended.
+        let _sealer = shard.sealer.lock();
+        if shard.core(id).is_err() {
+            remove_folder(&shard.env, &shard.env.collection_dir(id))?;
+            shard.departed.0.lock().remove(&id);
+        }
     }
+    Ok(is_left.then(|| shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US))
+}
 
-    /// Takes the steps 1 to 3. Returns false if this has to wait for other work.
-    fn remove_departed(&self, id: CollectionId, index: u64) -> Result<bool> {
-        let Ok(core) = self.core(id) else { return Ok(true) };
-        if !core.has_moved() {
+/// Takes the steps 1 to 3. Returns false if this has to wait for other work.
+fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> {
+    let Ok(core) = shard.core(id) else { return Ok(true) };
+    if !core.has_moved() {
+        return Ok(false);
+    }
+    if shard.sealer.lock().applied < index {
+        if shard.leads() {
+            shard.seal_all()?;
+        }
+        shard.write_blocks()?;
+        if shard.snapshot().covered() < index {
             return Ok(false);
         }
-        if self.sealer.lock().applied < index {
-            if self.leads() {
-                self.seal_all()?;
-            }
-            self.write_blocks()?;
-            if self.snapshot().covered() < index {
-                return Ok(false);
-            }
-            self.make_restart_point()?;
-        }
-        let Some(_no_erasure_runs) = core.removal_turn.try_lock() else { return Ok(false) };
-        self.purges.purge_tables(self, &core)?;
-        if core.flushing.lock().running || !core.table_work.lock().busy.is_empty() {
-            return Ok(false);
-        }
-
-        let mut restart = self.sealer.lock();
-        if restart.applied < index {
-            return Ok(false);
-        }
-        let mut next = restart.clone();
-        next.collections.remove(&id);
-        next.signed.remove(&id);
-        next.removed.remove(&id);
-        let env = &self.env;
-        next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
-        *restart = next;
-        let mut lane = self.committer.lane();
-        let mut state = ShardState::clone(&lane.state);
-        state.collections.remove(&id);
-        self.publish(&mut lane, state);
-        self.rendering.note_stale(env, id);
-        self.erasure.note_due();
-        Ok(true)
+        shard.make_restart_point()?;
     }
+    let Some(_no_erasure_runs) = core.removal_turn.try_lock() else { return Ok(false) };
+    shard.purges.purge_tables(shard, &core)?;
+    if core.flushing.lock().running || !core.table_work.lock().busy.is_empty() {
+        return Ok(false);
+    }
+
+    let mut restart = shard.sealer.lock();
+    if restart.applied < index {
+        return Ok(false);
+    }
+    let mut next = restart.clone();
+    next.collections.remove(&id);
+    next.signed.remove(&id);
+    next.removed.remove(&id);
+    let env = &shard.env;
+    next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+    *restart = next;
+    let mut lane = shard.committer.lane();
+    let mut state = ShardState::clone(&lane.state);
+    state.collections.remove(&id);
+    shard.publish(&mut lane, state);
+    shard.rendering.note_stale(env, id);
+    shard.erasure.note_due();
+    Ok(true)
 }
 
 /// Deletes a folder with all its contents, if it exists.

@@ -41,7 +41,7 @@ pub mod committer;
 pub mod context;
 pub mod core;
 pub mod cosigned;
-mod departed;
+pub mod departed;
 pub mod directory;
 pub mod entry;
 pub mod environment;
@@ -135,7 +135,7 @@ pub struct Shard {
     expiring: Expiring,
     pub(crate) removals: Removals,
     heals: Heals,
-    departed: departed::Departed,
+    pub(crate) departed: departed::Departed,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.

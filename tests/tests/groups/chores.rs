@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::groups::Mover;
+use blockdb::shard::departed::delete_departed;
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 
@@ -89,7 +90,7 @@ impl World {
                     if self.below(4) == 0 {
                         replica.shard().make_restart_point()?;
                     }
-                    unless_deposed(replica.shard().delete_departed().map(drop))
+                    unless_deposed(delete_departed(replica.shard()).map(drop))
                 };
                 work().map_err(|error| format!("work of node {node}, group {group}: {error}"))?;
             }

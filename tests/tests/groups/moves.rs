@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::groups::Hub;
+use blockdb::shard::departed::has_no_trace_of;
 use blockdb::shard::directory::Place;
 use blockdb::{Code, Result};
 
@@ -53,7 +54,7 @@ impl World {
     /// Cancels a move as soon as its target has begun to copy, and waits for its end. The order can come too late.
     pub fn cancel_move(&self, name: &str, from: u32, to: u32) -> Checked {
         let place = self.await_place(name, |_| true);
-        let has_begun = || self.leader(to).is_some_and(|it| !it.shard().has_no_trace_of(place.id));
+        let has_begun = || self.leader(to).is_some_and(|it| !has_no_trace_of(it.shard(), place.id));
         while !has_begun() {
             self.tasks.sleep(1_000);
         }
@@ -76,7 +77,7 @@ impl World {
         let places: Vec<Place> = directory.places.keys().map(ended).collect();
         let contradiction = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {
-                let has_files = |place: &Place| !replica.shard().has_no_trace_of(place.id);
+                let has_files = |place: &Place| !has_no_trace_of(replica.shard(), place.id);
                 let place = places.iter().find(|it| has_files(it) != (it.group == group))?;
                 Some(format!("group {group} on node {node} contradicts {place:?}"))
             })
