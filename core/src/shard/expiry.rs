@@ -12,7 +12,6 @@ use crate::error::{Code, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::proof::{Erasure, LeafKind, Positions};
-use crate::shard::Shard;
 use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
@@ -53,6 +52,33 @@ impl Expiring {
     /// Ends the round. The next one begins with the first collection.
     pub fn end_round(&self) {
         *self.last.lock() = None;
+    }
+
+    /// Erases expired records of one collection, unless a hold covers them. Returns false at the end of a round through all
+    /// collections.
+    pub fn erase_some(&self, act: &Act<'_>) -> Result<bool> {
+        let (state, last) = (act.shard.snapshot(), *self.last.lock());
+        let is_due = |id: &CollectionId| match last {
+            Some((last, Some(_))) => *id >= last,
+            Some((last, None)) => *id > last,
+            None => true,
+        };
+        let ids = state.names.values().copied();
+        let Some(id) = ids.filter(|id| is_due(id) && expiring(&state, *id).is_some()).min() else {
+            self.end_round();
+            return Ok(false);
+        };
+        let from_seq = last.filter(|(last, _)| *last == id).and_then(|(_, seq)| seq).unwrap_or(0);
+        let next_seq = match erase_expired_of(act, id, from_seq) {
+            // An error would disable the writes of all collections.
+            Err(error) if error.code() == Code::Corrupt => {
+                act.shard.env.pool.damages().note(&error);
+                None
+            }
+            next_seq => next_seq?,
+        };
+        *self.last.lock() = Some((id, next_seq));
+        Ok(true)
     }
 }
 
@@ -147,72 +173,39 @@ fn expiring(state: &ShardState, id: CollectionId) -> Option<&View> {
     state.live(id).filter(|view| view.descriptor.settings.retain_max_days > 0)
 }
 
-impl Shard {
-    /// Erases expired records of one collection, unless a hold covers them. Returns false at the end of a round through all
-    /// collections.
-    pub(super) fn erase_some_expired(&self, act: &Act<'_>) -> Result<bool> {
-        let (state, last) = (self.snapshot(), *self.expiring.last.lock());
-        let is_due = |id: &CollectionId| match last {
-            Some((last, Some(_))) => *id >= last,
-            Some((last, None)) => *id > last,
-            None => true,
-        };
-        let ids = state.names.values().copied();
-        let Some(id) = ids.filter(|id| is_due(id) && expiring(&state, *id).is_some()).min() else {
-            self.expiring.end_round();
-            return Ok(false);
-        };
-        let from_seq = last.filter(|(last, _)| *last == id).and_then(|(_, seq)| seq).unwrap_or(0);
-        let next_seq = match self.erase_expired_of(act, id, from_seq) {
-            // An error would disable the writes of all collections.
-            Err(error) if error.code() == Code::Corrupt => {
-                self.env.pool.damages().note(&error);
-                None
-            }
-            next_seq => next_seq?,
-        };
-        *self.expiring.last.lock() = Some((id, next_seq));
-        Ok(true)
+/// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the end.
+fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Option<u64>> {
+    let shard = act.shard;
+    let (core, state) = (shard.core(id)?, shard.snapshot());
+    let Some(view) = expiring(&state, id) else { return Ok(None) };
+    let expired = Expired::find(view, from_seq, shard.env.times.now_us())?;
+    if expired.records == 0 {
+        return Ok(expired.next_seq);
     }
-
-    /// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the end.
-    fn erase_expired_of(
-        &self,
-        act: &Act<'_>,
-        id: CollectionId,
-        from_seq: u64,
-    ) -> Result<Option<u64>> {
-        let (core, state) = (self.core(id)?, self.snapshot());
-        let Some(view) = expiring(&state, id) else { return Ok(None) };
-        let expired = Expired::find(view, from_seq, self.env.times.now_us())?;
-        if expired.records == 0 {
-            return Ok(expired.next_seq);
-        }
-        // The rules are those with which the records were found, because `act` excludes changes of settings and holds.
-        let _gate = core.gate.write();
-        let state = self.snapshot();
-        let Some(now) = state.live(id) else { return Ok(None) };
-        if state.two_phase.prepared_in(id).is_some() {
-            // Its records may become the newest revisions at any time. They do not hold the gate.
-            return Ok(None);
-        }
-        let erased = core.erasures.load_full();
-        let mut runs = expired.positions.runs().iter();
-        if runs.any(|(first, last)| erased.positions.meets(*first, last + 1)) {
-            // A user has erased some of them meanwhile.
-            return Ok(Some(from_seq));
-        }
-        core.check_end()?;
-        let keys = expired.keys(view, now)?;
-        let reason = format!("older than {} days", view.descriptor.settings.retain_max_days);
-        let Expired { positions, records, next_seq, .. } = expired;
-        let erasure = Erasure { positions, records, keys, reason };
-        let mut batch = BatchBuilder::new(act.permit, None);
-        batch.part(id);
-        add_own_leaf(&self.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
-        self.commit(Work::Write(batch.finish()))?;
-        Ok(next_seq)
+    // The rules are those with which the records were found, because `act` excludes changes of settings and holds.
+    let _gate = core.gate.write();
+    let state = shard.snapshot();
+    let Some(now) = state.live(id) else { return Ok(None) };
+    if state.two_phase.prepared_in(id).is_some() {
+        // Its records may become the newest revisions at any time. They do not hold the gate.
+        return Ok(None);
     }
+    let erased = core.erasures.load_full();
+    let mut runs = expired.positions.runs().iter();
+    if runs.any(|(first, last)| erased.positions.meets(*first, last + 1)) {
+        // A user has erased some of them meanwhile.
+        return Ok(Some(from_seq));
+    }
+    core.check_end()?;
+    let keys = expired.keys(view, now)?;
+    let reason = format!("older than {} days", view.descriptor.settings.retain_max_days);
+    let Expired { positions, records, next_seq, .. } = expired;
+    let erasure = Erasure { positions, records, keys, reason };
+    let mut batch = BatchBuilder::new(act.permit, None);
+    batch.part(id);
+    add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
+    shard.commit(Work::Write(batch.finish()))?;
+    Ok(next_seq)
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ impl Purges {
         if !shard.expiring.is_in_round() {
             self.purge_older(shard, RETENTION, &act)?;
         }
-        if shard.erase_some_expired(&act)? {
+        if shard.expiring.erase_some(&act)? {
             // Continue after the other work that is due.
             self.next_us.store(now_us, Ordering::Release);
             return Ok(Some(now_us));
@@ -124,7 +124,7 @@ impl Purges {
             return Ok(0);
         }
         let act = Act::begin(shard)?;
-        while shard.erase_some_expired(&act)? {}
+        while shard.expiring.erase_some(&act)? {}
         self.purge_older(shard, retention, &act)
     }
 

@@ -30,7 +30,7 @@ fn expired_records_are_erased_in_steps_and_held_ones_stay() {
     let shard = &db.database().shard;
     let act = super::Act::begin(shard).unwrap();
     let mut steps = 0;
-    while shard.erase_some_expired(&act).unwrap() {
+    while shard.expiring.erase_some(&act).unwrap() {
         steps += 1;
         assert!(steps < 5);
     }
