@@ -22,6 +22,7 @@ use crate::api::watch::Stopper;
 use crate::collection::name::is_reserved;
 use crate::document::Timestamp;
 use crate::error::{Code, Result};
+use crate::shard::carried::advance_to;
 use crate::shard::directory::Directory;
 
 /// Pause of a feed that has no new events.
@@ -59,7 +60,7 @@ impl Call for Events {
 
 impl Events {
     fn read(&self, at: &At<'_>) -> Result<(Vec<(Mark, Record)>, bool)> {
-        at.shard().advance_to(self.until_us)?;
+        advance_to(at.shard(), self.until_us)?;
         let (mut events, mut bytes) = (Vec::new(), 0);
         for event in follow::events_after(&at.shard().snapshot(), &self.prefix, self.after)? {
             let (mark, record) = event?;

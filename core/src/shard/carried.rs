@@ -118,6 +118,34 @@ impl Carried {
         self.bytes += payload.len();
         self.entries.push(CarriedEntry::Answers(payload.into(), answers));
     }
+
+    /// Stages the entries. The inner error rejects all of them.
+    pub(super) fn stage(
+        self,
+        shard: &Shard,
+        lane: &mut Lane,
+        stage: &mut Stage,
+    ) -> Result<Result<Committed>> {
+        if let Err(refusal) = shard.committer.epoch.check(self.permit) {
+            return Ok(Err(refusal));
+        }
+        for entry in self.entries {
+            match entry {
+                CarriedEntry::Batch(time_us, proposal) => {
+                    // The block ends where it has ended in the other group, regardless of its size.
+                    drop(shard.stage_batch(lane, stage, proposal, time_us)?);
+                }
+                CarriedEntry::Seal(time_us, id) => {
+                    shard.stage_seals_at(lane, stage, &[id], time_us)?
+                }
+                CarriedEntry::Answers(payload, answers) => {
+                    stage.append(lane, shard.env.shard_number, None, &payload)?;
+                    stage.entries.push(Staged::Answers(answers));
+                }
+            }
+        }
+        Ok(Ok(Committed::default()))
+    }
 }
 
 fn add_leaf(
@@ -159,44 +187,14 @@ fn unusual(leaf: &Leaf) -> Error {
     Error::new(Code::Unsupported, format!("leaf {} has a form that cannot be moved", leaf.seq))
 }
 
-impl Shard {
-    /// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with this
-    /// time, unless the shard has reached it.
-    pub fn advance_to(&self, time_us: i64) -> Result<()> {
-        if self.current().last_time_us >= time_us {
-            return Ok(());
-        }
-        let permit = self.permit()?;
-        let mut carried = Carried::new(permit);
-        carried.add_batch(time_us, BatchBuilder::new(permit, None));
-        self.commit(Work::Carry(carried)).map(drop)
+/// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with this
+/// time, unless the shard has reached it.
+pub fn advance_to(shard: &Shard, time_us: i64) -> Result<()> {
+    if shard.current().last_time_us >= time_us {
+        return Ok(());
     }
-
-    /// Stages the entries. The inner error rejects all of them.
-    pub(super) fn stage_carried(
-        &self,
-        lane: &mut Lane,
-        stage: &mut Stage,
-        carried: Carried,
-    ) -> Result<Result<Committed>> {
-        if let Err(refusal) = self.committer.epoch.check(carried.permit) {
-            return Ok(Err(refusal));
-        }
-        for entry in carried.entries {
-            match entry {
-                CarriedEntry::Batch(time_us, proposal) => {
-                    // The block ends where it has ended in the other group, regardless of its size.
-                    drop(self.stage_batch(lane, stage, proposal, time_us)?);
-                }
-                CarriedEntry::Seal(time_us, id) => {
-                    self.stage_seals_at(lane, stage, &[id], time_us)?
-                }
-                CarriedEntry::Answers(payload, answers) => {
-                    stage.append(lane, self.env.shard_number, None, &payload)?;
-                    stage.entries.push(Staged::Answers(answers));
-                }
-            }
-        }
-        Ok(Ok(Committed::default()))
-    }
+    let permit = shard.permit()?;
+    let mut carried = Carried::new(permit);
+    carried.add_batch(time_us, BatchBuilder::new(permit, None));
+    shard.commit(Work::Carry(carried)).map(drop)
 }

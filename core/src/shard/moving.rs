@@ -23,7 +23,7 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::proof;
 use crate::shard::Shard;
 use crate::shard::acts::Act;
-use crate::shard::carried::{Carried, CarriedLeaf};
+use crate::shard::carried::{Carried, CarriedLeaf, advance_to};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::requests::Requests;
@@ -236,7 +236,7 @@ impl Shard {
         if let Some(signed) = signed {
             self.commit(Work::Sign(vec![(id, *signed)]))?;
         }
-        self.advance_to(*time_us)?;
+        advance_to(self, *time_us)?;
         let mut descriptor = descriptor.clone();
         descriptor.cut_indexes(0);
         self.record_step(&act, order, Some((&descriptor, Status::Live)))?;

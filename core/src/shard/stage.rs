@@ -244,7 +244,7 @@ impl Shard {
             }
             Work::TwoPhase(request) => self.participant().stage_request(lane, stage, request),
             Work::Sign(all) => stage_signed(&self.env, lane, stage, all),
-            Work::Carry(carried) => self.stage_carried(lane, stage, carried),
+            Work::Carry(carried) => carried.stage(self, lane, stage),
         }
     }
 
