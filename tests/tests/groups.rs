@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex};
 
 use blockdb::host::simulated::Dice;
 use blockdb::shard::directory::Group;
-use blockdb::shard::moving::Order;
+use blockdb::shard::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Code, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
@@ -287,10 +287,9 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
     let run = World::run(founded(), 1, |world| {
         world.begin_chores()?;
         let (source, target) = (world.leader(1).unwrap(), world.leader(2).unwrap());
-        let (source, target) = (source.shard(), target.shard());
-        let id = source.snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
-        let (order, descriptor) =
-            (|stamp| Order { id, stamp }, source.describe_source(id).unwrap());
+        let id = source.shard().snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
+        let (source, target) = (MoveSource(source.shard()), MoveTarget(target.shard()));
+        let (order, descriptor) = (|stamp| Order { id, stamp }, source.describe(id).unwrap());
         target.expect(order(10), &descriptor).unwrap();
         let departure = source.stop(order(11), &descriptor).unwrap();
         // No block was copied.

@@ -19,7 +19,7 @@ use crate::proof::LeafKind;
 use crate::shard::carried::CarriedLeaf;
 use crate::shard::departed::has_no_trace_of;
 use crate::shard::directory::{Move, Phase, Place, node_of};
-use crate::shard::moving::{Departure, Order};
+use crate::shard::moving::{Departure, MoveSource, MoveTarget, Order};
 
 /// How long a source keeps its files, so that running scans can end.
 const GRACE: Duration = Duration::from_secs(5);
@@ -64,32 +64,32 @@ macro_rules! steps {
 }
 
 steps! {
-    Describe -> Descriptor: |call, at| at.newest(|| at.shard().describe_source(call.id));
-    Leaves -> Vec<CarriedLeaf>: |call, at| at.shard().carry_leaves(call.id, call.first_seq);
+    Describe -> Descriptor: |call, at| at.newest(|| MoveSource(at.shard()).describe(call.id));
+    Leaves -> Vec<CarriedLeaf>: |call, at| MoveSource(at.shard()).carry_leaves(call.id, call.first_seq);
     Expect -> (): |call, at| {
-        if at.shard().has_forgotten(call.order.id)? {
+        if MoveTarget(at.shard()).has_forgotten(call.order.id)? {
             wait_for_deletion(at, call.order.id)?;
         }
-        at.shard().expect(call.order, &call.source)
+        MoveTarget(at.shard()).expect(call.order, &call.source)
     };
     Pull -> (u64, Option<Descriptor>): |call, at| {
         let bytes = pull(at, call.order, call.from)?;
-        Ok((bytes, at.shard().arriving(call.order.id).map(|view| Descriptor::clone(&view.descriptor))))
+        Ok((bytes, MoveTarget(at.shard()).arriving(call.order.id).map(|view| Descriptor::clone(&view.descriptor))))
     };
     // A deposed leader must not be the reason to give up.
-    Stop -> Departure: |call, at| at.newest(|| at.shard().stop(call.order, &call.target));
+    Stop -> Departure: |call, at| at.newest(|| MoveSource(at.shard()).stop(call.order, &call.target));
     Adopt -> (): |call, at| at.newest(|| {
-        let is_behind = || at.shard().arriving(call.order.id).is_some_and(|view| view.end_seq < call.departure.end.size);
+        let is_behind = || MoveTarget(at.shard()).arriving(call.order.id).is_some_and(|view| view.end_seq < call.departure.end.size);
         while is_behind() {
             if pull(at, call.order, call.from)? == 0 {
                 return Err(Error::new(Code::Conflict, "the source has not sent its last block yet"));
             }
         }
-        at.shard().adopt(call.order, &call.departure)
+        MoveTarget(at.shard()).adopt(call.order, &call.departure)
     });
-    Withdraw -> bool: |call, at| at.shard().withdraw(call.order);
-    Resume -> (): |call, at| at.shard().resume(call.order);
-    Forget -> (): |call, at| at.shard().forget(call.order);
+    Withdraw -> bool: |call, at| MoveTarget(at.shard()).withdraw(call.order);
+    Resume -> (): |call, at| MoveSource(at.shard()).resume(call.order);
+    Forget -> (): |call, at| MoveSource(at.shard()).forget(call.order);
 }
 
 impl Call for HasNoTrace {
@@ -122,7 +122,7 @@ fn wait_for_deletion(at: &At<'_>, id: CollectionId) -> Result<()> {
 
 /// Fetches at least one block, if the source has one, and logs the whole blocks among the fetched leaves. Returns their size.
 fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
-    let Some(view) = at.shard().arriving(order.id) else { return Ok(0) };
+    let Some(view) = MoveTarget(at.shard()).arriving(order.id) else { return Ok(0) };
     let (mut leaves, mut ends) = (Vec::<CarriedLeaf>::new(), Vec::new());
     while ends.is_empty() {
         let first_seq = view.end_seq + leaves.len() as u64;
@@ -141,7 +141,7 @@ fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
     let starts = std::iter::once(0).chain(ends.iter().copied());
     let blocks: Vec<&[CarriedLeaf]> =
         starts.zip(&ends).map(|(start, end)| &leaves[start..*end]).collect();
-    at.shard().arrive(order, &blocks)?;
+    MoveTarget(at.shard()).arrive(order, &blocks)?;
     leaves.iter().map(|leaf| Ok(leaf.logged_bytes()? as u64)).sum()
 }
 
