@@ -96,7 +96,7 @@ impl TableWorkers {
         let mut builds = self.builds.lock();
         let (id, _) = builds.waiting.front()?;
         let state = shard.current();
-        let is_ahead = state.live(*id).is_some_and(|view| shard.building_is_ahead(&view.core));
+        let is_ahead = state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.core));
         if is_ahead {
             self.queue_compaction(*id);
             return None;

@@ -93,7 +93,7 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::Ordering;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{ArcSwap, Mutex};
 use crate::shard::collections::Collections;
 use crate::shard::committer::{Committer, Work};
@@ -347,5 +347,51 @@ impl Shard {
     pub fn end_writes(&self) {
         drop(self.committer.lane().take_log());
         drop((acts::wait_for(&self.admin), acts::wait_for(&self.access_admin)));
+    }
+
+    /// Does all background work that is due, on the caller's thread.
+    pub fn run_background(&self) -> Result<()> {
+        let cancel = AtomicBool::new(false);
+        self.sessions.expire_due(&self.env);
+        self.sealer.seal_due(self)?;
+        self.tables.rotate_due(self)?;
+        self.write_blocks()?;
+        self.signing.sign_due(self)?;
+        self.removals.queue_due(&self.env);
+        while self.work_on_tables(&cancel)? {}
+        self.purges.purge_agreed(self)?;
+        self.erasure.continue_erasure(self)?;
+        self.sealer.make_due_restart_point(self)
+    }
+
+    /// Does the most urgent piece of work on tables. Returns false if there is none.
+    pub fn work_on_tables(&self, cancel: &AtomicBool) -> Result<bool> {
+        Ok(self.heals.heal_one(self, cancel)?
+            || self.sealer.sync_ledger_early(self.context())?
+            || self.tables.flush_one(self)?
+            || self.tables.build_one(self, cancel)?
+            || self.removals.remove_one(self, cancel)?
+            || self.tables.compact_one(self, cancel)?)
+    }
+
+    /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
+    /// makes a restart point that covers everything.
+    pub fn settle(&self) -> Result<()> {
+        self.seal_all()?;
+        self.removals.hurry();
+        let look = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
+        self.env.wait_for_workers("all background work", look, || self.run_background())?;
+        self.make_restart_point()
+    }
+
+    fn tables_idle(&self) -> bool {
+        self.tables.is_idle()
+            && self.heals.is_idle()
+            && self.removals.is_idle()
+            && !self.env.pool.damages().has_new()
+            && self.snapshot().collections.values().all(|view| {
+                view.core.flushing.lock().units.is_empty()
+                    && view.core.table_work.lock().busy.is_empty()
+            })
     }
 }

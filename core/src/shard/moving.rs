@@ -29,6 +29,7 @@ use crate::shard::entry::BatchBuilder;
 use crate::shard::requests::Requests;
 use crate::shard::signed::Signed;
 use crate::shard::state::{ShardState, View};
+use crate::shard::throttle::throttle;
 
 /// Leaves are read in portions of about this size.
 const LEAVES_BYTES_MAX: usize = 2 << 20;
@@ -218,7 +219,7 @@ impl MoveTarget<'_> {
         let leaves = blocks.iter().copied().flatten();
         let bytes = leaves.map(CarriedLeaf::logged_bytes).sum::<Result<usize>>()?;
         check_limit(BLOCK_SIZE, bytes, BATCH_BYTES_MAX)?;
-        shard.throttle(std::iter::once(&*view.core), || bytes as u64)?;
+        throttle(shard, std::iter::once(&*view.core), || bytes as u64)?;
         let act = begin_step(shard, order)?;
         let first_seq = first.decode()?.seq;
         if self.arriving(order.id).is_none_or(|view| view.end_seq != first_seq) {

@@ -21,6 +21,7 @@ use crate::shard::entry::{BatchBuilder, Proposal};
 use crate::shard::requests::Mark;
 use crate::shard::sessions::Ending;
 use crate::shard::state::collection_not_found;
+use crate::shard::throttle::throttle;
 use crate::transaction::expect::no_revisions;
 use crate::transaction::prepare::{Item, Model, Prepared, prepare};
 use crate::transaction::session::{Inner, Session, TransactionState};
@@ -140,7 +141,7 @@ impl Session {
             let writes = inner.parts.iter().flat_map(|part| &part.writes);
             writes.map(|staged| staged.item.document.as_bytes().len() as u64).sum()
         };
-        self.shard.throttle(cores.iter().map(|core| &**core), bytes)?;
+        throttle(&self.shard, cores.iter().map(|core| &**core), bytes)?;
         loop {
             match self.pass(inner, cores)? {
                 Passed::Yes(gates) => return Ok(gates),

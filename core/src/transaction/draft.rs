@@ -17,6 +17,7 @@ use crate::shard::core::Core;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
 use crate::shard::epoch::Permit;
 use crate::shard::state::View;
+use crate::shard::throttle::throttle;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
 use crate::transaction::locks::{LockManager, Mode, lock_of};
@@ -183,7 +184,7 @@ pub(super) fn admit<'v>(
         return Ok(None);
     }
     let bytes = || batches.iter().map(|(batch, _)| batch.bytes() as u64).sum();
-    shard.throttle(std::iter::once(&**core), bytes)?;
+    throttle(shard, std::iter::once(&**core), bytes)?;
     // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.permit()?;
     let count: usize = batches.iter().map(|(batch, _)| batch.count()).sum();

@@ -11,6 +11,7 @@ use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::epoch::Permit;
 use crate::shard::requests::Mark;
 use crate::shard::state::View;
+use crate::shard::throttle::throttle;
 use crate::table::Hit;
 use crate::transaction::admission::{Admission, Admitted};
 use crate::transaction::batches::OnError;
@@ -174,7 +175,7 @@ impl Rule {
         let (core, name) = (&view.core, &view.descriptor.name);
         if throttles {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
-            shard.throttle(std::iter::once(&**core), bytes)?;
+            throttle(shard, std::iter::once(&**core), bytes)?;
         }
         // The permit must be taken before the state is read (`shard/epoch.rs`).
         let permit = shard.permit()?;
