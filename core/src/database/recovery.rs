@@ -20,7 +20,6 @@ use crate::log::{self, FrameKind, LogOptions, LogWriter, Recovered};
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::committer::Work;
-use crate::shard::directory;
 use crate::shard::entry::{self, BatchBuilder, NewRecord};
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::erase::orders_erasure;
@@ -30,6 +29,7 @@ use crate::shard::rebuild::RepairScope;
 use crate::shard::requests::Mark;
 use crate::shard::restart::{Copied, PartOf, RestartPoint};
 use crate::shard::state::View;
+use crate::shard::{directory, group_log};
 
 pub(crate) use crate::database::folder_lock::take_lock;
 
@@ -410,7 +410,7 @@ fn replay(
 fn replay_group(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let records_before = records(shard);
     let dir = shard.env.dir.join("raft");
-    let replayed = shard.replay_group(&dir)?;
+    let replayed = group_log::replay(shard, &dir)?;
     report.entries_replayed = replayed.applied;
     report.records_replayed = records(shard).saturating_sub(records_before);
     if replayed.unknown > 0 {

@@ -78,53 +78,51 @@ fn kind_of(frame: &Frame) -> Result<u8> {
     Ok(kind)
 }
 
-impl Shard {
-    /// Applies the committed entries of the replicated log in the folder `dir`. The shard must be read-only and in the state
-    /// of its restart point.
-    pub fn replay_group(&self, dir: &Path) -> Result<Replayed> {
-        let (vfs, id) = (&self.env.host.vfs, self.env.database_id.0);
-        let read = |each: &mut dyn FnMut(Frame) -> Result<()>| {
-            let mut of_group = |frame: Frame| match frame.shard == self.env.group {
-                true => each(frame),
-                false => Ok(()),
-            };
-            log::replay(vfs, dir, id, None, 0, &mut of_group)
+/// Applies the committed entries of the replicated log in the folder `dir`. The shard must be read-only and in the state
+/// of its restart point.
+pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
+    let (vfs, id) = (&shard.env.host.vfs, shard.env.database_id.0);
+    let read = |each: &mut dyn FnMut(Frame) -> Result<()>| {
+        let mut of_group = |frame: Frame| match frame.shard == shard.env.group {
+            true => each(frame),
+            false => Ok(()),
         };
-        // The last committed entry is only known at the end of the log, so it is read twice.
-        let mut contents = Contents::default();
-        read(&mut |frame| contents.read(&frame))?;
-        let (from, committed) = (self.snapshot().applied + 1, contents.committed);
-        let mut replayed = Replayed::default();
-        if committed >= from {
-            read(&mut |frame| {
-                let is_valid = |(at, _): &(Position, bool)| *at == frame.start();
-                let is_entry = frame.kind == FrameKind::Entry
-                    && (from..=committed).contains(&frame.index)
-                    && contents.entries.get(&frame.index).is_some_and(is_valid);
-                if is_entry {
-                    self.replay_agreed(&frame)?;
-                    replayed.applied += 1;
-                }
-                Ok(())
-            })?;
-        }
-        let later = contents.entries.range(committed.max(from - 1) + 1..);
-        replayed.unknown = later.filter(|(_, (_, writes))| *writes).count() as u64;
-        // Applying the log has ended the write epoch. Readers have none.
-        self.committer.epoch.begin(0, 0);
-        Ok(replayed)
-    }
-
-    fn replay_agreed(&self, frame: &Frame) -> Result<()> {
-        let position = LogPosition { term: frame.term, index: frame.index };
-        match kind_of(frame)? {
-            KIND_NORMAL => self.apply_agreed(position, &frame.payload)?,
-            KIND_MEMBERSHIP => {
-                let members = frame.payload.slice(ENTRY_HEAD.len()..);
-                self.pass_agreed(position, Some(members));
+        log::replay(vfs, dir, id, None, 0, &mut of_group)
+    };
+    // The last committed entry is only known at the end of the log, so it is read twice.
+    let mut contents = Contents::default();
+    read(&mut |frame| contents.read(&frame))?;
+    let (from, committed) = (shard.snapshot().applied + 1, contents.committed);
+    let mut replayed = Replayed::default();
+    if committed >= from {
+        read(&mut |frame| {
+            let is_valid = |(at, _): &(Position, bool)| *at == frame.start();
+            let is_entry = frame.kind == FrameKind::Entry
+                && (from..=committed).contains(&frame.index)
+                && contents.entries.get(&frame.index).is_some_and(is_valid);
+            if is_entry {
+                replay_agreed(shard, &frame)?;
+                replayed.applied += 1;
             }
-            _ => self.pass_agreed(position, None),
-        }
-        Ok(())
+            Ok(())
+        })?;
     }
+    let later = contents.entries.range(committed.max(from - 1) + 1..);
+    replayed.unknown = later.filter(|(_, (_, writes))| *writes).count() as u64;
+    // Applying the log has ended the write epoch. Readers have none.
+    shard.committer.epoch.begin(0, 0);
+    Ok(replayed)
+}
+
+fn replay_agreed(shard: &Shard, frame: &Frame) -> Result<()> {
+    let position = LogPosition { term: frame.term, index: frame.index };
+    match kind_of(frame)? {
+        KIND_NORMAL => shard.apply_agreed(position, &frame.payload)?,
+        KIND_MEMBERSHIP => {
+            let members = frame.payload.slice(ENTRY_HEAD.len()..);
+            shard.pass_agreed(position, Some(members));
+        }
+        _ => shard.pass_agreed(position, None),
+    }
+    Ok(())
 }
