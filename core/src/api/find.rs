@@ -159,31 +159,51 @@ impl IntoFilter for Document {
     }
 }
 
+/// The methods that [`Find`] and [`TransactionFind`](crate::TransactionFind) share. The type needs a field `query` and a
+/// method `iter`.
+macro_rules! query_methods {
+    () => {
+        /// Sorts by fields, separated by commas; a leading `-` means descending: `sort("user,-$seq")`. Without a
+        /// sort, the order depends on the query plan and may change.
+        pub fn sort(self, fields: &str) -> Result<Self> {
+            let fields: Vec<String> =
+                fields.split(',').map(|field| field.trim().to_owned()).collect();
+            self.sort_by(&fields)
+        }
+
+        /// [`Self::sort`] with a list of fields.
+        pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
+            self.query = self.query.sort_by(fields)?;
+            Ok(self)
+        }
+
+        /// Returns only these fields (dotted paths) of each document.
+        pub fn fields(mut self, fields: &[String]) -> Result<Self> {
+            self.query = self.query.fields(fields)?;
+            Ok(self)
+        }
+
+        /// Returns at most `limit` records.
+        pub fn limit(mut self, limit: u64) -> Self {
+            self.query = self.query.limit(limit);
+            self
+        }
+
+        /// Returns the first record, if any.
+        pub fn first(self) -> Result<Option<Record>> {
+            self.limit(1).iter()?.next().transpose()
+        }
+
+        /// Reads all records into a vector.
+        pub fn all(&self) -> Result<Vec<Record>> {
+            self.iter()?.collect()
+        }
+    };
+}
+pub(super) use query_methods;
+
 impl Find {
-    /// Sorts by fields, separated by commas; a leading `-` means descending: `sort("user,-$seq")`. Without a
-    /// sort, the order depends on the query plan and may change.
-    pub fn sort(self, fields: &str) -> Result<Self> {
-        let fields: Vec<String> = fields.split(',').map(|field| field.trim().to_owned()).collect();
-        self.sort_by(&fields)
-    }
-
-    /// [`Find::sort`] with a list of fields.
-    pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
-        self.query = self.query.sort_by(fields)?;
-        Ok(self)
-    }
-
-    /// Returns only these fields (dotted paths) of each document.
-    pub fn fields(mut self, fields: &[String]) -> Result<Self> {
-        self.query = self.query.fields(fields)?;
-        Ok(self)
-    }
-
-    /// Returns at most `limit` records.
-    pub fn limit(mut self, limit: u64) -> Self {
-        self.query = self.query.limit(limit);
-        self
-    }
+    query_methods!();
 
     /// Reads the collection as it was at an earlier moment: a [`Timestamp`](crate::Timestamp), a sequence number or a
     /// [`Record`]. The state includes everything committed up to this moment, except for documents that were erased since.
@@ -210,16 +230,6 @@ impl Find {
     /// immediately.
     pub fn iter(&self) -> Result<Records> {
         self.engine.find(&self.name, &self.query)
-    }
-
-    /// Returns the first record, if any.
-    pub fn first(self) -> Result<Option<Record>> {
-        self.limit(1).iter()?.next().transpose()
-    }
-
-    /// Reads all records into a vector.
-    pub fn all(&self) -> Result<Vec<Record>> {
-        self.iter()?.collect()
     }
 
     /// Counts the records that match. The limit is ignored.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::db::Db;
 use crate::api::engine::{Records, Session};
-use crate::api::find::{FindQuery, IntoFilter};
+use crate::api::find::{FindQuery, IntoFilter, query_methods};
 use crate::api::place::LogBound;
 use crate::api::range::{IntoItem, KeyBounds, Keyed};
 use crate::api::record::Record;
@@ -382,44 +382,12 @@ pub struct TransactionFind<'t> {
 }
 
 impl TransactionFind<'_> {
-    /// [`Find::sort`](crate::Find::sort).
-    pub fn sort(self, fields: &str) -> Result<Self> {
-        let fields: Vec<String> = fields.split(',').map(|field| field.trim().to_owned()).collect();
-        self.sort_by(&fields)
-    }
-
-    /// [`Find::sort_by`](crate::Find::sort_by).
-    pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
-        self.query = self.query.sort_by(fields)?;
-        Ok(self)
-    }
-
-    /// [`Find::fields`](crate::Find::fields).
-    pub fn fields(mut self, fields: &[String]) -> Result<Self> {
-        self.query = self.query.fields(fields)?;
-        Ok(self)
-    }
-
-    /// Returns at most `limit` records.
-    pub fn limit(mut self, limit: u64) -> Self {
-        self.query = self.query.limit(limit);
-        self
-    }
+    query_methods!();
 
     /// Returns an iterator that reads records on demand.
     pub fn iter(&self) -> Result<Records> {
         refuse_moment(self.query.as_of)?;
         self.session.find(&self.name, &self.query)
-    }
-
-    /// Returns the first record, if any.
-    pub fn first(self) -> Result<Option<Record>> {
-        self.limit(1).iter()?.next().transpose()
-    }
-
-    /// Reads all records into a vector.
-    pub fn all(&self) -> Result<Vec<Record>> {
-        self.iter()?.collect()
     }
 
     /// Counts the records that match. The limit is ignored.
