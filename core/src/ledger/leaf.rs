@@ -4,6 +4,9 @@
 //!
 //! In a collection with personal keys, the body of a record contains the key and the document (`proof/keyed.rs`). The
 //! ledger stores, hashes and erases such a body like any other. Readers get the key and the document.
+//!
+//! The types repeat their fields because a common struct would fit only [`PendingLeaf`] and [`BorrowedLeaf`]: [`StoredLeaf`]
+//! owns its texts, so each conversion and each reader would still name the fields one by one, at two depths.
 
 use bytes::Bytes;
 
