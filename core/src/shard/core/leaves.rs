@@ -1,0 +1,111 @@
+//! Reads the leaves of a collection by sequence number, from the pending records or from the ledger.
+
+use super::Core;
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::ledger::{BorrowedLeaf, LedgerReader, StoredLeaf};
+
+impl Core {
+    /// Returns the leaf at `seq`, from memory or from the ledger.
+    #[inline]
+    pub fn read(&self, seq: u64) -> Result<StoredLeaf> {
+        if bug!("ledger_before_memory") {
+            let leaf = self.ledger.read(seq)?.or_else(|| self.pending.get(seq));
+            return leaf.ok_or_else(|| self.missing(seq));
+        }
+        // A block is removed from memory only after the ledger returns it, so this order always finds the leaf.
+        match self.pending(seq) {
+            Some(leaf) => Ok(leaf),
+            None => self.ledger.read(seq)?.ok_or_else(|| self.missing(seq)),
+        }
+    }
+
+    /// Returns the leaf at `seq` if it is pending. If it is erased, it has no document.
+    #[inline]
+    fn pending(&self, seq: u64) -> Option<StoredLeaf> {
+        // Most reads end here.
+        if self.pending.is_below_floor(seq) {
+            return None;
+        }
+        // Ask first. When the document is in no file any more, the leaf is not pending either.
+        let is_hidden = self.ledger.hides(seq);
+        let leaf = self.pending.get(seq)?;
+        Some(if is_hidden { leaf.erased() } else { leaf })
+    }
+
+    /// Returns the leaf at `seq`. If it comes from the ledger, its body is not read.
+    pub fn read_leaf(&self, seq: u64) -> Result<StoredLeaf> {
+        match self.pending.get(seq) {
+            Some(leaf) => Ok(leaf),
+            None => self.ledger.read_leaf(seq)?.ok_or_else(|| self.missing(seq)),
+        }
+    }
+
+    /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes neighbouring
+    /// reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
+    pub fn look_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
+        if let Some(leaf) = self.pending(seq) {
+            return Ok(Some(leaf));
+        }
+        match reader.read(seq)? {
+            Some(leaf) => Ok(Some(leaf)),
+            // The block was pending when the reader was created, and has moved to the ledger since.
+            None => {
+                *reader = self.ledger.reader();
+                self.ledger.read(seq)
+            }
+        }
+    }
+
+    /// Passes the leaf at `seq` to `make`. Like [`Core::read_with`], but without owned texts.
+    pub fn convert_with<T>(
+        &self,
+        reader: &mut LedgerReader,
+        seq: u64,
+        make: impl FnOnce(&BorrowedLeaf<'_>) -> Result<T>,
+    ) -> Result<T> {
+        if let Some(leaf) = self.pending(seq) {
+            return make(&leaf.borrowed());
+        }
+        if !reader.seek(seq)? {
+            // The block was pending when the reader was created, and has moved to the ledger since.
+            *reader = self.ledger.reader();
+            if !reader.seek(seq)? {
+                return Err(self.missing(seq));
+            }
+        }
+        make(&reader.borrowed(seq)?)
+    }
+
+    /// Returns the leaf at `seq`. Like [`Core::look_with`], but a missing leaf is an error.
+    pub fn read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<StoredLeaf> {
+        self.look_with(reader, seq)?.ok_or_else(|| self.missing(seq))
+    }
+
+    /// Returns the leaves at `seqs` that `keep` accepts, in the order of `seqs`. They are read in ascending order, so
+    /// that each ledger frame is decompressed only once.
+    pub fn read_batch(
+        &self,
+        reader: &mut LedgerReader,
+        seqs: &[u64],
+        mut keep: impl FnMut(&StoredLeaf) -> Result<bool>,
+    ) -> Result<impl Iterator<Item = StoredLeaf>> {
+        let mut order: Vec<usize> = (0..seqs.len()).collect();
+        order.sort_unstable_by_key(|at| seqs[*at]);
+        let mut leaves: Vec<Option<StoredLeaf>> = vec![None; seqs.len()];
+        for at in order {
+            let leaf = self.read_with(reader, seqs[at])?;
+            if keep(&leaf)? {
+                leaves[at] = Some(leaf);
+            }
+        }
+        Ok(leaves.into_iter().flatten())
+    }
+
+    fn missing(&self, seq: u64) -> Error {
+        Error::new(
+            Code::Corrupt,
+            format!("collection {}: leaf {seq} is in no block and not pending", self.id),
+        )
+    }
+}
