@@ -1,9 +1,10 @@
-//! Read access to a ledger: its files, the current view of them, and reads through the block cache.
-//! `locate.rs` finds the position of a block. Readers never block: they load one immutable [`View`]
-//! and use it. Operations that change the files (append, cut, extend, purge) hold the appender's
+//! Read access to a ledger: its files, the current view of them, and the block cache.
+//! `locate.rs` finds the position of a block, and `store/frames.rs` reads its leaves. Readers never block: they load one
+//! immutable [`View`] and use it. Operations that change the files (append, cut, extend, purge) hold the appender's
 //! mutex and publish a new view at the end. Files are only read when needed.
 
-use std::cell::Cell;
+mod frames;
+
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -11,9 +12,8 @@ use bytes::Bytes;
 
 use super::LedgerOptions;
 use super::append::Appender;
-use super::block::{BlockHead, FrameKind, FrameRef};
+use super::block::BlockHead;
 use super::footer::Wanted;
-use super::frame::{copy_slot, read_leaf, read_slot};
 use super::hidden::Hidden;
 use super::leaf::{Slot, StoredLeaf};
 use super::levels::Stored;
@@ -21,7 +21,7 @@ use super::locate::Place;
 use super::position::LedgerPosition;
 use super::row::{self, CachedRecord};
 use super::view::View;
-use super::window::{Window, check_frame};
+use super::window::Window;
 use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::disk::{Access, VfsFile};
@@ -32,26 +32,6 @@ use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::table::cache::{BlockCache, CacheKey};
 use crate::table::filter;
-
-/// Larger frames are not decompressed into the buffers of a thread, which stay allocated.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
-
-/// A frame is needed again for another of its records if it was among this many misses. A thread that
-/// reads neighbours one by one finds its last miss, even next to a few hundred other readers. A read
-/// misses a frame and a record.
-const NEIGHBOUR_MISSES: u32 = 2000;
-
-/// Memory for reading one record of a frame. It belongs to the thread and stays in the processor's
-/// cache, while each frame of the block cache is written to other memory.
-#[derive(Debug, Default)]
-struct Buffers {
-    stored: Vec<u8>,
-    raw: Vec<u8>,
-}
-
-thread_local! {
-    static BUFFERS: Cell<Option<Box<Buffers>>> = const { Cell::new(None) };
-}
 
 /// Number of files in [`Store::files`].
 const FILES_MAX: usize = 16;
@@ -275,83 +255,6 @@ impl Store {
         }
     }
 
-    /// The leaf at `seq`; `None` after the end.
-    pub fn read(&self, seq: u64, with_body: bool) -> Result<Option<StoredLeaf>> {
-        self.retrying(|view| {
-            if seq >= view.end.end_seq {
-                return Ok(None);
-            }
-            let (head, place) = self.find(view, Wanted::Seq(seq))?;
-            let leaf = seq - head.first_seq();
-            if leaf == head.count() {
-                return Ok(Some(StoredLeaf::of_header(head.header())));
-            }
-            let frame = head.frame_of(FrameKind::Leaves, leaf);
-            let raw = self.frame(place, &frame)?;
-            let mut stored = self.leaf_in(&raw, &frame, place, seq, leaf)?;
-            if with_body || stored.lacks_key() {
-                let frame = head.frame_of(FrameKind::Bodies, leaf);
-                stored.slot = self.single_slot(&frame, place, stored.body_len, leaf)?;
-                if !stored.take_key() {
-                    return Err(self.malformed(place, &frame));
-                }
-                if self.is_hidden(seq, view.epoch)? {
-                    return Ok(Some(stored.erased()));
-                }
-            }
-            Ok(Some(stored))
-        })
-    }
-
-    /// The slot of one leaf, for a reader that needs nothing else of its frame. If the cache is full,
-    /// it gets the frame only if this was needed shortly before. Otherwise frames with one record that
-    /// is read would replace about nine times as many records.
-    fn single_slot(
-        &self,
-        frame: &FrameRef,
-        place: Place,
-        body_len: u64,
-        leaf: u64,
-    ) -> Result<Slot> {
-        let key = (place.file_id, place.offset + frame.offset);
-        if let Some(raw) = self.cache.get(key) {
-            return self.slot_in(&raw, frame, place, body_len, leaf);
-        }
-        let is_small = frame.raw_bytes.max(frame.stored_bytes) <= BUFFER_BYTES_MAX;
-        let is_wanted =
-            || self.cache.has_room() || self.cache.is_missed_again(key, NEIGHBOUR_MISSES);
-        if frame.count == 1 || !is_small || is_wanted() {
-            let raw = self.read_frame(place, frame)?;
-            self.cache.insert(key, raw.clone());
-            return self.slot_in(&raw, frame, place, body_len, leaf);
-        }
-        let mut buffers = BUFFERS.take().unwrap_or_default();
-        let slot = self.copy_slot(&mut buffers, frame, place, body_len, leaf);
-        BUFFERS.set(Some(buffers));
-        slot
-    }
-
-    /// Reads a frame into `buffers` and copies one of its slots.
-    fn copy_slot(
-        &self,
-        buffers: &mut Buffers,
-        frame: &FrameRef,
-        place: Place,
-        body_len: u64,
-        leaf: u64,
-    ) -> Result<Slot> {
-        let ((file, path), offset) = (self.segment_file(place)?, place.offset + frame.offset);
-        let bytes = first_bytes(&mut buffers.stored, frame.stored_bytes);
-        read_exact(&*file, &path, offset, bytes)?;
-        check_frame(bytes, frame, &path, offset)?;
-        let raw = first_bytes(&mut buffers.raw, frame.raw_bytes);
-        frame.codec.decompress_into(bytes, raw, &path, offset)?;
-        match copy_slot(raw, frame.count, (leaf - frame.first_leaf) as usize) {
-            Some(slot) if slot_fits(&slot, body_len) => Ok(slot),
-            _ => Err(self.malformed(place, frame)),
-        }
-    }
-
     /// The cache key of the newest record of `key`.
     pub fn record_place(&self, key: &[u8]) -> CacheKey {
         (self.rows_id(), filter::hash(key))
@@ -417,20 +320,6 @@ impl Store {
         self.current().epoch != epoch
     }
 
-    /// The raw bytes of a frame of the block at `place`.
-    pub fn frame(&self, place: Place, frame: &FrameRef) -> Result<Bytes> {
-        self.cached(place.file_id, place.offset + frame.offset, || self.read_frame(place, frame))
-    }
-
-    /// The raw bytes of a frame, from the file.
-    pub fn read_frame(&self, place: Place, frame: &FrameRef) -> Result<Bytes> {
-        let ((file, path), offset) = (self.segment_file(place)?, place.offset + frame.offset);
-        let mut stored = vec![0; frame.stored_bytes];
-        read_exact(&*file, &path, offset, &mut stored)?;
-        check_frame(&stored, frame, &path, offset)?;
-        Ok(frame.codec.decompress(&stored, frame.raw_bytes, &path, offset)?.into())
-    }
-
     /// The piece at `offset` of a file, from the cache or from `read`.
     pub fn cached(
         &self,
@@ -454,58 +343,11 @@ impl Store {
         read_exact(&*file, path, offset, &mut bytes)?;
         Ok(bytes)
     }
-
-    /// Reads leaf `leaf` of a block from its raw leaf frame.
-    #[inline]
-    pub fn leaf_in(
-        &self,
-        raw: &Bytes,
-        frame: &FrameRef,
-        place: Place,
-        seq: u64,
-        leaf: u64,
-    ) -> Result<StoredLeaf> {
-        match read_leaf(raw, frame.count, (leaf - frame.first_leaf) as usize, seq) {
-            Some(stored) => Ok(stored),
-            None => Err(self.malformed(place, frame)),
-        }
-    }
-
-    /// Reads the slot of leaf `leaf` of a block from its raw body frame.
-    #[inline]
-    pub fn slot_in(
-        &self,
-        raw: &Bytes,
-        frame: &FrameRef,
-        place: Place,
-        body_len: u64,
-        leaf: u64,
-    ) -> Result<Slot> {
-        match read_slot(raw, frame.count, (leaf - frame.first_leaf) as usize) {
-            Some(slot) if slot_fits(&slot, body_len) => Ok(slot),
-            _ => Err(self.malformed(place, frame)),
-        }
-    }
-
-    /// The error for a frame whose checksum is correct and whose content is invalid.
-    #[cold]
-    pub fn malformed(&self, place: Place, frame: &FrameRef) -> Error {
-        let path = self.segment_path(place.number);
-        Error::corrupt(&path, place.offset + frame.offset, "the frame's content is malformed")
-    }
 }
 
 /// Fills `bytes` from `offset` on. A shorter file is `corrupt`.
 fn read_exact(file: &dyn VfsFile, path: &Path, offset: u64, bytes: &mut [u8]) -> Result<()> {
     file.read_exact_at(bytes, offset).reading(path, offset, "the segment ends too early")
-}
-
-/// The first `size` bytes of a buffer, which grows if necessary. They may contain old data.
-fn first_bytes(buffer: &mut Vec<u8>, size: usize) -> &mut [u8] {
-    if buffer.len() < size {
-        buffer.resize(size, 0);
-    }
-    &mut buffer[..size]
 }
 
 /// Whether a stored body has the length in its leaf.
