@@ -115,7 +115,7 @@ fn needed_segments(
 enum Ending {
     /// With an End or Close frame.
     Complete(FrameKind),
-    /// Without such a frame. The text describes the data found instead.
+    /// The segment has no End or Close frame. The text says what follows its last valid frame.
     Open(&'static str),
 }
 
