@@ -315,7 +315,7 @@ impl World {
         }
         let after = node.shard().snapshot().two_phase.clone();
         self.figures.crashes += 1;
-        self.figures.survived += after.participant().prepared().len() as u64;
+        self.figures.survived += after.prepared().len() as u64;
         match before == after {
             true => self.check_locks(),
             false => Err(format!("node {number}: before {before:?}, after {after:?}")),
