@@ -171,8 +171,8 @@ impl Database {
 
     fn cut_for_backup(&self) -> Result<Cut> {
         let cut = match self.other_leader() {
-            None => self.shard.cut_everywhere()?,
-            Some(leader) => self.shard.cut_at(leader.end_blocks()?)?,
+            None => Cut::everywhere(&self.shard)?,
+            Some(leader) => Cut::at(&self.shard, leader.end_blocks()?)?,
         };
         if cut.state.groups().is_some() {
             let detail = "the cluster has got further groups; try again";

@@ -16,6 +16,7 @@ use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
+use crate::shard::acts::Act;
 use crate::shard::entry::Actor;
 use crate::shard::state::View;
 
@@ -87,7 +88,7 @@ impl Database {
             check(&view, 0, &changes)?;
             seen_seq = view.end_seq;
         }
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let old = view.descriptor.schema.as_ref();
         if let Some(old) = old.filter(|old| is_known(old)) {
@@ -102,7 +103,7 @@ impl Database {
         }
         let seen_seq = view.end_seq;
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if !fits {
             check(&view, seen_seq, &changes)?;
@@ -112,7 +113,7 @@ impl Database {
         let body = Document::from_value(&schema.to_object())?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.schema = Some(schema);
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))?;
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(version)
     }
 
@@ -148,7 +149,7 @@ impl Database {
         options: &IndexOptions,
         actor: &Actor,
     ) -> Result<CollectionId> {
-        let act = self.shard.begin_act()?.by(actor);
+        let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let wanted: Vec<String> = fields.iter().map(|field| (*field).to_owned()).collect();
         if let Some(there) = view.descriptor.index(index_name) {
@@ -172,7 +173,7 @@ impl Database {
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
         let _gate = view.core.gate.write();
-        self.shard.refuse_prepared(view.core.id, name)?;
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.next_index_id += 1;
@@ -188,7 +189,7 @@ impl Database {
         };
         let body = Document::from_value(&index.to_object())?;
         descriptor.indexes.push(index);
-        self.shard.record_act(&act, &descriptor, Some((LeafKind::Settings, &body)))?;
+        act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(view.core.id)
     }
 
@@ -216,7 +217,7 @@ impl Database {
             if let Some(view) = state.live(id) {
                 // Without background threads, no other thread would resolve the prepared
                 // transactions.
-                self.shard.refuse_prepared(id, &view.descriptor.name)?;
+                self.shard.readers().refuse_prepared(id, &view.descriptor.name)?;
             }
             self.shard.run_background()
         };
@@ -227,15 +228,15 @@ impl Database {
     pub fn drop_index(&self, name: &str, index_name: &str, actor: &Actor) -> Result<()> {
         self.check_writable()?;
         let (id, number) = {
-            let act = self.shard.begin_act()?.by(actor);
+            let act = Act::begin(&self.shard)?.by(actor);
             let view = self.shard.snapshot().by_name(name)?.clone();
             let index = view.descriptor.index(index_name);
             let number = index.ok_or_else(|| no_index(name, index_name))?.id;
             let _gate = view.core.gate.write();
-            self.shard.refuse_prepared(view.core.id, name)?;
+            self.shard.readers().refuse_prepared(view.core.id, name)?;
             let mut descriptor = Descriptor::clone(&view.descriptor);
             descriptor.indexes.retain(|index| index.id != number);
-            self.shard.record_act(&act, &descriptor, None)?;
+            act.record(&descriptor, None)?;
             (view.core.id, number)
         };
         self.shard.tables.forget_index(&self.shard, id, number)

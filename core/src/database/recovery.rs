@@ -29,6 +29,7 @@ use crate::shard::rebuild::RepairScope;
 use crate::shard::requests::Mark;
 use crate::shard::restart::{Copied, PartOf, RestartPoint};
 use crate::shard::state::View;
+use crate::shard::{directory, group_log};
 
 pub(crate) use crate::database::folder_lock::take_lock;
 
@@ -127,13 +128,13 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             let position = restart.collections.get(&descriptor.id);
             descriptor.cut_indexes(position.map_or(0, |position| position.end_seq));
             if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
-                // It was purged after the restored state. `Shard::begin_incarnation` logs this.
+                // It was purged after the restored state. `begin_incarnation` logs this.
                 descriptor.status = Status::Purged;
             }
         }
     }
     shard.register(descriptors.into_values().collect())?;
-    shard.register_directory()?;
+    directory::register(&shard)?;
     if options.member {
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });
@@ -158,7 +159,8 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let (env, last_commit_us) = (&shard.env, shard.snapshot().last_time_us);
     env.keys.continue_after(last_commit_us);
     shard.opening.end();
-    shard.postpone_departed();
+    let applied = shard.current().applied;
+    shard.departed.postpone(applied);
     if env.read_only && shard.current().groups().is_some() {
         let shown = match shard.current().light {
             Some(_) => "the system collection",
@@ -408,7 +410,7 @@ fn replay(
 fn replay_group(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let records_before = records(shard);
     let dir = shard.env.dir.join("raft");
-    let replayed = shard.replay_group(&dir)?;
+    let replayed = group_log::replay(shard, &dir)?;
     report.entries_replayed = replayed.applied;
     report.records_replayed = records(shard).saturating_sub(records_before);
     if replayed.unknown > 0 {

@@ -21,6 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::shard::entry::Actor;
 use crate::shard::find::{Query, encoded};
+use crate::shard::removal::finish_erasures;
 use crate::shard::state::{ShardState, View};
 use crate::transaction::{self, Caller, Chosen};
 
@@ -127,7 +128,7 @@ impl Database {
             return Err(Error::invalid("the subject is empty"));
         }
         let reason = reason.trim();
-        let state = self.shard.after_all_prepared()?;
+        let state = self.shard.readers().after_all_prepared()?;
         let mut report = SubjectReport { reason: reason.to_owned(), ..SubjectReport::default() };
         let mut marked = Vec::new();
         // All schemas are checked before anything is erased.
@@ -143,7 +144,7 @@ impl Database {
         report.not_searched.extend(dropped(&state));
         for (view, filter) in marked {
             let retained = self.erase_matching(view, &filter, reason, actor)?;
-            let is_removed = match self.shard.finish_erasures(view.core.id) {
+            let is_removed = match finish_erasures(&self.shard, view.core.id) {
                 // The damaged file is reported by `verify`.
                 Err(error) if error.code() == Code::Corrupt => false,
                 removed => removed?,

@@ -10,6 +10,7 @@ use super::calls::{At, BRIEF, Call, messages};
 use super::hub::{Hub, LEADER_WITHIN};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::shard::acts::Act;
 use crate::shard::directory::{Directory, Listing, Place};
 
 /// How often a call follows a collection, or begins again because one has moved.
@@ -168,12 +169,12 @@ impl Hub {
         before: Option<&Place>,
         next: Place,
     ) -> Result<bool> {
-        let act = self.root.shard.begin_act()?;
+        let act = Act::begin(&self.root.shard)?;
         if self.directory().places.get(name) != before {
             return Ok(false);
         }
         let next = Place { stamp: before.map_or(1, |before| before.stamp + 1), ..next };
-        self.root.shard.record_listing(&act, &Listing::Place(name.to_owned(), next)).map(|()| true)
+        Listing::Place(name.to_owned(), next).record(&act).map(|()| true)
     }
 }
 

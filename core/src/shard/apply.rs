@@ -74,7 +74,7 @@ impl Shard {
                     }
                 }
                 Staged::TwoPhase { step, holder } => {
-                    ended.extend(self.apply_step(&mut state, step, holder)?);
+                    ended.extend(self.participant().apply_step(&mut state, step, holder)?);
                 }
                 Staged::Answers(answers) => state.requests.merge(&answers),
                 Staged::Signed(all) => {
@@ -87,7 +87,7 @@ impl Shard {
             act();
         }
         self.publish(lane, state);
-        self.let_go(&ended);
+        self.participant().let_go(&ended);
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Shard {
             match (slot.kind, slot.prev_seq(payload)) {
                 (LeafKind::Erasure, _) => {
                     core.erase(seq, slot.body_bytes(payload))?;
-                    self.note_removal(core.id);
+                    self.removals.note(&self.env, core.id);
                 }
                 (LeafKind::Record, Some(prev_seq)) => core.note_revision(prev_seq),
                 _ => {}
@@ -296,7 +296,7 @@ impl Shard {
             Arc::make_mut(light).note(descriptor);
             return Ok(());
         }
-        self.note_departed(id, (status == Status::Moved).then_some(state.applied));
+        self.departed.note(id, (status == Status::Moved).then_some(state.applied));
         if status == Status::Moved
             && state.collections.get(&id).is_none()
             && !self.opening.expects(id)
@@ -341,7 +341,7 @@ impl Shard {
                 let progress = *core.progress.lock();
                 let erased_keys = core.erasures.load().keys;
                 if !core.removals.lock().is_empty() {
-                    self.note_removal(id);
+                    self.removals.note(&self.env, id);
                 }
                 let view = View {
                     core: Arc::new(core),

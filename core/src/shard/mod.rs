@@ -41,7 +41,7 @@ pub mod committer;
 pub mod context;
 pub mod core;
 pub mod cosigned;
-mod departed;
+pub mod departed;
 pub mod directory;
 pub mod entry;
 pub mod environment;
@@ -93,14 +93,14 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::Ordering;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{ArcSwap, Mutex};
 use crate::shard::collections::Collections;
 use crate::shard::committer::{Committer, Work};
 use crate::shard::context::Context;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::shard::epoch::Epoch;
+use crate::shard::epoch::{Epoch, OwnEpoch, Permit};
 use crate::shard::erase::Erasure;
 use crate::shard::expiry::Expiring;
 use crate::shard::heal::Heals;
@@ -114,7 +114,7 @@ use crate::shard::sealer::Sealer;
 use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
 use crate::shard::table_workers::TableWorkers;
-use crate::shard::two_phase::Machinery;
+use crate::shard::two_phase::{Machinery, Participant, Readers};
 
 /// One sequence of log entries and its collections.
 pub struct Shard {
@@ -133,9 +133,9 @@ pub struct Shard {
     pub(crate) purges: Purges,
     pub(crate) erasure: Erasure,
     expiring: Expiring,
-    removals: Removals,
+    pub(crate) removals: Removals,
     heals: Heals,
-    departed: departed::Departed,
+    pub(crate) departed: departed::Departed,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
@@ -206,6 +206,37 @@ impl Shard {
     /// Returns the newest published state for use within one call, without changing a shared reference count.
     pub fn current(&self) -> crate::host::sync::Guard<Arc<ShardState>> {
         self.state.load()
+    }
+
+    /// Returns a permit to evaluate writes. Fails with `not_leader` if another node evaluates them.
+    pub fn permit(&self) -> Result<Permit> {
+        self.committer.epoch.permit()
+    }
+
+    /// Whether this node evaluates writes. Always true for a database that is not replicated.
+    pub fn leads(&self) -> bool {
+        self.permit().is_ok()
+    }
+
+    /// Whether this shard is one of several replicas.
+    pub fn is_replica(&self) -> bool {
+        self.committer.epoch.is_shared()
+    }
+
+    /// Returns the epoch in which this node evaluates writes.
+    pub fn epoch(&self) -> &OwnEpoch {
+        &self.committer.epoch
+    }
+
+    /// Returns the steps of two-phase commit.
+    pub fn participant(&self) -> Participant<'_> {
+        Participant { shard: self }
+    }
+
+    /// Returns the reads that wait for prepared transactions.
+    #[inline]
+    pub fn readers(&self) -> Readers<'_> {
+        Readers { shard: self }
     }
 
     /// Returns what background work needs that adds no entries.
@@ -309,5 +340,58 @@ impl Shard {
             view.core.rotate_wanted.store(true, Ordering::Relaxed);
         }
         self.rotate_group(&mut lane, &[id])
+    }
+
+    /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that are still
+    /// running change nothing. Must be called before another process can open the folder.
+    pub fn end_writes(&self) {
+        drop(self.committer.lane().take_log());
+        drop((acts::wait_for(&self.admin), acts::wait_for(&self.access_admin)));
+    }
+
+    /// Does all background work that is due, on the caller's thread.
+    pub fn run_background(&self) -> Result<()> {
+        let cancel = AtomicBool::new(false);
+        self.sessions.expire_due(&self.env);
+        self.sealer.seal_due(self)?;
+        self.tables.rotate_due(self)?;
+        self.write_blocks()?;
+        self.signing.sign_due(self)?;
+        self.removals.queue_due(&self.env);
+        while self.work_on_tables(&cancel)? {}
+        self.purges.purge_agreed(self)?;
+        self.erasure.continue_erasure(self)?;
+        self.sealer.make_due_restart_point(self)
+    }
+
+    /// Does the most urgent piece of work on tables. Returns false if there is none.
+    pub fn work_on_tables(&self, cancel: &AtomicBool) -> Result<bool> {
+        Ok(self.heals.heal_one(self, cancel)?
+            || self.sealer.sync_ledger_early(self.context())?
+            || self.tables.flush_one(self)?
+            || self.tables.build_one(self, cancel)?
+            || self.removals.remove_one(self, cancel)?
+            || self.tables.compact_one(self, cancel)?)
+    }
+
+    /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
+    /// makes a restart point that covers everything.
+    pub fn settle(&self) -> Result<()> {
+        self.seal_all()?;
+        self.removals.hurry();
+        let look = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
+        self.env.wait_for_workers("all background work", look, || self.run_background())?;
+        self.make_restart_point()
+    }
+
+    fn tables_idle(&self) -> bool {
+        self.tables.is_idle()
+            && self.heals.is_idle()
+            && self.removals.is_idle()
+            && !self.env.pool.damages().has_new()
+            && self.snapshot().collections.values().all(|view| {
+                view.core.flushing.lock().units.is_empty()
+                    && view.core.table_work.lock().busy.is_empty()
+            })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::groups::Mover;
+use blockdb::shard::departed::delete_departed;
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 
@@ -64,7 +65,8 @@ impl World {
     fn check_prepared(&self, since: &mut BTreeMap<TxnId, u64>) -> Checked {
         let (now_us, calm_us) = (self.tasks.now_us(), locked(&self.plan).calm_us);
         let leaders = GROUPS.into_iter().filter_map(|group| self.leader(group));
-        for txn in leaders.flat_map(|leader| leader.shard().prepared()).map(|it| it.terms.txn) {
+        let prepared = leaders.flat_map(|leader| leader.shard().participant().prepared());
+        for txn in prepared.map(|it| it.terms.txn) {
             let since_us = *since.entry(txn).or_insert(now_us);
             if now_us - since_us == 3 * REGULARLY_US {
                 self.count("left prepared");
@@ -88,7 +90,7 @@ impl World {
                     if self.below(4) == 0 {
                         replica.shard().make_restart_point()?;
                     }
-                    unless_deposed(replica.shard().delete_departed().map(drop))
+                    unless_deposed(delete_departed(replica.shard()).map(drop))
                 };
                 work().map_err(|error| format!("work of node {node}, group {group}: {error}"))?;
             }
@@ -129,7 +131,8 @@ impl World {
     pub fn calm_down(&self) {
         self.await_clients();
         locked(&self.plan).tasks = &[];
-        let is_calm = |group| self.leader(group).is_some_and(|it| !it.shard().has_prepared());
+        let is_calm =
+            |group| self.leader(group).is_some_and(|it| !it.shard().participant().has_prepared());
         while self.tasks.now_us() <= locked(&self.plan).calm_us || !GROUPS.into_iter().all(is_calm)
         {
             self.tasks.sleep(100_000);
