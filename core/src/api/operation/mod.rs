@@ -7,12 +7,14 @@
 //!          ▼                                              ├──▶ Guarded: rights, audit log
 //!   Engine::perform ──┬── embedded: SetSchema::run        ├──▶ remote: whether a call may be repeated
 //!                     ├── guarded: checks, then the same  ├──▶ server: HTTP route, OpenAPI, gRPC `Perform`
-//!                     └── remote: gRPC `Perform`          └──▶ api/catalogue.rs, docs/interfaces.md
+//!                     └── remote: gRPC `Perform`          ├──▶ bindings: `Db::perform_named`
+//!                                                         └──▶ api/catalogue.rs, docs/interfaces.md
 //! ```
 //!
 //! To add an operation, write its struct and its `impl Operation` into the file of its family, add it to the list
 //! [`OPERATIONS`](schemas::OPERATIONS) there, and give [`Db`](crate::Db) or [`Collection`](crate::Collection) a method
-//! that performs it.
+//! that performs it. Then add a method to the public classes of Python, TypeScript, Kotlin and Swift. It passes the name
+//! and the arguments to the native function `perform`, so the Rust code in `bindings/` does not change.
 //!
 //! Operations that are called very often, or that return streams, are typed methods of [`Engine`] instead. Here they
 //! have only their facts (`records.rs`).

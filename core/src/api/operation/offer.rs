@@ -1,4 +1,4 @@
-//! The list of all operations, and how a server executes one that a client requests by its name.
+//! The list of all operations, and how servers and language bindings execute one by its name.
 
 use schemars::{Schema, SchemaGenerator};
 
@@ -6,6 +6,7 @@ use super::{
     Control, Facts, Operation, access, aggregation, collections, database, encryption, perform,
     proofs, records, schemas, witnesses,
 };
+use crate::api::calls::stop_flag;
 use crate::api::db::Db;
 use crate::api::engine::Engine;
 use crate::document::Document;
@@ -69,6 +70,24 @@ impl Offer {
             (None, true) => O::FACTS.grpc(PERFORM_ON_NODE),
         };
         Offer { facts, generic: Some(generic) }
+    }
+}
+
+impl Db {
+    /// Executes the operation `path`, such as `collection.due`, for a language binding. Returns the answer as JSON. A long
+    /// operation ends early if the call of this thread is cancelled.
+    ///
+    /// ```
+    /// use blockdb::{Db, doc};
+    /// let db = Db::open(":memory:")?;
+    /// db.perform_named("database.create_collection", &doc! { "name": "events" })?;
+    /// let answer = db.perform_named("collection.holds", &doc! { "collection": "events" })?;
+    /// assert_eq!(answer, r#"{"holds":[]}"#);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    #[doc(hidden)]
+    pub fn perform_named(&self, path: &str, arguments: &Document) -> Result<String> {
+        find(path)?.perform(self, arguments, &Control { stop: stop_flag(), ..Control::default() })
     }
 }
 
