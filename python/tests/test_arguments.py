@@ -26,6 +26,9 @@ def wrong_calls(db: Any, events: Any) -> dict[str, Callable[[], Any]]:
         "expect must be an int from 0": lambda: events.put("e-1", {}, expect=2**64),
         "items must be an iterable, got 5": lambda: events.insert_many(5),
         "unique must be a bool, got 1": lambda: events.create_index("i", "user", unique=1),
+        "id must be an int from 0": lambda: events.block(-1),
+        "name must be a str, got 5": lambda: events.drop_index(5),
+        "keys must be a list of str, got [5]": lambda: events.hold("h", [5]),
         "name must be a str, got None": lambda: db[None],
         "timeout_ms must be an int from 0": lambda: db.begin(timeout_ms=0.5),
         "operations must be an iterable": lambda: db.run(5),
@@ -47,3 +50,12 @@ def test_a_wrong_argument_is_also_the_error_that_python_has_for_it(events: Any) 
         events.get(5)
     with pytest.raises(OverflowError, match="limit must be"):
         events.find(limit=-1)
+    with pytest.raises(TypeError, match="name must be"):
+        events.release(5)
+    with pytest.raises(OverflowError, match="days must be"):
+        events.due(-1)
+
+
+def test_the_largest_number_is_a_valid_argument(events: blockdb.Collection) -> None:
+    with pytest.raises(blockdb.NotFound):
+        events.block(2**64 - 1)

@@ -4,16 +4,19 @@
 //! PyO3 knows the name, but adds it to the exception only as a note. Notes are not part of the message, and some
 //! Python versions do not show them. Therefore the exception class extracts the name from the note (`_WrongArgument`
 //! in `errors.py`).
+//!
+//! The arguments of `perform` arrive in one `dict`. The Python layer first checks each of them with [`text`], [`texts`],
+//! [`flag`], [`whole`] or [`mapping`], so that the errors are those of typed calls.
 
 use std::path::PathBuf;
 
-use blockdb::{LogBound, Place, Timestamp};
+use blockdb::{Document, LogBound, Place, Timestamp};
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDateTime, PyIterator, PyString};
 
-use crate::error::raise;
+use crate::error::{OrRaise, raise};
 use crate::value;
 
 /// Maximum number of characters of an invalid value in the message.
@@ -59,11 +62,53 @@ where
     type Error = PyErr;
 
     fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        given.extract().map(Arg).map_err(|error: T::Error| {
-            let is_beyond = error.into().is_instance_of::<PyOverflowError>(given.py());
-            wrong(&given, None, T::EXPECTED, is_beyond)
-        })
+        convert(None, given).map(Arg)
     }
+}
+
+/// Converts an argument. If `name` is `None`, PyO3 adds the name to an error.
+fn convert<'a, 'py, T>(name: Option<&str>, given: Borrowed<'a, 'py, PyAny>) -> PyResult<T>
+where
+    T: FromPyObject<'a, 'py> + Expected,
+{
+    given.extract().map_err(|error: T::Error| {
+        let is_beyond = error.into().is_instance_of::<PyOverflowError>(given.py());
+        wrong(&given, name, T::EXPECTED, is_beyond)
+    })
+}
+
+/// Checks that the argument `name` is a `str`.
+#[pyfunction]
+pub fn text(name: &str, given: &Bound<'_, PyAny>) -> PyResult<String> {
+    convert(Some(name), given.as_borrowed())
+}
+
+/// Checks that the argument `name` is a list of `str`.
+#[pyfunction]
+pub fn texts(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
+    convert(Some(name), given.as_borrowed())
+}
+
+/// Checks that the argument `name` is a `bool`.
+#[pyfunction]
+pub fn flag(name: &str, given: &Bound<'_, PyAny>) -> PyResult<bool> {
+    convert(Some(name), given.as_borrowed())
+}
+
+/// Checks that the argument `name` is an unsigned `int` of 64 bits. Integers in documents are signed, so larger values
+/// become 2**63 - 1. No block, revision or period reaches that number.
+#[pyfunction]
+pub fn whole(name: &str, given: &Bound<'_, PyAny>) -> PyResult<i64> {
+    let number: u64 = convert(Some(name), given.as_borrowed())?;
+    Ok(number.try_into().unwrap_or(i64::MAX))
+}
+
+/// Checks that the argument `name` is a valid document.
+#[pyfunction]
+pub fn mapping<'py>(name: &str, given: Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    let document = value::object(name, &given).and_then(|object| Document::from_value(&object));
+    document.or_raise(given.py())?;
+    Ok(given)
 }
 
 /// Creates the exception for an invalid argument. If `name` is `None`, PyO3 adds the name.

@@ -4,25 +4,20 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::proof::Hash;
 use blockdb::shard::read::KeyRange;
-use blockdb::{
-    Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, IndexOptions, Keyed,
-    ProveOptions,
-};
+use blockdb::{Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, Keyed, ProveOptions};
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 
 use crate::argument::{Arg, place};
 use crate::bulk::Bulk;
-use crate::database::{Home, settings};
+use crate::database::Home;
 use crate::error::{OrRaise, raise, told};
 use crate::feed::Feed;
 use crate::fork::Owned;
 use crate::record::Model;
 use crate::scan::{Answer, least};
 use crate::value;
-use crate::wait::{Given, Nothing, Reply};
+use crate::wait::{Given, Reply};
 
 /// The native part of `blockdb.Collection`.
 #[pyclass(frozen, module = "blockdb._native")]
@@ -87,10 +82,6 @@ pub fn query(
 /// Reads the description of groups. Its names are those of the engine.
 pub fn aggregate(query: &Bound<'_, PyAny>) -> blockdb::Result<Aggregate> {
     Document::from_value(&value::object("query", query)?)?.deserialize()
-}
-
-fn hex(hash: &Hash) -> String {
-    blockdb::collection::render::hex(hash)
 }
 
 #[pymethods]
@@ -322,18 +313,6 @@ impl Collection {
         })
     }
 
-    fn seal(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> Given {
-        self.call(py, timeout_ms.0, |collection| told(&collection.seal()?))
-    }
-
-    fn block(&self, py: Python<'_>, id: Arg<u64>) -> Given {
-        self.call(py, None, move |collection| told(&collection.block(id.0)?))
-    }
-
-    fn checkpoint(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> Given {
-        self.call(py, timeout_ms.0, |collection| collection.checkpoint())
-    }
-
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
     fn prove(
         &self,
@@ -348,13 +327,6 @@ impl Collection {
         let options =
             ProveOptions { revision: revision.0, since: since.0, block: block.0, cose: cose.0 };
         self.call(py, timeout_ms.0, move |collection| collection.prove_with(&key.0, &options))
-    }
-
-    fn consistency(&self, py: Python<'_>, from_size: Arg<u64>, to_size: Arg<u64>) -> Given {
-        self.call(py, None, move |collection| {
-            let proof = collection.consistency(from_size.0, to_size.0)?;
-            Ok((proof.held_size, proof.path.iter().map(hex).collect::<Vec<_>>()))
-        })
     }
 
     fn ask_witnesses(
@@ -401,61 +373,6 @@ impl Collection {
         Ok(Answer::of_records(style, &model, scan))
     }
 
-    fn describe(&self, py: Python<'_>) -> Given {
-        self.call(py, None, |collection| told(&collection.describe()?))
-    }
-
-    fn stats(&self, py: Python<'_>) -> Given {
-        self.call(py, None, |collection| told(&collection.stats()?))
-    }
-
-    fn configure(&self, py: Python<'_>, changes: &Bound<'_, PyDict>) -> Given {
-        let changes = settings(changes)?;
-        self.call(py, None, move |collection| told(&collection.configure(&changes)?))
-    }
-
-    fn set_schema(&self, py: Python<'_>, schema: &Bound<'_, PyAny>) -> Given {
-        let schema =
-            value::object("schema", schema).and_then(|schema| Document::from_value(&schema));
-        let schema = schema.or_raise(py)?;
-        self.call(py, None, move |collection| collection.set_schema(&schema))
-    }
-
-    #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
-    fn create_index(
-        &self,
-        py: Python<'_>,
-        name: Arg<String>,
-        fields: Arg<Vec<String>>,
-        unique: Arg<bool>,
-        sparse: Arg<bool>,
-        background: Arg<bool>,
-        if_not_exists: Arg<bool>,
-        timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
-        let options = IndexOptions {
-            unique: unique.0,
-            sparse: sparse.0,
-            background: background.0,
-            if_not_exists: if_not_exists.0,
-        };
-        self.call(py, timeout_ms.0, move |collection| {
-            let fields: Vec<&str> = fields.0.iter().map(String::as_str).collect();
-            told(&collection.create_index(&name.0, &fields, options.clone())?)
-        })
-    }
-
-    fn drop_index(&self, py: Python<'_>, name: Arg<String>) -> Given {
-        self.call(py, None, move |collection| {
-            collection.drop_index(&name.0)?;
-            Ok(Nothing)
-        })
-    }
-
-    fn indexes(&self, py: Python<'_>) -> Given {
-        self.call(py, None, |collection| told(&collection.indexes()?))
-    }
-
     fn erase(
         &self,
         py: Python<'_>,
@@ -474,37 +391,6 @@ impl Collection {
             let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
             told(&collection.erase(&keys, &options)?)
         })
-    }
-
-    fn hold(
-        &self,
-        py: Python<'_>,
-        name: Arg<String>,
-        keys: Arg<Vec<String>>,
-        filter: Option<&Bound<'_, PyAny>>,
-    ) -> Given {
-        let filter = filter.map(|filter| Document::from_value(&value::object("filter", filter)?));
-        let filter = filter.transpose().or_raise(py)?;
-        self.call(py, None, move |collection| {
-            let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
-            collection.hold(&name.0, &keys, filter.as_ref())?;
-            Ok(Nothing)
-        })
-    }
-
-    fn release(&self, py: Python<'_>, name: Arg<String>) -> Given {
-        self.call(py, None, move |collection| {
-            collection.release(&name.0)?;
-            Ok(Nothing)
-        })
-    }
-
-    fn holds(&self, py: Python<'_>) -> Given {
-        self.call(py, None, |collection| told(&collection.holds()?))
-    }
-
-    fn due(&self, py: Python<'_>, days: Arg<u64>) -> Given {
-        self.call(py, None, move |collection| told(&collection.due(days.0)?))
     }
 
     fn export_tlog(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {

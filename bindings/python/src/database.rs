@@ -4,10 +4,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use blockdb::api::calls::stop_flag;
-use blockdb::api::operation::collections::Dropped;
 use blockdb::{
-    CollectionOptions, ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult,
-    Options, TransactionOptions, VerifyOptions,
+    ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult, Options,
+    TransactionOptions, VerifyOptions,
 };
 use blockdb_storage::PublishedOptions;
 use pyo3::prelude::*;
@@ -208,15 +207,6 @@ fn operation_list(operations: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(format!("[{}]", list.join(",")))
 }
 
-/// Converts a `dict` of settings to names and values.
-pub fn settings(given: &Bound<'_, PyDict>) -> PyResult<Vec<(String, blockdb::Value)>> {
-    let py = given.py();
-    given
-        .iter()
-        .map(|(name, value)| Ok((name.extract()?, value::read(&value).or_raise(py)?)))
-        .collect()
-}
-
 /// The result of an operation in a list.
 #[derive(IntoPyObject)]
 #[expect(clippy::large_enum_variant, reason = "each value is converted at once")]
@@ -250,37 +240,21 @@ impl Database {
         Ok(Collection::new(self.0.get().or_raise(py)?, name.0, Model::new(model)))
     }
 
-    fn create_collection(
+    /// Executes an operation by its name, such as `collection.due`. Returns the answer as JSON text.
+    fn perform(
         &self,
         py: Python<'_>,
-        name: Arg<String>,
-        given: &Bound<'_, PyDict>,
-        schema: Option<&Bound<'_, PyAny>>,
-        if_not_exists: Arg<bool>,
+        operation: String,
+        arguments: &Bound<'_, PyAny>,
+        timeout_ms: Arg<Option<u64>>,
     ) -> Given {
-        let mut options = CollectionOptions::new().if_not_exists(if_not_exists.0);
-        for (name, value) in settings(given)? {
-            options = options.set(&name, value);
-        }
-        if let Some(schema) = schema {
-            options = options.schema(value::object("schema", schema).or_raise(py)?);
-        }
-        self.call(py, move |db| {
-            db.create_collection(&name.0, options.clone())?;
-            Ok(Nothing)
-        })
+        let home = self.0.get().or_raise(py)?.clone();
+        let arguments = value::document(arguments).or_raise(py)?;
+        home.style.call(py, timeout_ms.0, move || home.db.perform_named(&operation, &arguments))
     }
 
     fn collections(&self, py: Python<'_>, prefix: Arg<String>) -> Given {
         self.call(py, move |db| told(&db.collections(&prefix.0)?))
-    }
-
-    fn drop_collection(&self, py: Python<'_>, name: Arg<String>, purge: Arg<bool>) -> Given {
-        self.call(py, move |db| told(&Dropped::from(db.drop_collection(&name.0, purge.0)?)))
-    }
-
-    fn erase_subject(&self, py: Python<'_>, subject: Arg<String>, reason: Arg<String>) -> Given {
-        self.call(py, move |db| told(&db.erase_subject(&subject.0, &reason.0)?))
     }
 
     fn begin(
@@ -382,32 +356,12 @@ impl Database {
         self.call(py, move |db| told(&blockdb_storage::verify_published(db, &address, &options)?))
     }
 
-    fn stats(&self, py: Python<'_>) -> Given {
-        self.call(py, |db| told(&db.stats()?))
-    }
-
     fn recovery(&self, py: Python<'_>) -> PyResult<Option<String>> {
         self.0.get().or_raise(py)?.db.recovery().map(told).transpose().or_raise(py)
     }
 
     fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
         self.call(py, move |db| told(&db.backup(&path.0)?))
-    }
-
-    fn encryption(&self, py: Python<'_>) -> Given {
-        self.call(py, |db| told(&db.encryption()?))
-    }
-
-    fn encrypt(&self, py: Python<'_>) -> Given {
-        self.call(py, |db| told(&db.encrypt()?))
-    }
-
-    fn rotate_master_key(&self, py: Python<'_>) -> Given {
-        self.call(py, |db| told(&db.rotate_master_key()?))
-    }
-
-    fn verifier_key(&self, py: Python<'_>) -> Given {
-        self.call(py, Db::verifier_key)
     }
 
     fn close(&self, py: Python<'_>) -> Given {

@@ -48,6 +48,8 @@ mod native {
     use pyo3::prelude::*;
 
     #[pymodule_export]
+    use crate::argument::{flag, mapping, text, texts, whole};
+    #[pymodule_export]
     use crate::arrow::arrow_of;
     #[pymodule_export]
     use crate::collection::Collection;

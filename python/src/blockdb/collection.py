@@ -8,8 +8,9 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, overload
 
 from blockdb import _native, results
+from blockdb._answers import discard, read_field
 from blockdb._calls import then
-from blockdb._native import Record
+from blockdb._native import Record, flag, mapping, text, texts, whole
 from blockdb._types import D
 from blockdb.errors import DuplicateKey, NotFound
 from blockdb.groups import Groups, described
@@ -40,6 +41,11 @@ class Collection(Generic[D]):
 
     __iter__ = None
     """Not iterable: use `scan`, whose order is defined."""
+
+    def _perform(self, operation: str, timeout_ms: int | None = None, /, **arguments: Any) -> str:
+        """Executes an operation of the engine on this collection. Returns the answer as JSON."""
+        arguments["collection"] = self.name
+        return self._database.perform(f"collection.{operation}", arguments, timeout_ms)
 
     @overload
     def insert(
@@ -333,15 +339,15 @@ class Collection(Generic[D]):
 
     def seal(self, *, timeout_ms: int | None = None) -> results.BlockInfo | None:
         """Seals pending records into the ledger, and returns the newest block."""
-        return results.read(results.BlockInfo, self._native.seal(timeout_ms))
+        return read_field(results.BlockInfo, "block", self._perform("seal", timeout_ms))
 
     def block(self, id: int) -> results.BlockInfo:
         """Returns the header of a block."""
-        return results.read(results.BlockInfo, self._native.block(id))
+        return results.read(results.BlockInfo, self._perform("block", block=whole("id", id)))
 
     def checkpoint(self, *, timeout_ms: int | None = None) -> str:
         """Signs the current log and returns the C2SP checkpoint, for comparison with later ones."""
-        return self._native.checkpoint(timeout_ms)
+        return read_field(str, "note", self._perform("checkpoint", timeout_ms))
 
     def prove(
         self,
@@ -365,8 +371,10 @@ class Collection(Generic[D]):
 
     def consistency(self, from_size: int, to_size: int) -> results.ConsistencyProof:
         """Returns the proof that the log of `to_size` leaves continues the one of `from_size`."""
-        told = self._native.consistency(from_size, to_size)
-        return then(told, lambda it: results.ConsistencyProof(held_size=it[0], path=it[1]))
+        held_size, to_size = whole("from_size", from_size), whole("to_size", to_size)
+        answer = self._perform("consistency", from_size=held_size, to_size=to_size)
+        path = read_field(list[str], "path", answer)
+        return then(path, lambda path: results.ConsistencyProof(held_size=held_size, path=path))
 
     def ask_witnesses(
         self,
@@ -430,11 +438,11 @@ class Collection(Generic[D]):
         >>> events.describe().settings.revisions
         False
         """
-        return results.read(results.CollectionInfo, self._native.describe())
+        return results.read(results.CollectionInfo, self._perform("describe"))
 
     def stats(self) -> results.CollectionStats:
         """Returns the statistics of the collection."""
-        return results.read(results.CollectionStats, self._native.stats())
+        return results.read(results.CollectionStats, self._perform("stats"))
 
     def configure(self, **settings: Unpack[Settings]) -> results.CollectionInfo:
         """Changes settings of the collection; `None` restores a default.
@@ -442,7 +450,8 @@ class Collection(Generic[D]):
         >>> events.configure(seal_interval_ms=200).settings.seal_interval_ms
         200
         """
-        return results.read(results.CollectionInfo, self._native.configure(dict(settings)))
+        answer = self._perform("configure", changes=mapping("settings", settings))
+        return results.read(results.CollectionInfo, answer)
 
     def set_schema(self, schema: Mapping[str, Any]) -> int:
         """Sets the JSON Schema for new documents. Returns its version.
@@ -454,7 +463,8 @@ class Collection(Generic[D]):
             ...
         blockdb.SchemaViolation: key "e-3": the document breaks the schema: amount_cents: type: ...
         """
-        return self._native.set_schema(schema)
+        answer = self._perform("set_schema", schema=mapping("schema", schema))
+        return read_field(int, "version", answer)
 
     def create_index(
         self,
@@ -476,18 +486,25 @@ class Collection(Generic[D]):
         >>> events.find({"user": "u1"}).explain().index
         'by_user'
         """
-        told = self._native.create_index(
-            name, names(fields), unique, sparse, background, if_not_exists, timeout_ms
+        answer = self._perform(
+            "create_index",
+            timeout_ms,
+            name=text("name", name),
+            fields=texts("fields", names(fields)),
+            unique=flag("unique", unique),
+            sparse=flag("sparse", sparse),
+            background=flag("background", background),
+            if_not_exists=flag("if_not_exists", if_not_exists),
         )
-        return results.read(results.IndexInfo, told)
+        return results.read(results.IndexInfo, answer)
 
     def drop_index(self, name: str) -> None:
         """Drops an index."""
-        return self._native.drop_index(name)
+        return discard(self._perform("drop_index", index=text("name", name)))
 
     def indexes(self) -> list[results.IndexInfo]:
         """Returns the indexes with their build progress."""
-        return results.read(list[results.IndexInfo], self._native.indexes())
+        return read_field(list[results.IndexInfo], "indexes", self._perform("indexes"))
 
     def erase(
         self,
@@ -529,22 +546,28 @@ class Collection(Generic[D]):
             ...
         blockdb.Retained: ...
         """
-        return self._native.hold(name, names(keys), filter)
+        answer = self._perform(
+            "hold",
+            name=text("name", name),
+            keys=texts("keys", names(keys)),
+            filter=None if filter is None else mapping("filter", filter),
+        )
+        return discard(answer)
 
     def release(self, name: str) -> None:
         """Releases a legal hold."""
-        return self._native.release(name)
+        return discard(self._perform("release", hold=text("name", name)))
 
     def holds(self) -> list[results.HoldInfo]:
         """Returns the legal holds, the oldest first."""
-        return results.read(list[results.HoldInfo], self._native.holds())
+        return read_field(list[results.HoldInfo], "holds", self._perform("holds"))
 
     def due(self, days: int = 0) -> results.DueRecords:
         """Returns how many records will be erased within the next `days` days.
 
         They will be older than the setting `retain_max_days`.
         """
-        return results.read(results.DueRecords, self._native.due(days))
+        return results.read(results.DueRecords, self._perform("due", days=whole("days", days)))
 
     def export_tlog(self, path: str | os.PathLike[str]) -> results.TlogExport:
         """Exports the log to a folder as C2SP tlog-tiles, for third-party tools."""

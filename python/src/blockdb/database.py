@@ -10,8 +10,9 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from blockdb import _native, results
+from blockdb._answers import read_field
 from blockdb._calls import then
-from blockdb._native import Record
+from blockdb._native import Record, flag, mapping, text
 from blockdb._types import D
 from blockdb.collection import Collection
 from blockdb.records import Records, Watch
@@ -42,6 +43,10 @@ class Database:
     def __init__(self, native: _native.Database, place: str) -> None:
         self._native = native
         self._place = place
+
+    def _perform(self, operation: str, /, **arguments: Any) -> str:
+        """Executes an operation of the engine on this database. Returns the answer as JSON."""
+        return self._native.perform(f"database.{operation}", arguments, None)
 
     @overload
     def create_collection(
@@ -83,7 +88,13 @@ class Database:
         >>> orders.insert({"id": "o-1", "amount_cents": 1200}).key
         'o-1'
         """
-        created = self._native.create_collection(name, dict(settings), schema, if_not_exists)
+        created = self._perform(
+            "create_collection",
+            name=text("name", name),
+            if_not_exists=flag("if_not_exists", if_not_exists),
+            settings=mapping("settings", settings),
+            schema=None if schema is None else mapping("schema", schema),
+        )
         return then(created, lambda _: self.collection(name, model))
 
     @overload
@@ -123,7 +134,10 @@ class Database:
 
     def drop_collection(self, name: str, *, purge: bool = False) -> results.Tombstone:
         """Hides a collection and releases its name; `purge` deletes its data immediately."""
-        return results.read(results.Tombstone, self._native.drop_collection(name, purge))
+        answer = self._perform(
+            "drop_collection", collection=text("name", name), purge=flag("purge", purge)
+        )
+        return results.read(results.Tombstone, answer)
 
     def erase_subject(self, subject: str, *, reason: str) -> results.SubjectReport:
         """Erases the records of all collections that are about one person, and returns a report.
@@ -139,7 +153,10 @@ class Database:
         >>> report.records, report.not_searched
         (1, ['events'])
         """
-        return results.read(results.SubjectReport, self._native.erase_subject(subject, reason))
+        answer = self._perform(
+            "erase_subject", subject=text("subject", subject), reason=text("reason", reason)
+        )
+        return results.read(results.SubjectReport, answer)
 
     def begin(
         self,
@@ -270,7 +287,7 @@ class Database:
 
     def stats(self) -> results.DatabaseStats:
         """Returns the statistics of the database."""
-        return results.read(results.DatabaseStats, self._native.stats())
+        return results.read(results.DatabaseStats, self._perform("stats"))
 
     @property
     def recovery(self) -> results.Recovery | None:
@@ -295,7 +312,7 @@ class Database:
         >>> db.encryption().is_encrypted
         False
         """
-        return results.read(results.EncryptionStatus, self._native.encryption())
+        return results.read(results.EncryptionStatus, self._perform("encryption"))
 
     def encrypt(self) -> results.EncryptionStatus:
         """Encrypts the files while the database is in use.
@@ -303,7 +320,7 @@ class Database:
         New files are encrypted from now on. The others follow in the background, also after the
         next opening. The database must have been opened with a master key. A server uses its own.
         """
-        return results.read(results.EncryptionStatus, self._native.encrypt())
+        return results.read(results.EncryptionStatus, self._perform("encrypt"))
 
     def rotate_master_key(self) -> results.EncryptionStatus:
         """Replaces the master key by the newest one in its file.
@@ -311,11 +328,11 @@ class Database:
         First add the new key to the end of the file: `blockdb key master >> master.key`. The
         earlier one still opens earlier backups.
         """
-        return results.read(results.EncryptionStatus, self._native.rotate_master_key())
+        return results.read(results.EncryptionStatus, self._perform("rotate_master_key"))
 
     def verifier_key(self) -> str:
         """Returns the verifier keys for auditors, one per line."""
-        return self._native.verifier_key()
+        return read_field(str, "lines", self._perform("verifier_key"))
 
     def close(self) -> None:
         """Makes all data durable and closes the database. Further calls have no effect."""

@@ -72,8 +72,8 @@ class Database:
         **settings: Unpack[Settings],
     ) -> Collection[Any]:
         """`blockdb.Database.create_collection`"""
-        create = self._twin._native.create_collection
-        await start(create, name, dict(settings), schema, if_not_exists)
+        create = self._twin.create_collection
+        await start(lambda: create(name, schema=schema, if_not_exists=if_not_exists, **settings))
         return self.collection(name, model)
 
     @property
