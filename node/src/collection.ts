@@ -49,6 +49,7 @@ import {
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
+import { type Named, performing, readAnswer } from './perform.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -112,6 +113,18 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     options?: Options,
   ): Answer<M, T> {
     return this.#line.ask(this.#request(operation, args, options), read)
+  }
+
+  /** Executes an operation of the engine by its name. Returns the answer, or its part `field`. */
+  #perform<T>(
+    operation: string,
+    options: Options,
+    args?: () => Named,
+    field?: string,
+  ): Answer<M, T> {
+    const all = () => ({ collection: this.name, ...args?.() })
+    const request = performing(this.#handle, `collection.${operation}`, all, options)
+    return this.#line.ask(request, answer => readAnswer<T>(answer, field))
   }
 
   #request(operation: string, args?: () => Argument[], options?: Options) {
@@ -365,17 +378,17 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
 
   /** Seals pending records and waits for the block. Returns the newest block, or `null` if the log is empty. */
   seal(options: Waiting = {}): Answer<M, BlockInfo | null> {
-    return this.#ask('seal', readInfo<BlockInfo | null>, undefined, options)
+    return this.#perform('seal', options, undefined, 'block')
   }
 
   /** Returns the header of a block. */
   block(id: number, options: Waiting = {}): Answer<M, BlockInfo> {
-    return this.#ask('block', readInfo<BlockInfo>, () => [wholeOf('id', id)], options)
+    return this.#perform('block', options, () => ({ block: wholeOf('id', id) }))
   }
 
   /** Seals pending records, signs the log and returns the checkpoint, a C2SP signed note. */
   checkpoint(options: Waiting = {}): Answer<M, string> {
-    return this.#ask('checkpoint', readValue<string>, undefined, options)
+    return this.#perform('checkpoint', options, undefined, 'note')
   }
 
   /** Returns the receipt of a record. `check` needs only the receipt and a verifier key. */
@@ -459,22 +472,22 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
 
   /** Returns identity, settings and size. */
   describe(options: Waiting = {}): Answer<M, CollectionInfo> {
-    return this.#ask('describe', readInfo<CollectionInfo>, undefined, options)
+    return this.#perform('describe', options)
   }
 
   /** Returns the statistics of the collection. */
   stats(options: Waiting = {}): Answer<M, Stats> {
-    return this.#ask('stats', readInfo<Stats>, undefined, options)
+    return this.#perform('stats', options)
   }
 
   /** Changes settings of the collection. */
   configure(settings: Settings, options: Waiting = {}): Answer<M, CollectionInfo> {
-    return this.#ask('configure', readInfo<CollectionInfo>, () => [settingsOf(settings)], options)
+    return this.#perform('configure', options, () => ({ changes: settingsOf(settings) }))
   }
 
   /** Sets the JSON Schema for new documents (see `docs/schema.md`). Returns its version. */
   setSchema(schema: object, options: Waiting = {}): Answer<M, number> {
-    return this.#ask('set_schema', readValue<number>, () => [new Encoded(schema)], options)
+    return this.#perform('set_schema', options, () => ({ schema: new Encoded(schema) }), 'version')
   }
 
   /** Creates an index on dotted paths and waits until it is ready. A leading `-` sorts in descending order. */
@@ -483,36 +496,26 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     fields: string | string[],
     options: IndexOptions & Waiting = {},
   ): Answer<M, IndexInfo> {
-    return this.#ask(
-      'create_index',
-      readInfo<IndexInfo>,
-      () => {
-        checkOptions(options, 'unique', 'sparse', 'background', 'ifNotExists')
-        return [
-          textOf('name', name),
-          namesOf('fields', fields),
-          options.unique,
-          options.sparse,
-          options.background,
-          options.ifNotExists,
-        ]
-      },
-      options,
-    )
+    return this.#perform('create_index', options, () => {
+      checkOptions(options, 'unique', 'sparse', 'background', 'ifNotExists')
+      return {
+        name: textOf('name', name),
+        fields: namesOf('fields', fields) ?? [],
+        unique: options.unique,
+        sparse: options.sparse,
+        background: options.background,
+        if_not_exists: options.ifNotExists,
+      }
+    })
   }
 
   dropIndex(name: string, options: Waiting = {}): Answer<M, void> {
-    return this.#ask(
-      'drop_index',
-      () => {},
-      () => [textOf('name', name)],
-      options,
-    )
+    return this.#perform('drop_index', options, () => ({ index: textOf('name', name) }))
   }
 
   /** Returns the indexes with their build progress. */
   indexes(options: Waiting = {}): Answer<M, IndexInfo[]> {
-    return this.#ask('indexes', readInfo<IndexInfo[]>, undefined, options)
+    return this.#perform('indexes', options, undefined, 'indexes')
   }
 
   /**
@@ -546,36 +549,30 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     name: string,
     options: { keys?: string[]; filter?: Filter<D> } & Waiting = {},
   ): Answer<M, void> {
-    return this.#ask(
-      'hold',
-      () => {},
-      () => {
-        checkOptions(options, 'keys', 'filter')
-        const { keys, filter } = options
-        return [textOf('name', name), keys && keysOf(keys), filter && new Encoded(filter, true)]
-      },
-      options,
-    )
+    return this.#perform('hold', options, () => {
+      checkOptions(options, 'keys', 'filter')
+      const { keys, filter } = options
+      return {
+        name: textOf('name', name),
+        keys: keys && keysOf(keys),
+        filter: filter && new Encoded(filter, true),
+      }
+    })
   }
 
   /** Releases a legal hold. */
   release(name: string, options: Waiting = {}): Answer<M, void> {
-    return this.#ask(
-      'release',
-      () => {},
-      () => [textOf('name', name)],
-      options,
-    )
+    return this.#perform('release', options, () => ({ hold: textOf('name', name) }))
   }
 
   /** Returns the legal holds, the oldest first. */
   holds(options: Waiting = {}): Answer<M, HoldInfo[]> {
-    return this.#ask('holds', readInfo<HoldInfo[]>, undefined, options)
+    return this.#perform('holds', options, undefined, 'holds')
   }
 
   /** Returns how many records will be erased within the next `days` days, because of the setting `retainMaxDays`. */
   due(days = 0, options: Waiting = {}): Answer<M, DueRecords> {
-    return this.#ask('due', readInfo<DueRecords>, () => [wholeOf('days', days)], options)
+    return this.#perform('due', options, () => ({ days: wholeOf('days', days) }))
   }
 
   /** Re-hashes the collection and compares it with the stored hashes and signatures. Writes nothing. */

@@ -34,6 +34,7 @@ import {
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
+import { type Named, performing, readAnswer } from './perform.js'
 import type { Reader } from './reader.js'
 import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'
@@ -87,22 +88,34 @@ export class Database<M extends Mode = 'async'> {
     return this.#line.ask({ handle: this.#handle, operation, with: args, options }, read)
   }
 
+  /** Executes an operation of the engine by its name. Returns the answer, or its part `field`. */
+  #perform<T>(
+    operation: string,
+    options: Waiting,
+    args?: () => Named,
+    field?: string,
+  ): Answer<M, T> {
+    const request = performing(this.#handle, `database.${operation}`, args, options)
+    return this.#line.ask(request, answer => readAnswer<T>(answer, field))
+  }
+
   /** Creates a collection. Fails with `collection_exists` if it exists, unless `ifNotExists` is set. */
   createCollection<D extends object = Document>(
     name: string,
     options: CollectionOptions & Waiting = {},
   ): Answer<M, Collection<D, M>> {
-    return this.#ask(
-      'create_collection',
-      () => this.collection<D>(name),
-      () => {
-        const { schema, ifNotExists, signal: _, timeoutMs: __, ...settings } = options
-        checkOptions({ ifNotExists }, 'ifNotExists')
-        const rules = schema && new Encoded(schema)
-        return [textOf('name', name), ifNotExists, rules, settingsOf(settings)]
-      },
-      options,
-    )
+    const args = () => {
+      const { schema, ifNotExists, signal: _, timeoutMs: __, ...settings } = options
+      checkOptions({ ifNotExists }, 'ifNotExists')
+      return {
+        name: textOf('name', name),
+        if_not_exists: ifNotExists,
+        schema: schema && new Encoded(schema),
+        settings: settingsOf(settings),
+      }
+    }
+    const request = performing(this.#handle, 'database.create_collection', args, options)
+    return this.#line.ask(request, () => this.collection<D>(name))
   }
 
   /**
@@ -130,15 +143,10 @@ export class Database<M extends Mode = 'async'> {
 
   /** Hides a collection and releases its name. `purge` deletes its documents immediately; its proofs are kept. */
   dropCollection(name: string, options: { purge?: boolean } & Waiting = {}): Answer<M, Dropped> {
-    return this.#ask(
-      'drop_collection',
-      readInfo<Dropped>,
-      () => {
-        checkOptions(options, 'purge')
-        return [textOf('name', name), options.purge]
-      },
-      options,
-    )
+    return this.#perform('drop_collection', options, () => {
+      checkOptions(options, 'purge')
+      return { collection: textOf('name', name), purge: options.purge }
+    })
   }
 
   /**
@@ -147,15 +155,10 @@ export class Database<M extends Mode = 'async'> {
    * it must not contain personal data. If the call is interrupted, repeat it with the same reason.
    */
   eraseSubject(subject: string, options: { reason: string } & Waiting): Answer<M, SubjectReport> {
-    return this.#ask(
-      'erase_subject',
-      readInfo<SubjectReport>,
-      () => {
-        checkOptions(options, 'reason')
-        return [textOf('subject', subject), textOf('reason', options?.reason)]
-      },
-      options,
-    )
+    return this.#perform('erase_subject', options, () => {
+      checkOptions(options, 'reason')
+      return { subject: textOf('subject', subject), reason: textOf('reason', options?.reason) }
+    })
   }
 
   /**
@@ -231,7 +234,7 @@ export class Database<M extends Mode = 'async'> {
 
   /** Returns the statistics of the database. */
   stats(options: Waiting = {}): Answer<M, Stats> {
-    return this.#ask('stats', readInfo<Stats>, undefined, options)
+    return this.#perform('stats', options)
   }
 
   /** Writes a backup to a folder, or adds new data to an existing one. The database remains usable. */
@@ -241,7 +244,7 @@ export class Database<M extends Mode = 'async'> {
 
   /** Returns whether the files are encrypted, and how many are not yet. */
   encryption(options: Waiting = {}): Answer<M, EncryptionStatus> {
-    return this.#ask('encryption', readInfo<EncryptionStatus>, undefined, options)
+    return this.#perform('encryption', options)
   }
 
   /**
@@ -249,7 +252,7 @@ export class Database<M extends Mode = 'async'> {
    * background, also after the next opening. The database must have been opened with a master key. A server uses its own.
    */
   encrypt(options: Waiting = {}): Answer<M, EncryptionStatus> {
-    return this.#ask('encrypt', readInfo<EncryptionStatus>, undefined, options)
+    return this.#perform('encrypt', options)
   }
 
   /**
@@ -257,12 +260,12 @@ export class Database<M extends Mode = 'async'> {
    * `blockdb key master >> master.key`. The earlier one still opens earlier backups.
    */
   rotateMasterKey(options: Waiting = {}): Answer<M, EncryptionStatus> {
-    return this.#ask('rotate_master_key', readInfo<EncryptionStatus>, undefined, options)
+    return this.#perform('rotate_master_key', options)
   }
 
   /** Returns the verifier keys for auditors, one per line. */
   verifierKey(options: Waiting = {}): Answer<M, string> {
-    return this.#ask('verifier_key', answer => answer.value() as string, undefined, options)
+    return this.#perform('verifier_key', options, undefined, 'lines')
   }
 
   /** Makes all data durable and closes the database. Further calls have no effect. */

@@ -5,7 +5,7 @@
 use blockdb::api::range::Keyed;
 use blockdb::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, Error, FindQuery, LogBound, Object, Result, TransactionOptions,
+    Aggregate, Document, Error, FindQuery, LogBound, Object, Result, TransactionOptions, Value,
 };
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -75,6 +75,29 @@ impl<'a> Request<'a> {
             texts.collect::<Result<_, _>>().map_err(malformed)
         })?;
         Ok(texts.unwrap_or_default())
+    }
+
+    /// Reads pairs of name and value to the end of the request, as the arguments of `perform`. Omitted values are left
+    /// out, so that they get their defaults.
+    pub fn named(&mut self) -> Result<Document> {
+        let mut fields = Vec::new();
+        while self.has_more() {
+            let name = self.text()?.to_owned();
+            fields.extend(self.optional(Self::value)?.map(|value| (name, value)));
+        }
+        Document::from_value(&fields.into_iter().collect())
+    }
+
+    /// Reads an argument of any type. A byte string is a document.
+    fn value(&mut self) -> Result<Value> {
+        Ok(match self.0.datatype().map_err(malformed)? {
+            Type::Bool => Value::Bool(self.flag()?),
+            Type::String => Value::String(self.text()?.to_owned()),
+            Type::Array => Value::Array(self.texts()?.into_iter().map(Value::String).collect()),
+            Type::Bytes => Value::Object(self.object()?),
+            Type::F16 | Type::F32 | Type::F64 => Value::Float(self.0.f64().map_err(malformed)?),
+            _ => Value::Int(self.0.i64().map_err(malformed)?),
+        })
     }
 
     /// Reads an optional key and a document.

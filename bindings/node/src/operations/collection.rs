@@ -1,9 +1,7 @@
 //! The operations of a collection.
 
 use blockdb::api::results::InsertMany;
-use blockdb::{
-    Collection, EraseOptions, ErasedRevisions, IndexOptions, OnError, ProveOptions, Result, Value,
-};
+use blockdb::{Collection, EraseOptions, ErasedRevisions, OnError, ProveOptions, Result};
 
 use crate::answer::{Answer, Items};
 use crate::operations::cursor::{Cursor, Feed};
@@ -73,9 +71,6 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             };
             Answer::Resource(Resource::Feed(Feed::new(watch)))
         }
-        "seal" => Items::new().info(&events.seal()?).into(),
-        "block" => Items::new().info(&events.block(ask.number()?)?).into(),
-        "checkpoint" => Items::new().text(&events.checkpoint()?).into(),
         "prove" => {
             let key = ask.text()?;
             let options = ProveOptions {
@@ -104,29 +99,6 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             let (after, until) = (ask.optional(Request::number)?, ask.optional(Request::number)?);
             records(events.scan_verified(after, until)?)
         }
-        "describe" => Items::new().info(&events.describe()?).into(),
-        "stats" => Items::new().info(&events.stats()?).into(),
-        "configure" => {
-            let changes: Vec<(String, Value)> = ask.object()?.into_iter().collect();
-            Items::new().info(&events.configure(&changes)?).into()
-        }
-        "set_schema" => {
-            let version = events.set_schema(&ask.document()?)?;
-            Items::new().number(version.into()).into()
-        }
-        "create_index" => {
-            let (name, fields) = (ask.text()?, ask.texts()?);
-            let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-            let options = IndexOptions {
-                unique: ask.flag()?,
-                sparse: ask.flag()?,
-                background: ask.flag()?,
-                if_not_exists: ask.flag()?,
-            };
-            Items::new().info(&events.create_index(name, &fields, options)?).into()
-        }
-        "drop_index" => events.drop_index(ask.text()?)?.into(),
-        "indexes" => Items::new().info(&events.indexes()?).into(),
         "erase" => {
             let (keys, reason) = (ask.texts()?, ask.text()?.to_owned());
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -134,15 +106,6 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             let options = EraseOptions { revisions, reason, in_background: ask.flag()? };
             Items::new().info(&events.erase(&keys, &options)?).into()
         }
-        "hold" => {
-            let (name, keys) = (ask.text()?, ask.texts()?);
-            let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-            let filter = ask.optional(Request::document)?;
-            events.hold(name, &keys, filter.as_ref())?.into()
-        }
-        "release" => events.release(ask.text()?)?.into(),
-        "holds" => Items::new().info(&events.holds()?).into(),
-        "due" => Items::new().info(&events.due(ask.number()?)?).into(),
         "export_tlog" => Items::new().info(&events.export_tlog(ask.text()?, &|_, _| {})?).into(),
         _ => return Err(unknown(operation)),
     })

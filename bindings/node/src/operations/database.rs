@@ -1,10 +1,7 @@
 //! The operations of a database.
 
 use blockdb::api::calls::stop_flag;
-use blockdb::api::operation::collections::Dropped;
-use blockdb::{
-    CollectionOptions, Db, OperationList, OperationResult, OperationResults, Result, VerifyOptions,
-};
+use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, VerifyOptions};
 use blockdb_storage::{PublishedOptions, verify_published};
 
 use crate::answer::{Answer, Items};
@@ -14,25 +11,8 @@ use crate::request::Request;
 
 pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
     Ok(match operation {
-        "create_collection" => {
-            let (name, mut options) = (ask.text()?, CollectionOptions::new());
-            options.if_not_exists = ask.flag()?;
-            options.schema = ask.optional(Request::object)?;
-            for (setting, value) in ask.object()? {
-                options = options.set(&setting, value);
-            }
-            db.create_collection(name, options)?;
-            ().into()
-        }
+        "perform" => Items::new().text(&db.perform_named(ask.text()?, &ask.named()?)?).into(),
         "collections" => Items::new().info(&db.collections(ask.text()?)?).into(),
-        "drop_collection" => {
-            let tombstone = db.drop_collection(ask.text()?, ask.flag()?)?;
-            Items::new().info(&Dropped::from(tombstone)).into()
-        }
-        "erase_subject" => {
-            let (subject, reason) = (ask.text()?, ask.text()?);
-            Items::new().info(&db.erase_subject(subject, reason)?).into()
-        }
         "run" => {
             let options = ask.transaction()?;
             results(db.run(&operations(ask)?, options)?)
@@ -67,13 +47,8 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
             };
             Items::new().info(&verify_published(db, address, &options)?).into()
         }
-        "stats" => Items::new().info(&db.stats()?).into(),
         "recovery" => Items::new().info(&db.recovery()).into(),
         "backup" => Items::new().info(&db.backup(ask.text()?)?).into(),
-        "encryption" => Items::new().info(&db.encryption()?).into(),
-        "encrypt" => Items::new().info(&db.encrypt()?).into(),
-        "rotate_master_key" => Items::new().info(&db.rotate_master_key()?).into(),
-        "verifier_key" => Items::new().text(&db.verifier_key()?).into(),
         "close" => db.close()?.into(),
         _ => return Err(unknown(operation)),
     })

@@ -1,6 +1,6 @@
 //! Maps each request to a call of the engine's API, depending on the type of the native object. Operations have the
 //! same names as in that API. A request contains the name of the operation, the collection or `null`, and the
-//! arguments.
+//! arguments. `perform` executes any operation of `blockdb::api::operation` by its name.
 
 mod collection;
 mod cursor;
