@@ -4,31 +4,16 @@
 use std::sync::Arc;
 
 use blockdb::{
-    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, IndexOptions, InsertMany,
-    OnError, ProveOptions,
+    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, InsertMany, OnError,
+    ProveOptions,
 };
 
-use crate::database::{NativeDatabase, changes, json};
+use crate::database::{NativeDatabase, json};
 use crate::error::Result;
 use crate::page::{
     NativePage, NativeQuery, NativeRange, NativeWatch, QueryPage, filter, natural, place,
 };
 use crate::record::{NativeItem, NativeRecord};
-
-/// Definition of a new index.
-#[derive(Clone, Debug, uniffi::Record)]
-pub struct NativeIndex {
-    /// Dotted paths. A leading `-` sorts in descending order.
-    pub fields: Vec<String>,
-    /// Reject records with equal values.
-    pub unique: bool,
-    /// Skip records that have none of the fields.
-    pub sparse: bool,
-    /// Return immediately and build the index in the background.
-    pub background: bool,
-    /// Accept an existing index with the same name and fields.
-    pub if_not_exists: bool,
-}
 
 /// The revisions to erase, and why.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -201,21 +186,6 @@ impl NativeDatabase {
         Ok(Arc::new(watch.into()))
     }
 
-    /// Seals pending records. Returns the newest block, or `None` if the log is empty.
-    pub fn seal(&self, collection: &str) -> Result<Option<String>> {
-        self.0.collection(collection).seal()?.map(|block| json(&block)).transpose()
-    }
-
-    /// Returns the header of a block.
-    pub fn block(&self, collection: &str, id: i64) -> Result<String> {
-        json(&self.0.collection(collection).block(natural("id", id)?)?)
-    }
-
-    /// Seals pending records, signs the log and returns the checkpoint.
-    pub fn checkpoint(&self, collection: &str) -> Result<String> {
-        Ok(self.0.collection(collection).checkpoint()?)
-    }
-
     /// Returns a receipt for a key.
     pub fn prove(
         &self,
@@ -275,54 +245,6 @@ impl NativeDatabase {
         NativePage::of_records(self.0.collection(collection).scan_verified(after, until)?)
     }
 
-    /// Returns identity, settings and size.
-    pub fn describe(&self, collection: &str) -> Result<String> {
-        json(&self.0.collection(collection).describe()?)
-    }
-
-    /// Returns the statistics of a collection.
-    pub fn stats_of(&self, collection: &str) -> Result<String> {
-        json(&self.0.collection(collection).stats()?)
-    }
-
-    /// Changes settings, given as a JSON object. `null` restores a default.
-    pub fn configure(&self, collection: &str, settings: &str) -> Result<String> {
-        json(&self.0.collection(collection).configure(&changes(settings)?)?)
-    }
-
-    /// Sets the schema. Returns its version.
-    pub fn set_schema(&self, collection: &str, schema: &str) -> Result<i64> {
-        let schema = Document::from_json(schema)?;
-        Ok(self.0.collection(collection).set_schema(&schema)?.into())
-    }
-
-    /// Creates an index.
-    pub fn create_index(
-        &self,
-        collection: &str,
-        index: &str,
-        wanted: NativeIndex,
-    ) -> Result<String> {
-        let fields: Vec<&str> = wanted.fields.iter().map(String::as_str).collect();
-        let options = IndexOptions {
-            unique: wanted.unique,
-            sparse: wanted.sparse,
-            background: wanted.background,
-            if_not_exists: wanted.if_not_exists,
-        };
-        json(&self.0.collection(collection).create_index(index, &fields, options)?)
-    }
-
-    /// Drops an index.
-    pub fn drop_index(&self, collection: &str, index: &str) -> Result<()> {
-        Ok(self.0.collection(collection).drop_index(index)?)
-    }
-
-    /// Returns the indexes of a collection.
-    pub fn indexes(&self, collection: &str) -> Result<String> {
-        json(&self.0.collection(collection).indexes()?)
-    }
-
     /// Erases the documents of records for ever.
     pub fn erase(
         &self,
@@ -338,34 +260,6 @@ impl NativeDatabase {
             in_background: wanted.background,
         };
         json(&self.0.collection(collection).erase(&keys, &options)?)
-    }
-
-    /// Sets a legal hold on the records with these keys, and on those that match a filter.
-    pub fn set_hold(
-        &self,
-        collection: &str,
-        hold: &str,
-        keys: Vec<String>,
-        matching: Option<String>,
-    ) -> Result<()> {
-        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        let matching = matching.as_deref().map(Document::from_json).transpose()?;
-        Ok(self.0.collection(collection).hold(hold, &keys, matching.as_ref())?)
-    }
-
-    /// Releases a legal hold.
-    pub fn release_hold(&self, collection: &str, hold: &str) -> Result<()> {
-        Ok(self.0.collection(collection).release(hold)?)
-    }
-
-    /// Returns the legal holds of a collection.
-    pub fn holds(&self, collection: &str) -> Result<String> {
-        json(&self.0.collection(collection).holds()?)
-    }
-
-    /// Returns how many records will be erased within the next days.
-    pub fn due(&self, collection: &str, days: i64) -> Result<String> {
-        json(&self.0.collection(collection).due(natural("days", days)?)?)
     }
 
     /// Exports the log to a folder in the layout of C2SP tlog-tiles.

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::api::operation::collections::Dropped;
 use blockdb::{
-    CollectionOptions, Db, Document, Durability, Error, MasterKey, OperationList, Options,
-    Timestamp, TransactionOptions, Value, VerifyOptions,
+    Db, Document, Durability, Error, MasterKey, OperationList, Options, Timestamp,
+    TransactionOptions, VerifyOptions,
 };
 use serde::Serialize;
 
@@ -183,38 +182,14 @@ pub fn repair_database(path: &str, collection: Option<String>) -> Result<String>
 
 #[uniffi::export]
 impl NativeDatabase {
-    /// Creates a collection; `settings` is a JSON object.
-    pub fn create_collection(
-        &self,
-        name: &str,
-        settings: &str,
-        schema: Option<String>,
-        if_not_exists: bool,
-    ) -> Result<()> {
-        let mut options = CollectionOptions::new().if_not_exists(if_not_exists);
-        for (setting, value) in changes(settings)? {
-            options = options.set(&setting, value);
-        }
-        if let Some(schema) = schema {
-            options = options.schema(Document::from_json(&schema)?.try_to_object()?);
-        }
-        self.0.create_collection(name, options)?;
-        Ok(())
+    /// Executes an operation by its name, such as `collection.due`. Arguments and answer are JSON.
+    pub fn perform(&self, operation: &str, arguments: &str) -> Result<String> {
+        Ok(self.0.perform_named(operation, &Document::from_json(arguments)?)?)
     }
 
     /// Returns the collections whose names begin with `prefix`.
     pub fn collections(&self, prefix: &str) -> Result<String> {
         json(&self.0.collections(prefix)?)
-    }
-
-    /// Drops a collection. Returns its final size and root hash.
-    pub fn drop_collection(&self, name: &str, purge: bool) -> Result<String> {
-        json(&Dropped::from(self.0.drop_collection(name, purge)?))
-    }
-
-    /// Erases the records of all collections that are about one person. Returns a report.
-    pub fn erase_subject(&self, subject: &str, reason: &str) -> Result<String> {
-        json(&self.0.erase_subject(subject, reason)?)
     }
 
     /// Begins a transaction.
@@ -283,11 +258,6 @@ impl NativeDatabase {
         published(&self.0, address, collection, verifier_key, endpoint, evidence)
     }
 
-    /// Returns the statistics of the database.
-    pub fn stats(&self) -> Result<String> {
-        json(&self.0.stats()?)
-    }
-
     /// Returns the recovery report of opening. `None` for a database on a server.
     pub fn recovery(&self) -> Result<Option<String>> {
         self.0.recovery().map(json).transpose()
@@ -296,26 +266,6 @@ impl NativeDatabase {
     /// Writes a backup. An existing backup in `path` is extended by new data.
     pub fn backup(&self, path: &str) -> Result<String> {
         json(&self.0.backup(path)?)
-    }
-
-    /// Returns whether the files are encrypted.
-    pub fn encryption(&self) -> Result<String> {
-        json(&self.0.encryption()?)
-    }
-
-    /// Encrypts the files while the database is in use.
-    pub fn encrypt(&self) -> Result<String> {
-        json(&self.0.encrypt()?)
-    }
-
-    /// Replaces the master key by the newest one in its file.
-    pub fn rotate_master_key(&self) -> Result<String> {
-        json(&self.0.rotate_master_key()?)
-    }
-
-    /// Returns the verifier keys for auditors, one per line.
-    pub fn verifier_key(&self) -> Result<String> {
-        Ok(self.0.verifier_key()?)
     }
 
     /// Makes all data durable and releases the lock. Further calls have no effect.
@@ -329,10 +279,4 @@ pub fn json(report: &impl Serialize) -> Result<String> {
     let unwritten =
         |error: serde_json::Error| Error::new(blockdb::Code::Internal, error.to_string());
     Ok(serde_json::to_string(report).map_err(unwritten)?)
-}
-
-/// Parses a JSON object of settings into names and values.
-pub fn changes(settings: &str) -> Result<Vec<(String, Value)>> {
-    let object = Document::from_json(settings)?.try_to_object()?;
-    Ok(object.iter().map(|(name, value)| (name.to_owned(), value.clone())).collect())
 }

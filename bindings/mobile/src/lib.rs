@@ -26,7 +26,7 @@ mod record;
 mod transaction;
 mod turn;
 
-pub use collection::{NativeErasure, NativeIndex};
+pub use collection::NativeErasure;
 pub use database::{NativeDatabase, NativeOptions, StopSign};
 pub use error::{BrokenRule, NativeFailure};
 pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, QueryPage};

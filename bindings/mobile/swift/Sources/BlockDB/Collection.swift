@@ -10,6 +10,14 @@ public struct Collection: Sendable {
     /// Name of the collection.
     public let name: String
 
+    /// Executes an operation of the engine on this collection. Returns the answer as JSON.
+    @discardableResult
+    private func perform(_ operation: String, _ arguments: Document = [:]) async throws -> String {
+        var all = arguments
+        all["collection"] = Value.string(name)
+        return try await answerOf(native, "collection.\(operation)", all)
+    }
+
     /// Inserts a document under a new key. Without `key`, the key is taken from the collection's `keyField`, or
     /// generated. Fails with `duplicate_key` if it exists: records are never overwritten.
     @discardableResult
@@ -211,17 +219,18 @@ public struct Collection: Sendable {
     /// Seals pending records. Returns the newest block, or nil if the log is empty.
     @discardableResult
     public func seal() async throws -> BlockInfo? {
-        try await away { try native.seal(collection: name).map { try report($0) } }
+        let sealed: NewestBlock = try report(await perform("seal"))
+        return sealed.block
     }
 
     /// Returns the header of a block.
     public func block(_ id: Int64) async throws -> BlockInfo {
-        try await away { try report(native.block(collection: name, id: id)) }
+        try report(await perform("block", ["block": natural("id", id)]))
     }
 
     /// Seals pending records, signs the log and returns the checkpoint, a signed note (C2SP).
     public func checkpoint() async throws -> String {
-        try await away { try native.checkpoint(collection: name) }
+        try partOf(await perform("checkpoint"), "note")
     }
 
     /// Returns the receipt of a key. `Database.check` needs only the receipt and a verifier key. `since` is an
@@ -270,27 +279,25 @@ public struct Collection: Sendable {
 
     /// Returns identity, settings and size.
     public func describe() async throws -> CollectionInfo {
-        try await away { try report(native.describe(collection: name)) }
+        try report(await perform("describe"))
     }
 
     /// Returns statistics, with the names used in all interfaces.
     public func stats() async throws -> Document {
-        try await away { try Value.document(native.statsOf(collection: name)) }
+        try Value.document(await perform("stats"))
     }
 
     /// Changes settings (`["sealIntervalMs": 500]`); null restores a default.
     @discardableResult
     public func configure(_ settings: Document) async throws -> CollectionInfo {
         let spelled = Document(settings.map { (snakeCase($0.key), $0.value) }, uniquingKeysWith: { $1 })
-        let changes = try Value.object(spelled).json()
-        return try await away { try report(native.configure(collection: name, settings: changes)) }
+        return try report(await perform("configure", ["changes": .object(spelled)]))
     }
 
     /// Sets the JSON Schema for new documents. Returns its version.
     @discardableResult
     public func setSchema(_ schema: Document) async throws -> Int64 {
-        let text = try Value.object(schema).json()
-        return try await away { try native.setSchema(collection: name, schema: text) }
+        try partOf(await perform("set_schema", ["schema": .object(schema)]), "version")
     }
 
     /// Creates an index on `fields` (a leading `-` sorts in descending order). Waits until it is ready, unless
@@ -304,19 +311,25 @@ public struct Collection: Sendable {
         background: Bool = false,
         ifNotExists: Bool = false
     ) async throws -> IndexInfo {
-        let wanted = NativeIndex(
-            fields: fields, unique: unique, sparse: sparse, background: background, ifNotExists: ifNotExists)
-        return try await away { try report(native.createIndex(collection: name, index: index, wanted: wanted)) }
+        let arguments: Document = [
+            "name": .string(index),
+            "fields": .array(fields.map(Value.string)),
+            "unique": .bool(unique),
+            "sparse": .bool(sparse),
+            "background": .bool(background),
+            "if_not_exists": .bool(ifNotExists),
+        ]
+        return try report(await perform("create_index", arguments))
     }
 
     /// Drops an index.
     public func dropIndex(_ index: String) async throws {
-        try await away { try native.dropIndex(collection: name, index: index) }
+        try await perform("drop_index", ["index": .string(index)])
     }
 
     /// Returns the indexes with their build progress.
     public func indexes() async throws -> [IndexInfo] {
-        try await away { try report(native.indexes(collection: name)) }
+        try partOf(await perform("indexes"), "indexes")
     }
 
     /// Erases the documents of records for ever. Reading such a record fails with `erased`. Keys, times and hashes stay
@@ -340,23 +353,24 @@ public struct Collection: Sendable {
     /// Sets a legal hold: nobody can erase the records until it is released. It protects the records with these `keys`,
     /// and those that match `filter`. Without both, it protects all records.
     public func hold(_ hold: String, keys: [String] = [], filter: Document? = nil) async throws {
-        let text = try filter.map { try Value.object($0).json() }
-        try await away { try native.setHold(collection: name, hold: hold, keys: keys, matching: text) }
+        var arguments: Document = ["name": .string(hold), "keys": .array(keys.map(Value.string))]
+        arguments["filter"] = filter.map(Value.object)
+        try await perform("hold", arguments)
     }
 
     /// Releases a legal hold.
     public func release(_ hold: String) async throws {
-        try await away { try native.releaseHold(collection: name, hold: hold) }
+        try await perform("release", ["hold": .string(hold)])
     }
 
     /// Returns the legal holds, the oldest first.
     public func holds() async throws -> [HoldInfo] {
-        try await away { try report(native.holds(collection: name)) }
+        try partOf(await perform("holds"), "holds")
     }
 
     /// Returns how many records will be erased within the next `days` days, because of the setting `retainMaxDays`.
     public func due(days: Int64 = 0) async throws -> DueRecords {
-        try await away { try report(native.due(collection: name, days: days)) }
+        try report(await perform("due", ["days": natural("days", days)]))
     }
 
     /// Exports the log to the folder `dir` in the layout of C2SP tlog-tiles, for third-party tools.
@@ -372,6 +386,11 @@ public struct Collection: Sendable {
         try await Database(native).verify(
             collection: name, verifierKey: verifierKey, against: against, expect: expect, fromBlock: fromBlock)
     }
+}
+
+/// The answer of `seal`.
+private struct NewestBlock: Codable {
+    let block: BlockInfo?
 }
 
 func query(

@@ -23,6 +23,12 @@ public final class Database: Sendable {
         recovery = try crossing { try native.recovery() }.map { try report($0) }
     }
 
+    /// Executes an operation of the engine on this database. Returns the answer as JSON.
+    @discardableResult
+    private func perform(_ operation: String, _ arguments: Document = [:]) async throws -> String {
+        try await answerOf(native, "database.\(operation)", arguments)
+    }
+
     /// Opens the database in the folder `path`. With `create`, a missing database is created. `readOnly` changes no
     /// file and works while another process writes. `durability` is `sync`, `interval:<ms>` or `none`. `memoryMb` is
     /// the total budget for caches and buffers. `verifierKey` contains the trusted keys for verified reads, as a line
@@ -101,11 +107,13 @@ public final class Database: Sendable {
         settings["description"] = description.map(Value.string)
         settings["personal_keys"] = personalKeys.map(Value.bool)
         settings["ended_field"] = endedField.map(Value.string)
-        let (given, rules) = (try Value.object(settings).json(), try schema.map { try Value.object($0).json() })
-        let native = native
-        try await away {
-            try native.createCollection(name: name, settings: given, schema: rules, ifNotExists: ifNotExists)
-        }
+        var arguments: Document = [
+            "name": .string(name),
+            "settings": .object(settings),
+            "if_not_exists": .bool(ifNotExists),
+        ]
+        arguments["schema"] = schema.map(Value.object)
+        try await perform("create_collection", arguments)
         return collection(name)
     }
 
@@ -121,16 +129,14 @@ public final class Database: Sendable {
     /// Drops a collection: hides it and releases its name. `purge` deletes its data immediately.
     @discardableResult
     public func dropCollection(_ name: String, purge: Bool = false) async throws -> Tombstone {
-        let native = native
-        return try await away { try report(native.dropCollection(name: name, purge: purge)) }
+        try report(await perform("drop_collection", ["collection": .string(name), "purge": .bool(purge)]))
     }
 
     /// Erases the records of all collections that are about one person, and returns a report. The schemas of the
     /// collections mark the fields that identify a person with `"x-subject": true`. `reason` stays in the logs for
     /// ever, so it must not contain personal data. If the call is interrupted, repeat it with the same reason.
     public func eraseSubject(_ subject: String, reason: String) async throws -> SubjectReport {
-        let native = native
-        return try await away { try report(native.eraseSubject(subject: subject, reason: reason)) }
+        try report(await perform("erase_subject", ["subject": .string(subject), "reason": .string(reason)]))
     }
 
     /// Runs `body` in a transaction and commits it. After a `conflict` or `deadlock`, `body` runs again, until
@@ -230,8 +236,7 @@ public final class Database: Sendable {
 
     /// Returns statistics, with the names used in all interfaces.
     public func stats() async throws -> Document {
-        let native = native
-        return try await away { try Value.document(native.stats()) }
+        try Value.document(await perform("stats"))
     }
 
     /// Writes a backup to the folder `dir`, or adds new data to an existing one. The database remains usable.
@@ -243,8 +248,7 @@ public final class Database: Sendable {
 
     /// Returns whether the files are encrypted, and how many are not yet.
     public func encryption() async throws -> EncryptionStatus {
-        let native = native
-        return try await away { try report(native.encryption()) }
+        try report(await perform("encryption"))
     }
 
     /// Encrypts the files while the database is in use. New files are encrypted from now on. The others follow in the
@@ -252,22 +256,19 @@ public final class Database: Sendable {
     /// own.
     @discardableResult
     public func encrypt() async throws -> EncryptionStatus {
-        let native = native
-        return try await away { try report(native.encrypt()) }
+        try report(await perform("encrypt"))
     }
 
     /// Replaces the master key by the newest one in its file. First add the new key to the end of the file:
     /// `blockdb key master >> master.key`. The earlier one still opens earlier backups.
     @discardableResult
     public func rotateMasterKey() async throws -> EncryptionStatus {
-        let native = native
-        return try await away { try report(native.rotateMasterKey()) }
+        try report(await perform("rotate_master_key"))
     }
 
     /// Returns the verifier keys for auditors, one per line.
     public func verifierKey() async throws -> String {
-        let native = native
-        return try await away { try native.verifierKey() }
+        try partOf(await perform("verifier_key"), "lines")
     }
 
     /// Waits for running calls, makes all data durable and releases the lock. Further calls have no effect.

@@ -20,7 +20,6 @@ import blockdb.VerifyReport
 import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeErasure
-import blockdb.ffi.NativeIndex
 import blockdb.ffi.NativeItem
 import blockdb.ffi.NativeRange
 import blockdb.ffi.StopSign
@@ -32,6 +31,10 @@ import blockdb.textOf
 
 /** [blockdb.Collection] with blocking calls: the same names and results, without coroutines. */
 class Collection internal constructor(private val native: NativeDatabase, val name: String) {
+    /** Executes an operation of the engine on this collection. Returns the answer as JSON. */
+    private fun perform(operation: String, vararg arguments: Pair<String, Any?>): String =
+        answerOf(native, "collection.$operation", mapOf("collection" to name, *arguments))
+
     /** See [blockdb.Collection.insert]. */
     fun insert(document: Any, key: String? = null): Record {
         val item = NativeItem(key, textOf(document))
@@ -169,13 +172,13 @@ class Collection internal constructor(private val native: NativeDatabase, val na
     }
 
     /** See [blockdb.Collection.seal]. */
-    fun seal(): BlockInfo? = crossing { native.seal(name) }?.let { report<BlockInfo>(it) }
+    fun seal(): BlockInfo? = report<BlockInfo?>(partOf(perform("seal"), "block"))
 
     /** See [blockdb.Collection.block]. */
-    fun block(id: Long): BlockInfo = report(crossing { native.block(name, id) })
+    fun block(id: Long): BlockInfo = report(perform("block", "block" to natural("id", id)))
 
     /** See [blockdb.Collection.checkpoint]. */
-    fun checkpoint(): String = crossing { native.checkpoint(name) }
+    fun checkpoint(): String = report(partOf(perform("checkpoint"), "note"))
 
     /** See [blockdb.Collection.prove]. */
     fun prove(
@@ -205,22 +208,20 @@ class Collection internal constructor(private val native: NativeDatabase, val na
         Records { native.scanVerified(name, after, until) }
 
     /** See [blockdb.Collection.describe]. */
-    fun describe(): CollectionInfo = report(crossing { native.describe(name) })
+    fun describe(): CollectionInfo = report(perform("describe"))
 
     /** See [blockdb.Collection.stats]. */
-    fun stats(): Map<String, Any?> = fieldsOf(crossing { native.statsOf(name) })
+    fun stats(): Map<String, Any?> = fieldsOf(perform("stats"))
 
     /** See [blockdb.Collection.configure]. */
     fun configure(vararg settings: Pair<String, Any?>): CollectionInfo {
-        val changes = textOf(settings.associate { (setting, value) -> snakeCase(setting) to value })
-        return report(crossing { native.configure(name, changes) })
+        val changes = settings.associate { (setting, value) -> snakeCase(setting) to value }
+        return report(perform("configure", "changes" to changes))
     }
 
     /** See [blockdb.Collection.setSchema]. */
-    fun setSchema(schema: Map<String, Any?>): Long {
-        val text = textOf(schema)
-        return crossing { native.setSchema(name, text) }
-    }
+    fun setSchema(schema: Map<String, Any?>): Long =
+        report(partOf(perform("set_schema", "schema" to schema), "version"))
 
     /** See [blockdb.Collection.createIndex]. */
     fun createIndex(
@@ -231,15 +232,25 @@ class Collection internal constructor(private val native: NativeDatabase, val na
         background: Boolean = false,
         ifNotExists: Boolean = false,
     ): IndexInfo {
-        val wanted = NativeIndex(fields, unique, sparse, background, ifNotExists)
-        return report(crossing { native.createIndex(this.name, name, wanted) })
+        val answer = perform(
+            "create_index",
+            "name" to name,
+            "fields" to fields,
+            "unique" to unique,
+            "sparse" to sparse,
+            "background" to background,
+            "if_not_exists" to ifNotExists,
+        )
+        return report(answer)
     }
 
     /** See [blockdb.Collection.dropIndex]. */
-    fun dropIndex(name: String) = crossing { native.dropIndex(this.name, name) }
+    fun dropIndex(name: String) {
+        perform("drop_index", "index" to name)
+    }
 
     /** See [blockdb.Collection.indexes]. */
-    fun indexes(): List<IndexInfo> = report(crossing { native.indexes(name) })
+    fun indexes(): List<IndexInfo> = report(partOf(perform("indexes"), "indexes"))
 
     /** See [blockdb.Collection.erase]. */
     fun erase(
@@ -255,18 +266,19 @@ class Collection internal constructor(private val native: NativeDatabase, val na
 
     /** See [blockdb.Collection.hold]. */
     fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null) {
-        val text = filter?.let(::textOf)
-        crossing { native.setHold(this.name, name, keys, text) }
+        perform("hold", "name" to name, "keys" to keys, "filter" to filter)
     }
 
     /** See [blockdb.Collection.release]. */
-    fun release(name: String) = crossing { native.releaseHold(this.name, name) }
+    fun release(name: String) {
+        perform("release", "hold" to name)
+    }
 
     /** See [blockdb.Collection.holds]. */
-    fun holds(): List<HoldInfo> = report(crossing { native.holds(name) })
+    fun holds(): List<HoldInfo> = report(partOf(perform("holds"), "holds"))
 
     /** See [blockdb.Collection.due]. */
-    fun due(days: Long = 0): DueRecords = report(crossing { native.due(name, days) })
+    fun due(days: Long = 0): DueRecords = report(perform("due", "days" to natural("days", days)))
 
     /** See [blockdb.Collection.exportTlog]. */
     fun exportTlog(dir: String): TlogExport = report(crossing { native.exportTlog(name, dir) })

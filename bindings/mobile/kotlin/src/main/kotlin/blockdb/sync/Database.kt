@@ -37,6 +37,10 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
     /** See [blockdb.Database.recovery]. */
     val recovery: Recovery? = crossing { native.recovery() }?.let { report<Recovery>(it) }
 
+    /** Executes an operation of the engine on this database. Returns the answer as JSON. */
+    private fun perform(operation: String, vararg arguments: Pair<String, Any?>): String =
+        answerOf(native, "database.$operation", mapOf(*arguments))
+
     /** See [blockdb.Database.createCollection]. */
     fun createCollection(
         name: String,
@@ -65,8 +69,14 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             "personal_keys" to personalKeys,
             "ended_field" to endedField,
         )
-        val given = textOf(settings.filterValues { it != null })
-        crossing { native.createCollection(name, given, schema?.let(::textOf), ifNotExists) }
+        val given = settings.filterValues { it != null }
+        perform(
+            "create_collection",
+            "name" to name,
+            "settings" to given,
+            "schema" to schema,
+            "if_not_exists" to ifNotExists,
+        )
         return collection(name)
     }
 
@@ -78,11 +88,11 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
 
     /** See [blockdb.Database.dropCollection]. */
     fun dropCollection(name: String, purge: Boolean = false): Tombstone =
-        report(crossing { native.dropCollection(name, purge) })
+        report(perform("drop_collection", "collection" to name, "purge" to purge))
 
     /** See [blockdb.Database.eraseSubject]. */
     fun eraseSubject(subject: String, reason: String): SubjectReport =
-        report(crossing { native.eraseSubject(subject, reason) })
+        report(perform("erase_subject", "subject" to subject, "reason" to reason))
 
     /** See [blockdb.Database.begin]. */
     fun begin(readOnly: Boolean = false, timeoutMs: Long = 30_000, lockTimeoutMs: Long = 30_000): Transaction =
@@ -137,22 +147,22 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         report(crossing { native.verifyPublished(address, collection, verifierKey, endpoint, evidence) })
 
     /** See [blockdb.Database.stats]. */
-    fun stats(): Map<String, Any?> = fieldsOf(crossing { native.stats() })
+    fun stats(): Map<String, Any?> = fieldsOf(perform("stats"))
 
     /** See [blockdb.Database.backup]. */
     fun backup(dir: String): BackupReport = report(crossing { native.backup(dir) })
 
     /** See [blockdb.Database.encryption]. */
-    fun encryption(): EncryptionStatus = report(crossing { native.encryption() })
+    fun encryption(): EncryptionStatus = report(perform("encryption"))
 
     /** See [blockdb.Database.encrypt]. */
-    fun encrypt(): EncryptionStatus = report(crossing { native.encrypt() })
+    fun encrypt(): EncryptionStatus = report(perform("encrypt"))
 
     /** See [blockdb.Database.rotateMasterKey]. */
-    fun rotateMasterKey(): EncryptionStatus = report(crossing { native.rotateMasterKey() })
+    fun rotateMasterKey(): EncryptionStatus = report(perform("rotate_master_key"))
 
     /** See [blockdb.Database.verifierKey]. */
-    fun verifierKey(): String = crossing { native.verifierKey() }
+    fun verifierKey(): String = report(partOf(perform("verifier_key"), "lines"))
 
     /** See [blockdb.Database.close]. */
     override fun close() = crossing { native.shut() }

@@ -1,0 +1,22 @@
+import BlockDBNative
+
+// Operations that the engine executes by their name. `core/src/api/operation` describes their arguments and answers.
+
+/// Executes an operation such as `collection.due`. Returns the answer as JSON.
+func answerOf(_ native: NativeDatabase, _ operation: String, _ arguments: Document) async throws -> String {
+    let text = try Value.object(arguments).json()
+    return try await away { try native.perform(operation: operation, arguments: text) }
+}
+
+/// Converts the field `name` of an answer. The field must not be null, and `T` must not be optional.
+func partOf<T: Decodable>(_ answer: String, _ name: String) throws -> T {
+    let fields = try Value.document(answer)
+    let part: Value = fields[name] ?? .null
+    return try report(part.json())
+}
+
+/// Checks that the argument `name` is not negative.
+func natural(_ name: String, _ number: Int64) throws -> Value {
+    guard number >= 0 else { throw invalid("\(name) cannot be negative, found \(number)") }
+    return .int(number)
+}
