@@ -24,11 +24,6 @@ const EXCEPTIONS: &[(&str, Kind)] = &[
     // Sealing needs the permission to write, but writes no record.
     ("Seal", Kind::Other),
     ("POST /collections/{collection}/seal", Kind::Other),
-    // These only read, but the leader answers them.
-    ("Explain", Kind::Other),
-    ("HEAD /collections/{collection}/records", Kind::Write),
-    ("HEAD /collections/{collection}/records/{key}", Kind::Write),
-    ("HEAD /collections/{collection}/records/{key}/history", Kind::Write),
 ];
 
 static METHODS: LazyLock<Vec<(&str, Endpoint)>> = LazyLock::new(|| endpoints(|facts| facts.grpc));
@@ -140,7 +135,6 @@ fn routes() -> Vec<RouteEntry> {
         }
         // The router answers HEAD with the handler of GET.
         if method == "GET" {
-            let endpoint = endpoint.with_exception(&format!("HEAD /{path}"));
             routes.push(RouteEntry { method: "HEAD", segments: segments.clone(), endpoint });
         }
         routes.push(RouteEntry { method, segments, endpoint });

@@ -17,6 +17,10 @@ const READS: &[&str] = &[
     "GET /changes",
     "HEAD /changes",
     "POST /collections/{collection}/aggregate",
+    "HEAD /collections/{collection}/records",
+    "HEAD /collections/{collection}/records/{key}",
+    "HEAD /collections/{collection}/records/{key}/history",
+    "Explain",
     "Get",
     "GetEach",
     "GetMany",
@@ -28,11 +32,8 @@ const READS: &[&str] = &[
     "Changes",
 ];
 const WRITES: &[&str] = &[
-    "HEAD /collections/{collection}/records",
     "POST /collections/{collection}/records",
-    "HEAD /collections/{collection}/records/{key}",
     "PUT /collections/{collection}/records/{key}",
-    "HEAD /collections/{collection}/records/{key}/history",
     "POST /transactions",
     "POST /transactions/{id}/operations",
     "POST /transactions/{id}/commit",
