@@ -3,7 +3,7 @@
 use blockdb::proof::LeafKind;
 use blockdb::shard::Shard;
 use blockdb::shard::carried::CarriedLeaf;
-use blockdb::shard::moving::Order;
+use blockdb::shard::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Event, Record, Result};
 
 use crate::founding::founded;
@@ -13,15 +13,15 @@ use crate::world::World;
 /// Takes the steps of a move on the two leaders. Unlike the mover, this sends no calls that could reach other replicas.
 fn hand_over(source: &Shard, target: &Shard) -> Result<()> {
     let id = source.snapshot().by_name(MOVING)?.descriptor.id;
-    let (order, descriptor) = (Order { id, stamp: 10 }, source.describe_source(id)?);
-    target.expect(order, &descriptor)?;
-    let departure = source.stop(order, &descriptor)?;
-    let leaves = source.carry_leaves(id, 0)?;
+    let (order, descriptor) = (Order { id, stamp: 10 }, MoveSource(source).describe(id)?);
+    MoveTarget(target).expect(order, &descriptor)?;
+    let departure = MoveSource(source).stop(order, &descriptor)?;
+    let leaves = MoveSource(source).carry_leaves(id, 0)?;
     let ends_block =
         |it: &CarriedLeaf| it.decode().is_ok_and(|it| it.kind == LeafKind::BlockHeader);
     let blocks: Vec<&[CarriedLeaf]> = leaves.split_inclusive(ends_block).collect();
-    target.arrive(order, &blocks)?;
-    target.adopt(order, &departure)
+    MoveTarget(target).arrive(order, &blocks)?;
+    MoveTarget(target).adopt(order, &departure)
 }
 
 fn records(events: impl Iterator<Item = Result<Event>>) -> Result<Vec<Record>> {

@@ -8,7 +8,8 @@ use crate::disk::simulated::SimDisk;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::shard::moving::Order;
+use crate::shard::departed::{delete_departed, has_no_trace_of};
+use crate::shard::moving::{MoveSource, Order};
 use crate::{Options, doc};
 
 #[test]
@@ -21,8 +22,8 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         shard.snapshot().by_name(name).unwrap().clone()
     });
     let order = Order { id: moved.core.id, stamp: 1 };
-    shard.stop(order, &moved.descriptor).unwrap();
-    shard.forget(order).unwrap();
+    MoveSource(shard).stop(order, &moved.descriptor).unwrap();
+    MoveSource(shard).forget(order).unwrap();
 
     let files = [kept, moved].map(|view| view.core.dir.join("blockchain_000001.dat"));
     let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
@@ -39,7 +40,7 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
     };
     // At first the collection has the status `moved`. After its deletion, the shard does not know it.
     check();
-    shard.delete_departed().unwrap();
-    assert!(shard.has_no_trace_of(order.id));
+    delete_departed(shard).unwrap();
+    assert!(has_no_trace_of(shard, order.id));
     check();
 }
