@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, doc};
 use blockdb_server::cluster::{Question, ask_as};
 use rcgen::{
@@ -315,7 +315,8 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
         db.create_collection("events", Default::default()).unwrap();
         let roles = ["writer", "operator", "auditor"].map(str::to_owned).to_vec();
         let new = NewToken { name: "app".to_owned(), roles, ..NewToken::default() };
-        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else {
+        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+        else {
             panic!("no token");
         };
         ConnectOptions::new().token(&issued.token).ca(&ca)

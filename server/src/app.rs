@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use axum::http::Extensions;
-use blockdb::access::{self, Act, Needs, Permission, Room};
+use blockdb::access::{self, AccessRequest, Needs, Permission, Room};
 use blockdb::api::catalogue::{On, needs};
 use blockdb::api::operation::{Control, Offer};
 use blockdb::api::parts::{self, Revisions};
@@ -341,7 +341,7 @@ impl App {
     }
 
     /// Manages tokens, roles and tenants. A server without authentication refuses this.
-    pub fn manage_access(&self, act: &Act) -> Result<access::Answer> {
+    pub fn manage_access(&self, act: &AccessRequest) -> Result<access::Answer> {
         self.check_authentication()?;
         self.db.manage_access(act)
     }

@@ -259,7 +259,7 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use blockdb::Db;
-    use blockdb::access::{Act, NewTenant, Registry};
+    use blockdb::access::{AccessRequest, NewTenant, Registry};
     use blockdb::host::supervision;
 
     use super::*;
@@ -281,7 +281,8 @@ mod tests {
         let db = Db::open(dir.path().join("data")).unwrap();
         for name in ["acme", "other"] {
             let name = name.to_owned();
-            db.manage_access(&Act::SetTenant(NewTenant { name, ..NewTenant::default() })).unwrap();
+            db.manage_access(&AccessRequest::SetTenant(NewTenant { name, ..NewTenant::default() }))
+                .unwrap();
         }
         let table = Registry::new(&db.database().shard).table().unwrap();
         let tenants: Vec<_> = table.tenants().collect();

@@ -1,8 +1,8 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
 use blockdb::access::{
-    Act, Answer, BUILT_IN, Grant, NewTenant, NewToken, Pattern, Permission, RoleInfo, TenantInfo,
-    TokenInfo,
+    AccessRequest, Answer, BUILT_IN, Grant, NewTenant, NewToken, Pattern, Permission, RoleInfo,
+    TenantInfo, TokenInfo,
 };
 use blockdb::{Code, Error, Result};
 use clap::{Args, Subcommand};
@@ -163,7 +163,7 @@ fn grant(text: &str) -> Result<Grant> {
 
 impl Cli {
     /// Runs `act` on the server, or on the files of a database that no other process has open.
-    fn manage(&self, act: &Act) -> Outcome<Answer> {
+    fn manage(&self, act: &AccessRequest) -> Outcome<Answer> {
         self.write(|db| Ok(db.manage_access(act)?))
     }
 }
@@ -182,15 +182,17 @@ fn joined<T: ToString>(items: &[T]) -> String {
 impl Token {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let act = match &self.act {
-            TokenAct::Create { name, role, on, tenant, expires } => Act::CreateToken(NewToken {
-                name: name.clone(),
-                roles: role.clone(),
-                on: patterns(on)?,
-                tenant: tenant.clone(),
-                expires_in_seconds: *expires,
-            }),
-            TokenAct::List => Act::Tokens {},
-            TokenAct::Revoke { name } => Act::RevokeToken { name: name.clone() },
+            TokenAct::Create { name, role, on, tenant, expires } => {
+                AccessRequest::CreateToken(NewToken {
+                    name: name.clone(),
+                    roles: role.clone(),
+                    on: patterns(on)?,
+                    tenant: tenant.clone(),
+                    expires_in_seconds: *expires,
+                })
+            }
+            TokenAct::List => AccessRequest::Tokens {},
+            TokenAct::Revoke { name } => AccessRequest::RevokeToken { name: name.clone() },
         };
         match cli.manage(&act)? {
             Answer::Issued(issued) if output.is_json() => Ok(output.object(&issued)?),
@@ -221,10 +223,10 @@ impl Role {
         let act = match &self.act {
             RoleAct::Set { name, grants } => {
                 let grants = grants.iter().map(|text| grant(text)).collect::<Result<_>>()?;
-                Act::SetRole { name: name.clone(), grants }
+                AccessRequest::SetRole { name: name.clone(), grants }
             }
-            RoleAct::List => Act::Roles {},
-            RoleAct::Remove { name } => Act::RemoveRole { name: name.clone() },
+            RoleAct::List => AccessRequest::Roles {},
+            RoleAct::Remove { name } => AccessRequest::RemoveRole { name: name.clone() },
         };
         let Answer::Roles(roles) = cli.manage(&act)? else { return Err(unexpected().into()) };
         output.list(&roles, &ROLE_HEADINGS, role_row)?;
@@ -251,7 +253,7 @@ impl Tenant {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let act = match &self.act {
             TenantAct::Set { name, prefix, records, bytes, requests, feeds } => {
-                Act::SetTenant(NewTenant {
+                AccessRequest::SetTenant(NewTenant {
                     name: name.clone(),
                     prefix: prefix.clone(),
                     records_max: *records,
@@ -260,8 +262,8 @@ impl Tenant {
                     feeds_max: *feeds,
                 })
             }
-            TenantAct::List => Act::Tenants {},
-            TenantAct::Remove { name } => Act::RemoveTenant { name: name.clone() },
+            TenantAct::List => AccessRequest::Tenants {},
+            TenantAct::Remove { name } => AccessRequest::RemoveTenant { name: name.clone() },
         };
         let Answer::Tenants(tenants) = cli.manage(&act)? else { return Err(unexpected().into()) };
         Ok(output.list(&tenants, &TENANT_HEADINGS, tenant_row)?)

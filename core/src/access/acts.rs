@@ -71,7 +71,7 @@ pub struct NewTenant {
 /// An administrative operation on tokens, roles and tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Act {
+pub enum AccessRequest {
     /// Creates a token.
     CreateToken(NewToken),
     /// Lists all tokens.
@@ -106,24 +106,27 @@ pub enum Act {
     },
 }
 
-impl Act {
+impl AccessRequest {
     /// Whether the operation changes anything.
     pub fn is_change(&self) -> bool {
-        !matches!(self, Act::Tokens {} | Act::Roles {} | Act::Tenants {})
+        !matches!(
+            self,
+            AccessRequest::Tokens {} | AccessRequest::Roles {} | AccessRequest::Tenants {}
+        )
     }
 
     /// The name of the operation in the audit log, and the name of its object.
     pub fn words(&self) -> (&'static str, Option<&str>) {
         match self {
-            Act::CreateToken(token) => ("create_token", Some(&token.name)),
-            Act::Tokens {} => ("tokens", None),
-            Act::RevokeToken { name } => ("revoke_token", Some(name)),
-            Act::SetRole { name, .. } => ("set_role", Some(name)),
-            Act::Roles {} => ("roles", None),
-            Act::RemoveRole { name } => ("remove_role", Some(name)),
-            Act::SetTenant(tenant) => ("set_tenant", Some(&tenant.name)),
-            Act::Tenants {} => ("tenants", None),
-            Act::RemoveTenant { name } => ("remove_tenant", Some(name)),
+            AccessRequest::CreateToken(token) => ("create_token", Some(&token.name)),
+            AccessRequest::Tokens {} => ("tokens", None),
+            AccessRequest::RevokeToken { name } => ("revoke_token", Some(name)),
+            AccessRequest::SetRole { name, .. } => ("set_role", Some(name)),
+            AccessRequest::Roles {} => ("roles", None),
+            AccessRequest::RemoveRole { name } => ("remove_role", Some(name)),
+            AccessRequest::SetTenant(tenant) => ("set_tenant", Some(&tenant.name)),
+            AccessRequest::Tenants {} => ("tenants", None),
+            AccessRequest::RemoveTenant { name } => ("remove_tenant", Some(name)),
         }
     }
 }
@@ -196,7 +199,7 @@ pub struct TenantInfo {
     pub feeds_max: Option<u32>,
 }
 
-/// The result of an [`Act`].
+/// The result of an [`AccessRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
@@ -246,24 +249,26 @@ fn missing(what: &str, name: &str) -> Error {
 }
 
 /// Executes `act` for `actor`. The caller must have checked the permission `grant`.
-pub fn carry_out(database: &Database, act: &Act, actor: &Actor) -> Result<Answer> {
+pub fn carry_out(database: &Database, act: &AccessRequest, actor: &Actor) -> Result<Answer> {
     database.check_open()?;
     let manager = || Manager::begin(database, actor);
     match act {
-        Act::CreateToken(new) => return manager()?.create_token(new).map(Answer::Issued),
-        Act::RevokeToken { name } => manager()?.revoke(name)?,
-        Act::SetRole { name, grants } => manager()?.set_role(name, grants)?,
-        Act::RemoveRole { name } => manager()?.remove_role(name)?,
-        Act::SetTenant(new) => manager()?.set_tenant(new)?,
-        Act::RemoveTenant { name } => manager()?.remove_tenant(name)?,
-        Act::Tokens {} | Act::Roles {} | Act::Tenants {} => {}
+        AccessRequest::CreateToken(new) => return manager()?.create_token(new).map(Answer::Issued),
+        AccessRequest::RevokeToken { name } => manager()?.revoke(name)?,
+        AccessRequest::SetRole { name, grants } => manager()?.set_role(name, grants)?,
+        AccessRequest::RemoveRole { name } => manager()?.remove_role(name)?,
+        AccessRequest::SetTenant(new) => manager()?.set_tenant(new)?,
+        AccessRequest::RemoveTenant { name } => manager()?.remove_tenant(name)?,
+        AccessRequest::Tokens {} | AccessRequest::Roles {} | AccessRequest::Tenants {} => {}
     }
     let table = Registry::new(&database.shard).table()?;
     Ok(match act {
-        Act::SetRole { .. } | Act::Roles {} | Act::RemoveRole { .. } => {
-            Answer::Roles(roles(&table))
-        }
-        Act::SetTenant(_) | Act::Tenants {} | Act::RemoveTenant { .. } => {
+        AccessRequest::SetRole { .. }
+        | AccessRequest::Roles {}
+        | AccessRequest::RemoveRole { .. } => Answer::Roles(roles(&table)),
+        AccessRequest::SetTenant(_)
+        | AccessRequest::Tenants {}
+        | AccessRequest::RemoveTenant { .. } => {
             Answer::Tenants(table.tenants().map(|tenant| tenant_info(database, tenant)).collect())
         }
         _ => {

@@ -25,9 +25,11 @@ mod token;
 #[cfg(test)]
 mod tests;
 
+/// The earlier name, which programs that call `Db::manage_access` use.
+pub use acts::AccessRequest as Act;
 pub use acts::{
-    Act, Answer, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo, carry_out,
-    ensure_administrator,
+    AccessRequest, Answer, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
+    carry_out, ensure_administrator,
 };
 pub use audit::{AUDIT_NAME, AuditLog, Event, Outcome};
 pub use guard::{Guard, Part};

@@ -41,7 +41,7 @@ impl Served {
     }
 
     fn issue(&self, new: NewToken) -> IssuedToken {
-        match self.db.manage_access(&Act::CreateToken(new)).unwrap() {
+        match self.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
             Answer::Issued(token) => token,
             other => panic!("{other:?}"),
         }
@@ -108,14 +108,14 @@ fn a_token_is_accepted_until_it_is_revoked_and_its_secret_is_stored_nowhere() {
     for wrong in [&other, &token[..60], "", "Bearer", &token.to_uppercase()] {
         assert_eq!(code(served.registry.authenticate(wrong)), Code::Unauthenticated, "{wrong}");
     }
-    let taken = served.db.manage_access(&Act::CreateToken(NewToken {
+    let taken = served.db.manage_access(&AccessRequest::CreateToken(NewToken {
         name: "app".to_owned(),
         roles: vec!["reader".to_owned()],
         ..NewToken::default()
     }));
     assert_eq!(code(taken), Code::InvalidArgument);
 
-    served.db.manage_access(&Act::RevokeToken { name: "app".to_owned() }).unwrap();
+    served.db.manage_access(&AccessRequest::RevokeToken { name: "app".to_owned() }).unwrap();
     let error = served.registry.authenticate(&token).unwrap_err();
     assert!(error.detail().contains("revoked"), "{error}");
     served.token("app", &["reader"], &[]);
@@ -233,10 +233,13 @@ fn first_key(served: &Served) -> String {
 fn a_tenant_stays_below_its_prefix_and_its_limits() {
     let served = Served::new();
     let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(3), ..Default::default() };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let overlapping =
         NewTenant { name: "a".to_owned(), prefix: Some("ac".to_owned()), ..Default::default() };
-    assert_eq!(code(served.db.manage_access(&Act::SetTenant(overlapping))), Code::InvalidArgument);
+    assert_eq!(
+        code(served.db.manage_access(&AccessRequest::SetTenant(overlapping))),
+        Code::InvalidArgument
+    );
     let new = NewToken {
         name: "app".to_owned(),
         roles: vec!["writer".to_owned(), "operator".to_owned(), "auditor".to_owned()],
@@ -258,7 +261,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
     // Changing other limits does not change the prefix.
     let tenant = |prefix: Option<&str>, bytes_max| {
         let (name, prefix) = ("shop".to_owned(), prefix.map(str::to_owned));
-        Act::SetTenant(NewTenant { name, prefix, bytes_max, ..Default::default() })
+        AccessRequest::SetTenant(NewTenant { name, prefix, bytes_max, ..Default::default() })
     };
     served.db.manage_access(&tenant(Some("store."), None)).unwrap();
     served.db.manage_access(&tenant(None, Some(10_000))).unwrap();
@@ -274,7 +277,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
     assert_eq!(code(error), Code::StorageFull);
     assert_eq!(orders.count().unwrap(), 9);
 
-    served.db.manage_access(&Act::RemoveTenant { name: "acme".to_owned() }).unwrap();
+    served.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
     assert_eq!(
         code(served.login(&token).collection("acme.events").count()),
         Code::PermissionDenied
@@ -286,7 +289,7 @@ fn a_revocation_ends_running_calls() {
     let served = Served::new();
     let events = served.db.create_collection("events", Default::default()).unwrap();
     let revoke = |name: &str| {
-        served.db.manage_access(&Act::RevokeToken { name: name.to_owned() }).unwrap();
+        served.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
     };
     let login = |name: &str| served.login(&served.token(name, &["writer"], &[]));
 
@@ -324,7 +327,7 @@ fn own_roles_have_the_permissions_that_they_list() {
         Grant { may: vec![Permission::Read], on: Pattern::all() },
         Grant { may: vec![Permission::Write], on: Pattern::parse("ledger").unwrap() },
     ];
-    let set = |name: &str| Act::SetRole { name: name.to_owned(), grants: grants.clone() };
+    let set = |name: &str| AccessRequest::SetRole { name: name.to_owned(), grants: grants.clone() };
     served.db.manage_access(&set("clerk")).unwrap();
     assert_eq!(code(served.db.manage_access(&set("admin"))), Code::InvalidArgument);
     for name in ["ledger", "other"] {
@@ -345,7 +348,7 @@ fn the_first_administrator_gets_a_private_file() {
     let vfs = &served.db.database().shard.env.host.vfs;
     assert_ne!(vfs.is_private(&path).unwrap(), Some(false));
     let admin = served.login(token.trim());
-    admin.manage_access(&Act::Tokens {}).unwrap();
+    admin.manage_access(&AccessRequest::Tokens {}).unwrap();
     assert_eq!(code(admin.drop_collection("x", true)), Code::PermissionDenied);
     assert!(ensure_administrator(served.db.database()).unwrap().is_none());
 }

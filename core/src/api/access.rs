@@ -1,6 +1,6 @@
 //! Requests and answers of [`Db::manage_access`](crate::Db::manage_access): tokens, roles and tenants.
 
 pub use crate::access::{
-    Act, Answer, Grant, IssuedToken, NewTenant, NewToken, Permission, Permissions, RoleInfo,
-    TenantInfo, TokenInfo,
+    AccessRequest, Answer, Grant, IssuedToken, NewTenant, NewToken, Permission, Permissions,
+    RoleInfo, TenantInfo, TokenInfo,
 };

@@ -32,7 +32,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use self::twins::wait;
-use crate::access::{Act, Answer};
+use crate::access::{AccessRequest, Answer};
 use crate::api;
 use crate::api::calls::stop_flag;
 use crate::collection::CollectionOptions;
@@ -128,7 +128,7 @@ impl Db {
         /// [`crate::Db::revoke_key`]
         revoke_key(id: by_ref str) -> ();
         /// [`crate::Db::manage_access`]
-        manage_access(act: by_ref Act) -> Answer;
+        manage_access(act: by_ref AccessRequest) -> Answer;
         /// [`crate::Db::settle`]
         settle() -> ();
         /// [`crate::Db::close`]

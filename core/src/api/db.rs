@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::access::{Act, Answer};
+use crate::access::{AccessRequest, Answer};
 use crate::api::collection::Collection;
 use crate::api::embedded::Embedded;
 use crate::api::engine::{CollectionInfos, Engine, Events};
@@ -254,7 +254,7 @@ impl Db {
     }
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
-    pub fn manage_access(&self, act: &Act) -> Result<Answer> {
+    pub fn manage_access(&self, act: &AccessRequest) -> Result<Answer> {
         self.perform(&ManageAccess { act: act.clone() })
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::access::Act;
+use blockdb::access::AccessRequest;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::limits::ANSWER_BYTES_MAX;
@@ -58,7 +58,7 @@ pub async fn backup(received: Received<v1::BackupRequest>) -> Answer<v1::Descrip
 pub async fn manage_access(received: Received<v1::ManageAccessRequest>) -> Answer<v1::Description> {
     let Received { app, request, .. } = received;
     administer(&app, move |app| {
-        let act: Act = serde_json::from_str(&request.act)
+        let act: AccessRequest = serde_json::from_str(&request.act)
             .map_err(|error| Error::invalid(format!("act: {error}")))?;
         let last = request.cursor.as_deref().map(cursors::read).transpose()?;
         if last.is_some() && act.is_change() {

@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::access::{Act, Answer as Answered, Grant, NewTenant, NewToken};
+use blockdb::access::{AccessRequest, Answer as Answered, Grant, NewTenant, NewToken};
 use blockdb::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -168,7 +168,7 @@ pub fn components() -> Value {
 }
 
 /// Carries out `act` and returns the list of the changed objects. Only requests for a list can ask for a page.
-async fn manage(call: &Call, act: Act) -> Answer {
+async fn manage(call: &Call, act: AccessRequest) -> Answer {
     let (part, cursor) = (Part::of(call)?, call.query("cursor"));
     let list = move |app: &App| {
         let last = cursor.as_deref().map(cursors::read).transpose()?;
@@ -189,13 +189,13 @@ async fn manage(call: &Call, act: Act) -> Answer {
 }
 
 async fn all_tokens(call: Call) -> Answer {
-    manage(&call, Act::Tokens {}).await
+    manage(&call, AccessRequest::Tokens {}).await
 }
 
 async fn create_token(mut call: Call) -> Answer {
     let new: NewToken = call.parsed().await?;
     let place = format!("/v1/access/tokens/{}", new.name);
-    let act = Act::CreateToken(new);
+    let act = AccessRequest::CreateToken(new);
     match call.app.administer(move |app| app.manage_access(&act)).await? {
         Answered::Issued(token) => {
             Ok(with(created(&place, told(&token)?), CACHE_CONTROL, "no-store"))
@@ -205,11 +205,11 @@ async fn create_token(mut call: Call) -> Answer {
 }
 
 async fn revoke_token(call: Call) -> Answer {
-    manage(&call, Act::RevokeToken { name: call.path("name") }).await
+    manage(&call, AccessRequest::RevokeToken { name: call.path("name") }).await
 }
 
 async fn all_roles(call: Call) -> Answer {
-    manage(&call, Act::Roles {}).await
+    manage(&call, AccessRequest::Roles {}).await
 }
 
 #[derive(Deserialize)]
@@ -220,15 +220,15 @@ struct Grants {
 
 async fn set_role(mut call: Call) -> Answer {
     let Grants { grants } = call.parsed().await?;
-    manage(&call, Act::SetRole { name: call.path("name"), grants }).await
+    manage(&call, AccessRequest::SetRole { name: call.path("name"), grants }).await
 }
 
 async fn remove_role(call: Call) -> Answer {
-    manage(&call, Act::RemoveRole { name: call.path("name") }).await
+    manage(&call, AccessRequest::RemoveRole { name: call.path("name") }).await
 }
 
 async fn all_tenants(call: Call) -> Answer {
-    manage(&call, Act::Tenants {}).await
+    manage(&call, AccessRequest::Tenants {}).await
 }
 
 #[derive(Deserialize)]
@@ -246,9 +246,9 @@ async fn set_tenant(mut call: Call) -> Answer {
         call.parsed().await?;
     let name = call.path("name");
     let tenant = NewTenant { name, prefix, records_max, bytes_max, requests_per_second, feeds_max };
-    manage(&call, Act::SetTenant(tenant)).await
+    manage(&call, AccessRequest::SetTenant(tenant)).await
 }
 
 async fn remove_tenant(call: Call) -> Answer {
-    manage(&call, Act::RemoveTenant { name: call.path("name") }).await
+    manage(&call, AccessRequest::RemoveTenant { name: call.path("name") }).await
 }

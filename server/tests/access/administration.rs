@@ -1,6 +1,6 @@
 //! Calls each administrative operation with each built-in role, over HTTP and over gRPC.
 
-use blockdb::access::{Act, BUILT_IN, NewTenant, NewToken};
+use blockdb::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
 use blockdb::api::catalogue::ADMINISTRATION;
 use blockdb::{Code, ConnectOptions, Db, Result};
 use blockdb_server::cluster::{AddGroupsRequest, Order, Question, ask_as, order};
@@ -61,18 +61,24 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         "move_collection" => return Some(groups(Order::Move(name_of_object, Some(1)))),
         "balance" => return Some(groups(Order::Balance(true))),
         "spread" => return Some(groups(Order::Spread(true))),
-        "tokens" => Act::Tokens {},
+        "tokens" => AccessRequest::Tokens {},
         "create_token" => {
             let roles = vec!["reader".to_owned()];
-            Act::CreateToken(NewToken { name: fresh("token"), roles, ..NewToken::default() })
+            AccessRequest::CreateToken(NewToken {
+                name: fresh("token"),
+                roles,
+                ..NewToken::default()
+            })
         }
-        "revoke_token" => Act::RevokeToken { name: name_of_object },
-        "roles" => Act::Roles {},
-        "set_role" => Act::SetRole { name: name_of_object, grants: Vec::new() },
-        "remove_role" => Act::RemoveRole { name: name_of_object },
-        "tenants" => Act::Tenants {},
-        "set_tenant" => Act::SetTenant(NewTenant { name: name_of_object, ..NewTenant::default() }),
-        "remove_tenant" => Act::RemoveTenant { name: name_of_object },
+        "revoke_token" => AccessRequest::RevokeToken { name: name_of_object },
+        "roles" => AccessRequest::Roles {},
+        "set_role" => AccessRequest::SetRole { name: name_of_object, grants: Vec::new() },
+        "remove_role" => AccessRequest::RemoveRole { name: name_of_object },
+        "tenants" => AccessRequest::Tenants {},
+        "set_tenant" => {
+            AccessRequest::SetTenant(NewTenant { name: name_of_object, ..NewTenant::default() })
+        }
+        "remove_tenant" => AccessRequest::RemoveTenant { name: name_of_object },
         other => panic!("the test does not call {other}"),
     };
     Some(db.manage_access(&act).map(drop))

@@ -1,6 +1,6 @@
 //! Tests of the audit log: administration needs it, and it counts repeated refusals.
 
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Db, doc};
 
 use crate::served::Served;
@@ -13,14 +13,14 @@ fn administration_is_refused_while_the_audit_log_cannot_be_written() {
     // This transaction has read the whole audit log, so no event can be added until it ends.
     let reading = served.db.begin(Default::default()).unwrap();
     reading.collection("_audit").scan(..).unwrap().for_each(|event| drop(event.unwrap()));
-    let tokens = |db: &Db| match db.manage_access(&Act::Tokens {}).unwrap() {
+    let tokens = |db: &Db| match db.manage_access(&AccessRequest::Tokens {}).unwrap() {
         Answer::Tokens(tokens) => tokens.len(),
         other => panic!("{other:?}"),
     };
     let before = tokens(&served.db);
     let roles = vec!["reader".to_owned()];
     let new = NewToken { name: "late".to_owned(), roles, ..NewToken::default() };
-    let error = admin.manage_access(&Act::CreateToken(new)).unwrap_err();
+    let error = admin.manage_access(&AccessRequest::CreateToken(new)).unwrap_err();
     assert!(error.detail().contains("the audit log cannot be written"), "{error}");
     assert_eq!(tokens(&served.db), before);
     // Documents can still be written.

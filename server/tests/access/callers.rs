@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use blockdb::access::{Act, NewTenant, NewToken};
+use blockdb::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Code, doc};
 use serde_json::json;
 
@@ -71,7 +71,7 @@ fn a_tenant_is_held_to_its_limits_and_sees_no_other() {
         feeds_max: Some(1),
         ..NewTenant::default()
     };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let token = served.issue(NewToken {
         name: "acme-app".to_owned(),
         roles: vec!["writer".to_owned()],

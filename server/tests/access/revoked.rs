@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use blockdb::access::{Act, NewToken};
+use blockdb::access::{AccessRequest, NewToken};
 use blockdb::{Code, Db, TransactionOptions, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;
@@ -18,7 +18,7 @@ use crate::served::Served;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn revoke(served: &Served, name: &str) {
-    served.db.manage_access(&Act::RevokeToken { name: name.to_owned() }).unwrap();
+    served.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
 }
 
 /// Begins a request whose body has no end yet.

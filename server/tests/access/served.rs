@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb::access::{Act, Answer, NewToken, Pattern};
+use blockdb::access::{AccessRequest, Answer, NewToken, Pattern};
 use blockdb::{CollectionOptions, ConnectOptions, Db, MasterKey, Options, Result, doc};
 use blockdb_server::{Config, Server};
 use serde_json::Value;
@@ -75,7 +75,7 @@ impl Served {
     }
 
     pub fn issue(&self, new: NewToken) -> String {
-        match self.db.manage_access(&Act::CreateToken(new)).unwrap() {
+        match self.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
             Answer::Issued(issued) => issued.token,
             other => panic!("{other:?}"),
         }

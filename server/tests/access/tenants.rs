@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use blockdb::access::{Act, NewTenant, NewToken};
+use blockdb::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Db, doc};
 
 use crate::served::Served;
@@ -21,7 +21,7 @@ const BETWEEN_READS: Duration = Duration::from_millis(2);
 
 fn tenant(served: &Served, name: &str, requests_per_second: Option<u32>) -> String {
     let tenant = NewTenant { name: name.to_owned(), requests_per_second, ..NewTenant::default() };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let (roles, tenant) = (vec!["writer".to_owned()], Some(name.to_owned()));
     served.issue(NewToken { name: format!("{name}-app"), roles, tenant, ..NewToken::default() })
 }
@@ -64,7 +64,11 @@ fn administer(db: &Db, ends: &AtomicBool) -> Duration {
     for n in 0.. {
         let (name, roles) = (format!("token-{n}"), vec!["reader".to_owned()]);
         let new = NewToken { name: name.clone(), roles, ..NewToken::default() };
-        for act in [Act::CreateToken(new), Act::RevokeToken { name }, Act::Tenants {}] {
+        for act in [
+            AccessRequest::CreateToken(new),
+            AccessRequest::RevokeToken { name },
+            AccessRequest::Tenants {},
+        ] {
             let sent = Instant::now();
             db.manage_access(&act).unwrap();
             longest = longest.max(sent.elapsed());

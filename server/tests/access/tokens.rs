@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Error, Result, doc};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -20,7 +20,7 @@ fn invalid_tokens_are_refused_and_recorded_while_others_are_served() {
     let good = served.token("app", "writer", "*");
     let db = served.connect(&good).unwrap();
     let revoked = served.token("old", "writer", "*");
-    served.db.manage_access(&Act::RevokeToken { name: "old".to_owned() }).unwrap();
+    served.db.manage_access(&AccessRequest::RevokeToken { name: "old".to_owned() }).unwrap();
     let expired = served.issue(NewToken {
         name: "late".to_owned(),
         roles: vec!["writer".to_owned()],
@@ -46,7 +46,7 @@ fn invalid_tokens_are_refused_and_recorded_while_others_are_served() {
         assert!(text.contains("www-authenticate: Bearer") && !text.contains(&good[30..]), "{text}");
     }
     db.collection("events").insert(doc! {}).unwrap();
-    served.db.manage_access(&Act::RevokeToken { name: "app".to_owned() }).unwrap();
+    served.db.manage_access(&AccessRequest::RevokeToken { name: "app".to_owned() }).unwrap();
     let error = db.collection("events").insert(doc! {}).unwrap_err();
     assert_eq!(error.code(), Code::Unauthenticated, "a revocation takes effect at once");
     let events = served.events();
@@ -96,7 +96,8 @@ fn the_first_start_writes_the_token_of_an_administrator() {
         roles: vec!["writer".to_owned()],
         ..NewToken::default()
     };
-    let Answer::Issued(issued) = admin.manage_access(&Act::CreateToken(new)).unwrap() else {
+    let Answer::Issued(issued) = admin.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+    else {
         panic!("no token");
     };
     let app = served.connect(&issued.token).unwrap();
@@ -106,7 +107,10 @@ fn the_first_start_writes_the_token_of_an_administrator() {
     let keys = blockdb::proof::VerifierKeys::parse(&app.verifier_key().unwrap()).unwrap();
     let proven = blockdb::check(&receipt, &keys).unwrap().record;
     assert_eq!(proven.actor.as_deref(), Some("app"), "the receipt proves who wrote the record");
-    assert_eq!(app.manage_access(&Act::Tokens {}).unwrap_err().code(), Code::PermissionDenied);
+    assert_eq!(
+        app.manage_access(&AccessRequest::Tokens {}).unwrap_err().code(),
+        Code::PermissionDenied
+    );
 }
 
 /// Encodes an Ed25519 public key as PEM: the fixed SubjectPublicKeyInfo prefix (RFC 8410), then the key.

@@ -1,7 +1,7 @@
 //! Long lists of collections and tokens, and long reports, arrive whole at gRPC clients that accept messages of up to
 //! 4 MiB, which is their default. `message_sizes.rs` tests lists of records.
 
-use blockdb::access::{Act, Answer, NewToken, Pattern};
+use blockdb::access::{AccessRequest, Answer, NewToken, Pattern};
 use blockdb::{
     CollectionInfo, CollectionOptions, ConnectOptions, Db, Durability, Options, VerifyOptions,
     VerifyReport, doc,
@@ -68,7 +68,12 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
 
 fn issue(db: &Db, name: &str, role: &str, on: Vec<Pattern>) -> String {
     let (name, roles) = (name.to_owned(), vec![role.to_owned()]);
-    match db.manage_access(&Act::CreateToken(NewToken { name, roles, on, ..NewToken::default() })) {
+    match db.manage_access(&AccessRequest::CreateToken(NewToken {
+        name,
+        roles,
+        on,
+        ..NewToken::default()
+    })) {
         Ok(Answer::Issued(issued)) => issued.token,
         other => panic!("{other:?}"),
     }
@@ -90,7 +95,7 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
         let on = (0..8000).map(|n| Pattern::parse(&format!("{n:04}{}", "c".repeat(110))).unwrap());
         issue(&db, &format!("large-{number}"), "reader", on.collect());
     }
-    let all = |db: &Db| match db.manage_access(&Act::Tokens {}).unwrap() {
+    let all = |db: &Db| match db.manage_access(&AccessRequest::Tokens {}).unwrap() {
         Answer::Tokens(tokens) => tokens,
         other => panic!("{other:?}"),
     };

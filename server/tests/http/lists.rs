@@ -1,6 +1,6 @@
 //! Lists in JSON: whole, as older clients expect them, or in pages.
 
-use blockdb::access::{Act, Answer as Managed, NewToken};
+use blockdb::access::{AccessRequest, Answer as Managed, NewToken};
 use blockdb::{CollectionOptions, doc};
 use blockdb_server::Config;
 use serde_json::json;
@@ -103,7 +103,7 @@ fn tokens_are_listed_whole_or_in_pages() {
     let issue = |name: &str| {
         let (name, roles) = (name.to_owned(), vec!["admin".to_owned()]);
         let new = NewToken { name, roles, ..NewToken::default() };
-        match server.db.manage_access(&Act::CreateToken(new)).unwrap() {
+        match server.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
             Managed::Issued(issued) => format!("Bearer {}", issued.token),
             other => panic!("{other:?}"),
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, doc};
 
 use super::light::join_as;
@@ -22,7 +22,8 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
             roles: ["admin", "operator", "auditor", "writer"].map(str::to_owned).to_vec(),
             ..NewToken::default()
         };
-        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new)).unwrap() else {
+        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+        else {
             panic!("no token")
         };
         admin.clone_from(&issued.token);

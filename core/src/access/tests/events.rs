@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Served, code};
 use crate::access::repeats::DISTINCT_MAX;
 use crate::access::{
-    AUDIT_NAME, Act, Event, Grant, NewTenant, NewToken, Outcome, Pattern, Permission,
+    AUDIT_NAME, AccessRequest, Event, Grant, NewTenant, NewToken, Outcome, Pattern, Permission,
 };
 use crate::document::Object;
 use crate::error::Code;
@@ -19,7 +19,7 @@ impl Served {
     /// Creates a role with these permissions, and logs in with it.
     fn as_role(&self, name: &str, may: &[Permission]) -> Db {
         let grants = vec![Grant { may: may.to_vec(), on: Pattern::all() }];
-        self.db.manage_access(&Act::SetRole { name: name.to_owned(), grants }).unwrap();
+        self.db.manage_access(&AccessRequest::SetRole { name: name.to_owned(), grants }).unwrap();
         self.login(&self.token(name, &[name], &[]))
     }
 
@@ -119,7 +119,7 @@ fn events_are_short() {
     let long = "a".repeat(5_000_000);
     let db = served.login(&served.token("app", &["writer", "admin"], &[]));
     assert_eq!(code(db.create_collection(&long, Default::default())), Code::InvalidArgument);
-    assert_eq!(code(db.manage_access(&Act::RevokeToken { name: long })), Code::NotFound);
+    assert_eq!(code(db.manage_access(&AccessRequest::RevokeToken { name: long })), Code::NotFound);
     let sizes = served.db.collection(AUDIT_NAME).scan(..).all().unwrap();
     assert!(sizes.iter().all(|event| event.document.len_bytes() < 3000), "{}", sizes.len());
 }
@@ -187,7 +187,7 @@ fn events_count_for_the_tenant_of_their_user() {
     let served = Served::new();
     let bytes_max = Some(10_000);
     let tenant = NewTenant { name: "acme".to_owned(), bytes_max, ..Default::default() };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let new = NewToken {
         name: "app".to_owned(),
         roles: vec!["writer".to_owned(), "eraser".to_owned()],
@@ -213,7 +213,7 @@ fn events_count_for_the_tenant_of_their_user() {
 fn a_transaction_and_collections_are_held_to_the_limits_of_the_tenant() {
     let served = Served::new();
     let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(10), ..Default::default() };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let new = NewToken {
         name: "app".to_owned(),
         roles: vec!["writer".to_owned()],
@@ -247,7 +247,7 @@ fn a_thread_that_must_not_wait_leaves_refusals_and_counts_to_another_one() {
     assert!(served.audit.note_once(&event).unwrap(), "the attempt does not count");
     let tenant =
         NewTenant { name: "acme".to_owned(), bytes_max: Some(1000), ..NewTenant::default() };
-    served.db.manage_access(&Act::SetTenant(tenant)).unwrap();
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let table = served.registry.table().unwrap();
     let tenant = table.tenants().next().unwrap();
     let room = || tenant.room(served.db.database());

@@ -6,7 +6,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
-use crate::access::{self, Act, AuditLog, Event, Outcome, Permission};
+use crate::access::{self, AccessRequest, AuditLog, Event, Outcome, Permission};
 use crate::error::Result;
 
 /// The operations of this file.
@@ -17,13 +17,13 @@ pub const OPERATIONS: &[Offer] = &[Offer::generic::<ManageAccess>()];
 #[serde(deny_unknown_fields)]
 pub struct ManageAccess {
     /// The operation, such as `{"revoke_token": {"name": "app"}}`.
-    pub act: Act,
+    pub act: AccessRequest,
 }
 
 /// `docs/security.md` and the HTTP routes below `/v1/access` describe the operations.
-impl JsonSchema for Act {
+impl JsonSchema for AccessRequest {
     fn schema_name() -> Cow<'static, str> {
-        "Act".into()
+        "AccessRequest".into()
     }
 
     fn inline_schema() -> bool {

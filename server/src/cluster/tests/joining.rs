@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::api::remote::Credentials;
 use blockdb::{Code, ConnectOptions, Db, Options, Result};
 use blockdb_proto::cluster::JoinRequest;
@@ -41,7 +41,11 @@ impl Alone {
 
 fn token(db: &Db, role: &str) -> String {
     let (name, roles) = (format!("the-{role}"), vec![role.to_owned()]);
-    match db.manage_access(&Act::CreateToken(NewToken { name, roles, ..Default::default() })) {
+    match db.manage_access(&AccessRequest::CreateToken(NewToken {
+        name,
+        roles,
+        ..Default::default()
+    })) {
         Ok(Answer::Issued(issued)) => issued.token,
         other => panic!("{other:?}"),
     }

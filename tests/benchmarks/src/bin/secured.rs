@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use blockdb::access::{Act, Answer, NewToken};
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{ConnectOptions, Db, doc};
 use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;
@@ -43,7 +43,7 @@ fn serve(runtime: &Runtime, folder: &Path, is_secured: bool) -> Result<Served> {
     if is_secured {
         let new =
             NewToken { name: "app".into(), roles: vec!["writer".into()], ..Default::default() };
-        let Answer::Issued(issued) = db.manage_access(&Act::CreateToken(new))? else {
+        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new))? else {
             bail!("a new token is the answer");
         };
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
