@@ -1,7 +1,8 @@
 //! Crashes and disk errors at every step. One case is one checked opening of the database.
 
-use blockdb::disk::simulated::OpKind;
+use blockdb::disk::simulated::{CrashMode, OpKind};
 use blockdb::host::simulated::Dice;
+use blockdb::{CollectionOptions, Durability, Tuning, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::history::History;
 use blockdb_tests::simulation::images::Crash;
@@ -276,4 +277,25 @@ fn damage_in_the_log_is_reported_and_never_cut_off() {
             });
         }
     });
+}
+
+#[test]
+fn a_database_that_was_closed_after_minutes_verifies_after_a_power_loss() {
+    let machine = Machine::new(Tuning::for_memory(64 << 20), Durability::Sync, 1);
+    for pause_us in [0, 600_000_000] {
+        let db = machine.open().expect("opens");
+        let options = CollectionOptions::new().if_not_exists(true);
+        let events = db.create_collection("events", options).expect("exists");
+        events.insert(doc! {}).expect("inserted");
+        machine.clock.advance_us(pause_us);
+        events.insert(doc! {}).expect("inserted");
+        db.close().expect("closes");
+    }
+    // Without the last checkpoint, the leaves of ten minutes would be unsigned.
+    for seed in 0..20 {
+        let after = machine.with_disk(machine.disk.crash_image(CrashMode::M3, seed), seed);
+        let db = after.open_read_only().expect("opens");
+        let report = db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
+        assert!(report.is_clean(), "seed {seed}: {:?}", report.faults);
+    }
 }

@@ -132,6 +132,8 @@ pub struct Environment {
     /// Whether the files are as a complete close has left them: durable, and in agreement with each other. Otherwise a
     /// crash may have left older versions of some files.
     pub is_untouched: bool,
+    /// When the database was opened, in microseconds since the epoch.
+    pub opened_us: i64,
     /// Whether the last writer has closed its log, but has not synced all ledgers. They are complete then, unless a power
     /// loss has followed.
     pub has_unsynced_ledgers: bool,
@@ -200,6 +202,7 @@ impl Environment {
             pool,
             cache,
             times: SteadyClock::new(host.clock.clone()),
+            opened_us: host.clock.wall_us(),
             host,
             keys: KeySource::default(),
             shard_number: 0,

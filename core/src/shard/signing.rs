@@ -342,8 +342,11 @@ impl Signing {
         let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
         let note = SignedNote { signed: next, text: note.to_string() };
         let replaces = store_note(&*shard.env.host.vfs, &view.core, &note, syncs)?;
-        // If a power loss undoes the replacement of a durable note, the previous one is still valid.
-        if !(syncs && replaces) {
+        // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short command
+        // saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the interval.
+        let span_us = view.core.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
+        let is_short = shard.env.is_untouched && span_us <= SIGN_INTERVAL_US as i64;
+        if !(syncs && replaces && is_short) {
             shard.sealer.note_unsynced_note(&view.core);
         }
         let path = note_path(&view.core);
