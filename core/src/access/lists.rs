@@ -4,17 +4,17 @@
 
 use serde::Serialize;
 
-use super::acts::{Act, Answer, RoleInfo};
+use super::acts::{AccessRequest, Answer, RoleInfo};
 use crate::error::{Code, Error, Result};
 
 impl Answer {
     /// The operation that returns this list; `None` for a new token.
-    pub fn list(&self) -> Option<Act> {
+    pub fn list(&self) -> Option<AccessRequest> {
         match self {
             Answer::Issued(_) => None,
-            Answer::Tokens(_) => Some(Act::Tokens {}),
-            Answer::Roles(_) => Some(Act::Roles {}),
-            Answer::Tenants(_) => Some(Act::Tenants {}),
+            Answer::Tokens(_) => Some(AccessRequest::Tokens {}),
+            Answer::Roles(_) => Some(AccessRequest::Roles {}),
+            Answer::Tenants(_) => Some(AccessRequest::Tenants {}),
         }
     }
 
@@ -131,6 +131,6 @@ mod tests {
     #[test]
     fn a_part_of_another_list_is_refused() {
         assert_eq!(roles().append(Answer::Tokens(Vec::new())).unwrap_err().code(), Code::Internal);
-        assert_eq!(roles().list(), Some(Act::Roles {}));
+        assert_eq!(roles().list(), Some(AccessRequest::Roles {}));
     }
 }
