@@ -76,7 +76,8 @@ fn calls_during_a_drop_succeed_or_are_refused_in_any_schedule() {
                         if only(written, &[Code::CollectionNotFound]).is_none() {
                             return;
                         }
-                        match only(records.get(&key), &[Code::CollectionNotFound]) {
+                        // A read that began before the drop can find that the purge has erased its record.
+                        match only(records.get(&key), &[Code::CollectionNotFound, Code::Erased]) {
                             Some(found) => assert!(found.is_some(), "{key}"),
                             None => return,
                         }

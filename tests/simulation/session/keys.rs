@@ -28,6 +28,12 @@ impl Session {
 
     /// Changes the master key. Until the answer arrives, the earlier or the new one opens the database.
     pub(super) fn change_key(&mut self, db: &Db, master: u8) -> Outcome {
+        // A fault may have ended the encryption before it had any effect. An operator would then repeat it.
+        if db.database().encryption().is_ok_and(|status| !status.is_encrypted)
+            && let Err(error) = db.database().encrypt(&mut |_| {})
+        {
+            return Outcome::Failed(error);
+        }
         self.history.masters.push(master);
         self.publish();
         let changed = db.database().rotate_master_key(master_key(master)).map(drop);
