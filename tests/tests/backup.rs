@@ -353,7 +353,8 @@ fn restored_after_interruption(act: fn(&Db)) -> Db {
 #[test]
 fn a_backup_has_the_erasure_of_a_record_that_is_erased_while_it_is_copied() {
     let copy = restored_after_interruption(|db| {
-        db.collection("others").erase(&["k3"], &EraseOptions::default()).expect("erased");
+        let options = EraseOptions { reason: "request 1".to_owned(), ..EraseOptions::default() };
+        db.collection("others").erase(&["k3"], &options).expect("erased");
     });
     assert_eq!(copy.collection("others").get("k3").expect_err("erased").code(), Code::Erased);
     assert_eq!(copy.collection("others").count().expect("counts"), 29);

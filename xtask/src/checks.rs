@@ -70,13 +70,13 @@ const ALONE: [Part; 4] = [Part::Fmt, Part::Build, Part::Tests, Part::Doctest];
 /// The next parts of a full run, of which two run at a time. They are sorted by duration.
 const IN_PAIRS: [Part; 9] = [
     Part::Kotlin,
-    Part::Openapi,
-    Part::Foreign,
     Part::Python,
+    Part::Openapi,
     Part::Node,
-    Part::Verifier,
-    Part::Clients,
     Part::Storage,
+    Part::Verifier,
+    Part::Foreign,
+    Part::Clients,
     Part::Deny,
 ];
 

@@ -73,6 +73,10 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
             if inner.starts_with([' ', '}', '/', '#', ')']) {
                 continue;
             }
+            if let Some(called) = inner.strip_suffix("!();") {
+                let methods = methods_of_macro(&source, called).into_iter();
+                found.extend(methods.map(|method| format!("rust {prefix}{owner}::{method}")));
+            }
             let public = inner.strip_prefix("pub ").map(|rest| {
                 let rest = rest.trim_start_matches("const ").trim_start_matches("async ");
                 name(rest.strip_prefix("fn ").unwrap_or(rest))
@@ -84,6 +88,17 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
             is_hidden = false;
         }
     }
+}
+
+/// The public methods that a macro of the module `api` declares.
+fn methods_of_macro(source: &Path, called: &str) -> Vec<String> {
+    let methods = |file: PathBuf| {
+        let text = read(&file);
+        let (_, rest) = text.split_once(&format!("macro_rules! {called} {{"))?;
+        let declared = rest.split("\n}").next()?.split("pub fn ").skip(1);
+        Some(declared.map(|rest| name(rest).to_owned()).collect())
+    };
+    files(&source.join("api"), "rs").into_iter().find_map(methods).unwrap_or_default()
 }
 
 /// The options of each file with commands.
