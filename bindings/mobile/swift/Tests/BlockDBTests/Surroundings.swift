@@ -40,19 +40,16 @@ func code(_ call: () async throws -> Void) async -> String? {
 
 /// A `blockdb serve` process. It is killed when this object is released.
 final class Server {
-    private let process = Process()
+    private let process: Process
     /// The URL of the server.
     let url: String
 
     init(folder: String) async throws {
         let log = URL(fileURLWithPath: "\(folder)/server.log")
         try Data().write(to: log)
-        let command = try XCTUnwrap(environment["BLOCKDB_COMMAND"], "BLOCKDB_COMMAND names the command `blockdb`")
-        process.executableURL = URL(fileURLWithPath: command)
-        process.arguments = ["--db", "data", "serve", "--listen", "127.0.0.1:0"]
+        process = try command(["--db", "data", "serve", "--listen", "127.0.0.1:0"])
         process.currentDirectoryURL = URL(fileURLWithPath: folder)
         process.environment = environment.merging(["BLOCKDB_LOG_FORMAT": "json"]) { $1 }
-        process.standardInput = FileHandle.nullDevice
         process.standardOutput = FileHandle.nullDevice
         process.standardError = try FileHandle(forWritingTo: log)
         try process.run()
@@ -68,6 +65,62 @@ final class Server {
     }
 
     deinit { kill(process.processIdentifier, SIGKILL) }
+}
+
+/// The three nodes of `blockdb dev`. They end when `stop` is called.
+final class Cluster {
+    private let process: Process
+    /// The URLs of all nodes, separated by commas.
+    let urls: String
+
+    /// Tries other ports if the command finds one in use.
+    init(folder: String) async throws {
+        let log = URL(fileURLWithPath: "\(folder)/cluster.log")
+        var text = ""
+        for attempt in 1...5 {
+            let port = Int.random(in: 20_000..<32_000)
+            try Data().write(to: log)
+            let process = try command(["--db", "\(folder)/cluster-\(attempt)", "dev", "--port", "\(port)"])
+            process.standardOutput = try FileHandle(forWritingTo: log)
+            process.standardError = process.standardOutput
+            try process.run()
+            repeat {
+                try await Task.sleep(nanoseconds: 20_000_000)
+                text = try String(contentsOf: log, encoding: .utf8)
+            } while process.isRunning && !text.contains("this node leads")
+            if process.isRunning {
+                self.process = process
+                urls = (0...2).map { "http://127.0.0.1:\(port + $0)" }.joined(separator: ",")
+                return
+            }
+        }
+        throw ServerEnded(log: text)
+    }
+
+    /// Runs the command against this cluster.
+    func run(_ words: String...) throws {
+        let process = try command(["--db", urls] + words)
+        process.standardOutput = FileHandle.nullDevice
+        try process.run()
+        process.waitUntilExit()
+        XCTAssertEqual(process.terminationStatus, 0, "\(words)")
+    }
+
+    /// Kills the process group of the command, which includes the nodes. They would not get SIGTERM, because they inherit
+    /// the blocked signals of the thread that has started them.
+    func stop() {
+        XCTAssertEqual(kill(-process.processIdentifier, SIGKILL), 0)
+    }
+}
+
+/// A process of the command `blockdb` that has not been started yet.
+private func command(_ arguments: [String]) throws -> Process {
+    let process = Process()
+    let path = try XCTUnwrap(environment["BLOCKDB_COMMAND"], "BLOCKDB_COMMAND names the command `blockdb`")
+    process.executableURL = URL(fileURLWithPath: path)
+    process.arguments = arguments
+    process.standardInput = FileHandle.nullDevice
+    return process
 }
 
 struct ServerEnded: Error {

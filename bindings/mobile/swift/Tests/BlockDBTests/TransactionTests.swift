@@ -59,6 +59,27 @@ final class TransactionTests: XCTestCase {
         }
     }
 
+    func testATransactionSpansTheGroupsOfACluster() async throws {
+        try await temporary { folder in
+            let cluster = try await Cluster(folder: folder)
+            defer { cluster.stop() }
+            try cluster.run("cluster", "add-groups", "2")
+            try cluster.run("create", "orders", "--group", "1")
+            try cluster.run("create", "stock", "--group", "2")
+            let db = try await Database.connect(cluster.urls)
+            try await db.transaction { tx in
+                try await tx.collection("orders").insert(["item": "lamp"], key: "first")
+                try await tx.collection("stock").insert(["left": 4], key: "lamp")
+            }
+            for (name, key) in [("orders", "first"), ("stock", "lamp")] {
+                var keys: [String] = []
+                for try await record in db.collection(name).scan() { keys.append(record.key) }
+                XCTAssertEqual(keys, [key])
+            }
+            try await db.close()
+        }
+    }
+
     private func rejectsOwnWaits(_ db: Database) async throws {
         let notes = try await db.createCollection("notes", revisions: true)
         let begun = Date()
