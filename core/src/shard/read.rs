@@ -282,6 +282,7 @@ impl Records {
 
     /// Returns what `make` returns for the next record. Unlike the iterator, it creates no texts that `make` would only
     /// copy. `make` must fail for an erased leaf.
+    #[inline]
     pub fn next_as<T>(
         &mut self,
         mut make: impl FnMut(&BorrowedLeaf<'_>) -> Result<T>,
