@@ -35,8 +35,8 @@ impl Departed {
         };
     }
 
-    /// Moves the entries of all departed collections to `applied`, the end of the log. When the database is opened, their descriptors can be
-    /// from a ledger that is ahead of the restart point.
+    /// Moves the entries of all departed collections to `applied`, the end of the log. When the database is opened, their
+    /// descriptors can be from a ledger that is ahead of the restart point.
     pub fn postpone(&self, applied: u64) {
         self.0.lock().values_mut().for_each(|index| *index = applied);
     }
