@@ -186,7 +186,7 @@ export interface HoldInfo {
   setAt: Timestamp
   /** The keys of records that it protects. */
   keys: string[]
-  /** The filter for further records. `null` if there is none. */
+  /** The filter for further records. `null` without a filter. */
   filter: object | null
   /** Whether keys and filter are left out, because the caller may not read the records. */
   isHidden: boolean

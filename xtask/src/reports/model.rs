@@ -30,7 +30,7 @@ pub struct Report {
 pub struct Field {
     /// The name in JSON.
     pub name: String,
-    /// The description; empty if there is none.
+    /// The description. It can be empty.
     pub doc: String,
     pub kind: Kind,
     pub is_nullable: bool,

@@ -105,7 +105,7 @@ pub const REPORTS: &[Row] = &[
         Time("time"),
         Note("seq", "The leaf can be proved."),
     ]),
-    ("HoldInfo", "listHolds.holds", &[Time("set_at"), Note("filter", "Null if there is none.")]),
+    ("HoldInfo", "listHolds.holds", &[Time("set_at"), Note("filter", "Null without a filter.")]),
     ("DueRecords", "getDueRecords", &[Time("first_at")]),
 
     // Verification and maintenance

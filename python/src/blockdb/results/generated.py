@@ -284,7 +284,7 @@ class HoldInfo:
     keys: list[str]
     """The keys of records that it protects."""
     filter: Any
-    """The filter for further records. `None` if there is none."""
+    """The filter for further records. `None` without a filter."""
     is_hidden: bool
     """Whether keys and filter are left out, because the caller may not read the records."""
 

@@ -227,7 +227,7 @@ public struct HoldInfo: Codable, Hashable, Sendable {
     public let setAt: String
     /// The keys of records that it protects.
     public let keys: [String]
-    /// The filter for further records. `nil` if there is none.
+    /// The filter for further records. `nil` without a filter.
     public let filter: Value?
     /// Whether keys and filter are left out, because the caller may not read the records.
     public let isHidden: Bool

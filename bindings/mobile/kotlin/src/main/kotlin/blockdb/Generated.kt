@@ -265,7 +265,7 @@ data class HoldInfo(
     val setAt: String,
     /** The keys of records that it protects. */
     val keys: List<String>,
-    /** The filter for further records. `null` if there is none. */
+    /** The filter for further records. `null` without a filter. */
     val filter: JsonElement?,
     /** Whether keys and filter are left out, because the caller may not read the records. */
     val isHidden: Boolean,
