@@ -25,6 +25,7 @@ mod s3;
 mod service;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod web;
 
 use std::fmt;
@@ -39,8 +40,9 @@ use address::{Address, check_name};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
 pub use options::PlaceOptions;
-pub use published::{Published, PublishedReport, name_of, publish};
+pub use published::{Published, PublishedReport, latest, name_of, publish, publish_copy};
 use s3::Bucket;
+pub use service::proxy_remark;
 
 /// A folder or a part of a bucket. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -139,6 +141,14 @@ impl Place {
         };
         items.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         Ok(items)
+    }
+
+    /// The bucket, unless this is a folder.
+    fn bucket(&self) -> Option<&Bucket> {
+        match &self.0 {
+            Kind::Folder(_) => None,
+            Kind::Bucket(bucket) => Some(bucket),
+        }
     }
 
     /// Deletes an object. This succeeds if there is none.

@@ -1,7 +1,7 @@
 //! Published checkpoints: copies of signed checkpoints in a place that the owner of a log cannot change.
 //!
 //! A checkpoint is the object `<origin>/<size>.checkpoint`. The size has 20 digits, so that names are sorted by it. The object
-//! `<origin>/latest` is a copy of the newest one, for readers that cannot list the place. It is replaced each time.
+//! `<origin>/latest` is a copy of the newest one, for readers that cannot list the place. A larger checkpoint replaces it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +18,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::versions::Stored;
 use crate::web::Web;
 use crate::{Place, PlaceOptions};
 
@@ -54,21 +55,33 @@ fn escape(origin: &str) -> String {
 ///
 /// Errors: `integrity_violation` if the place has another checkpoint of this log with the same size.
 pub async fn publish(place: &Place, note: &str) -> Result<bool> {
-    let text = Note::parse(note)?.text().to_owned();
-    let checkpoint = Checkpoint::parse_text(&text)?;
+    let is_new = publish_copy(place, note).await?;
+    // Also if it is not new, because a crash may have prevented the second copy.
+    let (_, checkpoint) = read(note.as_bytes())?;
+    if latest(place, &checkpoint.origin).await?.is_none_or(|last| last.size < checkpoint.size) {
+        let name = format!("{}/{LATEST}", escape(&checkpoint.origin));
+        place.put(&name, Bytes::from(note.to_owned())).await?;
+    }
+    Ok(is_new)
+}
+
+/// Like [`publish`], but never changes `latest`.
+pub async fn publish_copy(place: &Place, note: &str) -> Result<bool> {
+    let (parsed, checkpoint) = read(note.as_bytes())?;
     let name = name_of(&checkpoint);
     let is_new = place.put_new(&name, Bytes::from(note.to_owned())).await?;
     if !is_new {
-        check_stored(place, &name, &text).await?;
-    }
-    let latest = format!("{}/{LATEST}", escape(&checkpoint.origin));
-    // A crash may have prevented the copy of a checkpoint that was stored before.
-    let is_current =
-        |stored: Bytes| read(&stored).is_ok_and(|(_, stored)| stored.size >= checkpoint.size);
-    if is_new || !place.get(&latest).await?.is_some_and(is_current) {
-        place.put(&latest, Bytes::from(note.to_owned())).await?;
+        check_stored(place, &name, parsed.text()).await?;
     }
     Ok(is_new)
+}
+
+/// The checkpoint in the object `latest` of a log. Its signatures are not verified. `None` if the object is missing, or if it
+/// is not a checkpoint of this log.
+pub async fn latest(place: &Place, origin: &str) -> Result<Option<Checkpoint>> {
+    let stored = place.get(&format!("{}/{LATEST}", escape(origin))).await?;
+    let stored = stored.and_then(|bytes| read(&bytes).ok()).map(|(_, checkpoint)| checkpoint);
+    Ok(stored.filter(|checkpoint| checkpoint.origin == origin))
 }
 
 /// Checks that the object `name` has signed the same `text`.
@@ -114,9 +127,12 @@ impl fmt::Display for Source {
 }
 
 impl Source {
-    async fn get(&self, name: &str) -> Result<Option<Bytes>> {
+    async fn get(&self, name: &str, version: Option<&str>) -> Result<Option<Bytes>> {
         match self {
-            Source::Place(place) => place.get(name).await,
+            Source::Place(place) => match place.bucket() {
+                Some(bucket) => bucket.get_version(name, version).await,
+                None => place.get(name).await,
+            },
             Source::Web(web) => web.get(name).await,
         }
     }
@@ -145,6 +161,8 @@ pub struct Published {
     runtime: Runtime,
     /// Empty if the source cannot be listed.
     logs: Logs,
+    /// The versions of each object. `None` unless the source is a bucket that lists them.
+    versions: Option<BTreeMap<String, Stored>>,
 }
 
 /// The result of a comparison without contradictions.
@@ -167,20 +185,31 @@ impl Published {
             Error::new(Code::Unavailable, format!("cannot start a runtime: {error}"))
         })?;
         if let Some(web) = Web::open(address)? {
-            return Ok(Published { source: Source::Web(web), runtime, logs: Logs::new() });
+            return Ok(Published {
+                source: Source::Web(web),
+                runtime,
+                logs: Logs::new(),
+                versions: None,
+            });
         }
         let place = Place::open(address, options)?;
+        let versions = match place.bucket() {
+            Some(bucket) => runtime.block_on(bucket.versions(ENDING))?,
+            None => None,
+        };
+        let names: Vec<String> = match &versions {
+            Some(versions) => versions.keys().cloned().collect(),
+            None => runtime.block_on(place.list(""))?.into_iter().map(|item| item.name).collect(),
+        };
         let mut logs = Logs::new();
-        for item in runtime.block_on(place.list(""))? {
-            if let Some((origin, _)) = item.name.rsplit_once('/')
-                && item.name.ends_with(ENDING)
-            {
-                logs.entry(origin.to_owned()).or_default().push(item.name);
+        for name in names.into_iter().filter(|name| name.ends_with(ENDING)) {
+            if let Some((origin, _)) = name.rsplit_once('/') {
+                logs.entry(origin.to_owned()).or_default().push(name);
             }
         }
         match logs.is_empty() {
             true => Err(Error::new(Code::NotFound, format!("{place} has no checkpoints"))),
-            false => Ok(Published { source: Source::Place(place), runtime, logs }),
+            false => Ok(Published { source: Source::Place(place), runtime, logs, versions }),
         }
     }
 
@@ -212,6 +241,11 @@ impl Published {
         let mut report = PublishedReport::default();
         if own_keys {
             let what = "the verifier keys: those of the database were used";
+            report.not_checked.push(what.to_owned());
+        }
+        let is_bucket = matches!(&self.source, Source::Place(place) if place.bucket().is_some());
+        if is_bucket && self.versions.is_none() {
+            let what = "replaced or deleted checkpoints: this service does not list versions";
             report.not_checked.push(what.to_owned());
         }
         let mut live = BTreeMap::new();
@@ -274,7 +308,22 @@ impl Published {
                 format!("{origin}: published, but no collection has this log: it was dropped or restored")
             }));
         }
+        self.check_not_deleted(live.keys())?;
         Ok(report)
+    }
+
+    /// Fails if a checkpoint of one of these logs has a delete marker. BlockDB never deletes one.
+    fn check_not_deleted<'a>(&self, origins: impl Iterator<Item = &'a String>) -> Result<()> {
+        let Some(versions) = &self.versions else { return Ok(()) };
+        let mut objects = origins.filter_map(|origin| self.logs.get(origin)).flatten();
+        let is_deleted = |object: &&String| versions.get(*object).is_some_and(|it| it.was_deleted);
+        let Some(object) = objects.find(is_deleted) else { return Ok(()) };
+        let detail = format!(
+            "{}: {object} has a delete marker, so a user or a rule of the bucket has tried to delete it; the logs \
+             contain all versions that remain; find the cause, and then remove the marker by its version id",
+            self.source
+        );
+        Err(Error::new(Code::IntegrityViolation, detail))
     }
 
     /// Finds the newest checkpoint of each of these logs.
@@ -338,17 +387,29 @@ impl Published {
         Ok(())
     }
 
-    /// Reads objects, several at a time. Returns them in their order.
+    /// Reads all versions of objects, several at a time. Returns them in their order, the oldest version first.
     fn read(&self, objects: &[String]) -> Result<Vec<(String, String)>> {
-        let read = |object: String| async move {
-            let bytes = self.source.get(&object).await?.ok_or_else(|| {
+        let versions_of = |object: &String| -> Vec<(String, Option<String>)> {
+            match self.versions.as_ref().and_then(|all| all.get(object)) {
+                // A bucket without versioning has one version, with the id `null` or without an id.
+                Some(Stored { versions, was_deleted })
+                    if *was_deleted
+                        || !matches!(&versions[..], [id] if id.is_empty() || id == "null") =>
+                {
+                    versions.iter().map(|id| (object.clone(), Some(id.clone()))).collect()
+                }
+                _ => vec![(object.clone(), None)],
+            }
+        };
+        let read = |(object, version): (String, Option<String>)| async move {
+            let bytes = self.source.get(&object, version.as_deref()).await?.ok_or_else(|| {
                 let detail = format!("{}: {object} was deleted at the same time", self.source);
                 Error::new(Code::Unavailable, detail)
             })?;
             let note = String::from_utf8_lossy(&bytes).into_owned();
             Ok::<_, Error>((object, note))
         };
-        let reads = stream::iter(objects.to_vec()).map(read).buffered(READS);
+        let reads = stream::iter(objects.iter().flat_map(versions_of)).map(read).buffered(READS);
         self.runtime.block_on(reads.try_collect())
     }
 }

@@ -1,5 +1,6 @@
 //! A place in a bucket of Amazon S3 or of a compatible service.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{Read, Write};
@@ -21,6 +22,7 @@ use uuid::Uuid;
 
 use crate::folder::{begin, finish};
 use crate::service::{Connector, Signer};
+use crate::versions::{Lister, Stored};
 use crate::{Item, PlaceOptions, blocking};
 
 /// Files above this size are sent in parts of at least this size.
@@ -42,6 +44,7 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: AmazonS3,
+    lister: Lister,
     prefix: Key,
     address: String,
 }
@@ -69,11 +72,13 @@ impl Bucket {
             credentials: credentials()?,
             region: region.clone(),
         };
+        let connector = Connector::new(options.timeout.unwrap_or(TIMEOUT), Some(signer))?;
+        let client = connector.client();
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
-            .with_region(region)
+            .with_region(&region)
             .with_credentials(Arc::new(StaticCredentialProvider::new(credentials()?)))
-            .with_http_connector(Connector::new(options.timeout.unwrap_or(TIMEOUT), Some(signer))?)
+            .with_http_connector(connector)
             .with_conditional_put(S3ConditionalPut::ETagMatch)
             // Buckets with object lock require a checksum.
             .with_checksum_algorithm(Checksum::SHA256)
@@ -102,7 +107,12 @@ impl Bucket {
         }
         let store = builder.build().map_err(|error| refuse(&error))?;
         let prefix = Key::parse(prefix).map_err(|error| refuse(&error))?;
-        Ok(Bucket { store, prefix, address })
+        let endpoint = options.endpoint();
+        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let url = Url::parse(&format!("{}/{bucket}", endpoint.trim_end_matches('/')));
+        let url = url.map_err(|error| refuse(&error))?;
+        let lister = Lister { client, url, credentials: Arc::new(credentials()?), region };
+        Ok(Bucket { store, lister, prefix, address })
     }
 
     fn key(&self, name: &str) -> Result<Key> {
@@ -140,6 +150,14 @@ impl Bucket {
         match self.store.put_opts(&key, bytes.into(), options).await {
             Ok(_) => return Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => {}
+            Err(error) if is_not_implemented(&error) => {
+                let detail = format!(
+                    "{self}: the service does not support conditional writes (PUT with If-None-Match): {}; BlockDB \
+                     needs them to never replace a stored object, so use another service or a folder",
+                    cause(&error)
+                );
+                return Err(Error::new(Code::Unsupported, detail));
+            }
             Err(error) => return Err(self.failure("storing an object", &error)),
         }
         let found = self.store.get_opts(&key, GetOptions::new().with_head(true)).await;
@@ -188,7 +206,13 @@ impl Bucket {
     }
 
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>> {
-        let found = match self.store.get(&self.key(name)?).await {
+        self.get_version(name, None).await
+    }
+
+    /// The content of a version; that of the newest one for `None`.
+    pub async fn get_version(&self, name: &str, version: Option<&str>) -> Result<Option<Bytes>> {
+        let options = GetOptions::new().with_version(version);
+        let found = match self.store.get_opts(&self.key(name)?, options).await {
             Ok(found) => found.bytes().await,
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => Err(error),
@@ -263,6 +287,17 @@ impl Bucket {
         Ok(objects.into_iter().filter_map(item).collect())
     }
 
+    /// All versions of the objects whose names end with `ending`. `None` if the service has no versions.
+    pub async fn versions(&self, ending: &str) -> Result<Option<BTreeMap<String, Stored>>> {
+        let prefix = match self.prefix.is_root() {
+            true => String::new(),
+            false => format!("{}/", self.prefix),
+        };
+        self.lister.list(&prefix, ending).await.map_err(|error| {
+            Error::new(error.code(), format!("{self}: listing versions failed: {}", error.detail()))
+        })
+    }
+
     pub async fn delete(&self, name: &str) -> Result<()> {
         match self.store.delete(&self.key(name)?).await {
             Err(error) if is_absent(&error) => Ok(()),
@@ -274,6 +309,12 @@ impl Bucket {
 /// Whether the object does not exist. The bucket does.
 fn is_absent(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. }) && !cause(error).contains("NoSuchBucket")
+}
+
+/// Whether the service lacks a feature that the request uses. Some answer with another status than 501.
+fn is_not_implemented(error: &object_store::Error) -> bool {
+    let cause = cause(error);
+    cause.contains("NotImplemented") || cause.contains("501 Not Implemented")
 }
 
 /// The innermost cause. The outer ones repeat it, with details of the program.

@@ -77,8 +77,8 @@ impl Connector {
     }
 
     /// The client, for requests without object_store.
-    pub fn into_client(self) -> HttpClient {
-        self.0
+    pub fn client(&self) -> HttpClient {
+        self.0.clone()
     }
 }
 
@@ -114,6 +114,20 @@ fn failure(why: String) -> HttpError {
     HttpError::new(HttpErrorKind::Request, Failure(why))
 }
 
+fn unreached(why: String) -> HttpError {
+    failure(why + &proxy_remark())
+}
+
+/// The end of a message about a connection that has failed. It is empty unless the environment names a proxy.
+pub fn proxy_remark() -> String {
+    let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
+    let set = names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
+    set.map(|name| {
+        format!("; {name} is set, but BlockDB uses no proxy and needs a direct connection")
+    })
+    .unwrap_or_default()
+}
+
 fn incomplete(error: &(dyn StdError + 'static)) -> HttpError {
     failure(format!("incomplete answer: {}", cause(error)))
 }
@@ -138,8 +152,8 @@ impl HttpService for Service {
         let patience = self.timeout + Duration::from_secs(upload_s);
         let response = match timeout(patience, self.client.request(request)).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(failure(format!("no connection: {}", cause(&error)))),
-            Err(_) => return Err(failure(format!("no answer within {patience:?}"))),
+            Ok(Err(error)) => return Err(unreached(format!("no connection: {}", cause(&error)))),
+            Err(_) => return Err(unreached(format!("no answer within {patience:?}"))),
         };
         if response.status().is_client_error() || response.status().is_server_error() {
             return Ok(self.shorten(response).await);
@@ -179,7 +193,14 @@ fn message(xml: &str) -> String {
         Some(rest.split_once("</")?.0)
     };
     let parts = [element("Code"), element("Message")];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(": ")
+    let text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
+    match element("Code") {
+        Some("ExpiredToken" | "TokenRefreshRequired") => format!(
+            "{text}; BlockDB does not renew temporary credentials, so restart it with new ones, or use an access key \
+             that does not expire"
+        ),
+        _ => text,
+    }
 }
 
 /// Whether the query of a request has the parameter `name`.
@@ -190,7 +211,8 @@ fn has_parameter(request: &HttpRequest, name: &str) -> bool {
 
 /// Whether the answer is the content of an object, which can be large. The others are short, as a page of a list.
 fn reads_object(request: &HttpRequest) -> bool {
-    *request.method() == Method::GET && !has_parameter(request, "list-type")
+    let is_list = has_parameter(request, "list-type") || has_parameter(request, "versions");
+    *request.method() == Method::GET && !is_list
 }
 
 /// Whether a request creates an object, or begins one that is sent in parts.
@@ -264,6 +286,12 @@ mod tests {
             your key.</Message><CanonicalRequest>x-amz-security-token:secret</CanonicalRequest></Error>";
         assert_eq!(message(answer), "SignatureDoesNotMatch: Check your key.");
         assert_eq!(message("<html>secret</html>"), "");
+    }
+
+    #[test]
+    fn the_message_about_expired_credentials_says_that_they_are_not_renewed() {
+        let text = message("<Error><Code>ExpiredToken</Code><Message>Expired.</Message></Error>");
+        assert!(text.starts_with("ExpiredToken: Expired.") && text.contains("restart"), "{text}");
     }
 
     #[test]

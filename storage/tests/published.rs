@@ -6,8 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Options, doc};
-use blockdb_storage::{Place, PlaceOptions, Published, publish};
+use blockdb_storage::{Place, PlaceOptions, Published, name_of, publish};
 use tokio::runtime::Runtime;
 
 fn copy(from: &Path, to: &Path) {
@@ -144,4 +145,83 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
         evidence.map(|path| std::fs::read_to_string(path).unwrap()).collect();
     let has_both = |text: &String| text.contains(&second) && text.contains(&newest);
     assert!(evidence.iter().any(has_both), "{evidence:?}");
+}
+
+/// Answers requests for a bucket with `answer`, which gets the path with the query. Returns the options for this service.
+fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOptions {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+    thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let Some(first) = head.first() else { continue };
+            let (status, content) = answer(first.split(' ').nth(1).unwrap());
+            let fields =
+                "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\nconnection: close";
+            let length = content.len();
+            write!(
+                stream,
+                "HTTP/1.1 {status} X\r\n{fields}\r\ncontent-length: {length}\r\n\r\n{content}"
+            )
+            .unwrap();
+        }
+    });
+    let (access_key_id, secret_access_key) = (Some("key".to_owned()), Some("secret".to_owned()));
+    PlaceOptions { endpoint, access_key_id, secret_access_key, ..PlaceOptions::default() }
+}
+
+#[test]
+fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    db.create_collection("events", Default::default()).unwrap();
+    let (first, second) = (sign(&db, "e-1", 1), sign(&db, "e-2", 2));
+    let name = name_of(&Checkpoint::parse_text(Note::parse(&second).unwrap().text()).unwrap());
+    let check = |options: PlaceOptions| {
+        Published::list("s3://audit", &options)?.check(&db, None, None, dir.path().join("found"))
+    };
+
+    let (key, note) = (name.clone(), second.clone());
+    let paged = service(move |path| {
+        let page = |id: &str, end: &str| {
+            let version = format!("<Version><Key>{key}</Key><VersionId>{id}</VersionId></Version>");
+            (200, format!("<ListVersionsResult>{version}{end}</ListVersionsResult>"))
+        };
+        let next = format!(
+            "<NextKeyMarker>{key}</NextKeyMarker><NextVersionIdMarker>new</NextVersionIdMarker>"
+        );
+        match path.rsplit(['?', '&']).next().unwrap() {
+            "prefix=" => page("new", &format!("<IsTruncated>true</IsTruncated>{next}")),
+            "version-id-marker=new" => page("old", "<IsTruncated>false</IsTruncated>"),
+            "versionId=new" => (200, note.clone()),
+            "versionId=old" => (200, first.clone()),
+            _ => (404, String::new()),
+        }
+    });
+    assert_eq!(check(paged).unwrap_err().code(), Code::IntegrityViolation);
+
+    let error = check(service(|_| (403, "<Error><Code>AccessDenied</Code></Error>".to_owned())));
+    let error = error.unwrap_err();
+    assert!(
+        error.code() == Code::PermissionDenied && error.detail().contains("s3:ListBucketVersions"),
+        "{error}"
+    );
+
+    let without_versions = service(move |path| match path.split_once('?') {
+        Some((_, query)) if query.starts_with("versions") => (501, String::new()),
+        Some(_) => {
+            let facts = "<LastModified>2026-01-01T00:00:00Z</LastModified><Size>1</Size>";
+            (
+                200,
+                format!(
+                    "<ListBucketResult><Contents><Key>{name}</Key>{facts}</Contents></ListBucketResult>"
+                ),
+            )
+        }
+        None => (200, second.clone()),
+    });
+    let report = check(without_versions).unwrap();
+    assert_eq!(report.checkpoints, 1);
+    assert!(report.not_checked.iter().any(|what| what.contains("versions")), "{report:?}");
 }

@@ -10,12 +10,16 @@ mod moto;
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
+use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use blockdb::Code;
-use blockdb_storage::{Place, PlaceOptions};
+use blockdb::proof::{Checkpoint, Note};
+use blockdb::{Code, Db, doc};
+use blockdb_storage::{Place, PlaceOptions, Published, name_of, publish};
 use moto::{Fault, Moto, proxy};
+use tokio::runtime::Runtime;
 
 /// Larger than one part of an upload.
 const LARGE: usize = 20 << 20;
@@ -124,4 +128,79 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
     assert!(error.code() == Code::Unavailable && error.to_string().contains("503"), "{error}");
     due.lock().unwrap().clear();
     assert_eq!(place.get("never").await.unwrap(), None);
+}
+
+/// Creates a database with one record, and a copy of it from before this record. Returns both, and the checkpoint of the first.
+fn two_copies(dir: &Path) -> (Db, Db, String) {
+    let db = Db::open(dir.join("data")).unwrap();
+    db.create_collection("events", Default::default()).unwrap();
+    db.close().unwrap();
+    let copied = Command::new("cp").arg("-R").args([dir.join("data"), dir.join("copy")]).status();
+    assert!(copied.unwrap().success());
+    let db = Db::open(dir.join("data")).unwrap();
+    db.collection("events").insert(("e-1", doc! { "cents": 100 })).unwrap();
+    let note = db.collection("events").checkpoint().unwrap();
+    (db, Db::open(dir.join("copy")).unwrap(), note)
+}
+
+#[test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
+    let (moto, dir, runtime) =
+        (Moto::start(), tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let (honest, forged, note) = two_copies(dir.path());
+    let name = name_of(&Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap());
+    let check = |address: &str, db: &Db| {
+        Published::list(address, &moto.options)?.check(db, None, None, dir.path().join("found"))
+    };
+    let options = PlaceOptions { retain_days: Some(3), ..moto.options.clone() };
+    let open = |address: &str, options: &PlaceOptions| {
+        let place = Place::open(address, options).unwrap();
+        assert!(runtime.block_on(publish(&place, &note)).unwrap());
+        assert_eq!(check(address, &honest).unwrap().checkpoints, 1);
+        place
+    };
+    open("s3://plain", &moto.options);
+
+    let deleted = open("s3://locked/deleted", &options);
+    runtime.block_on(deleted.delete(&name)).unwrap();
+    assert_eq!(runtime.block_on(deleted.get(&name)).unwrap(), None);
+    let error = check("s3://locked/deleted", &forged).unwrap_err();
+    assert!(
+        error.code() == Code::IntegrityViolation && error.detail().contains("rolled back"),
+        "{error}"
+    );
+    let error = check("s3://locked/deleted", &honest).unwrap_err();
+    assert!(
+        error.code() == Code::IntegrityViolation && error.detail().contains("delete marker"),
+        "{error}"
+    );
+
+    let covered = open("s3://locked/covered", &options);
+    forged.collection("events").insert(("e-1", doc! { "cents": 999 })).unwrap();
+    let second = forged.collection("events").checkpoint().unwrap();
+    runtime.block_on(covered.put(&name, second.into())).unwrap();
+    for db in [&forged, &honest] {
+        let error = check("s3://locked/covered", db).unwrap_err();
+        assert!(
+            error.code() == Code::IntegrityViolation && error.detail().contains("fork"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn a_service_without_conditional_writes_is_refused_by_this_name() {
+    let moto = Moto::start();
+    let address = proxy(moto.options.endpoint.as_ref().unwrap(), |request| {
+        request.headers().contains_key("if-none-match").then_some(Fault::Status(501))
+    });
+    let endpoint = Some(format!("http://{}", address.await));
+    let place = Place::open("s3://plain", &PlaceOptions { endpoint, ..moto.options.clone() });
+    let error = place.unwrap().put_new("a", "one".into()).await.unwrap_err();
+    assert!(
+        error.code() == Code::Unsupported && error.detail().contains("If-None-Match"),
+        "{error}"
+    );
 }

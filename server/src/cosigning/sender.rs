@@ -8,6 +8,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{Request, Uri};
 use blockdb::limits::NOTE_BYTES_MAX;
 use blockdb::{Code, Error, Result, WitnessReply};
+use blockdb_storage::proxy_remark;
 use bytes::Bytes;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -68,7 +69,7 @@ impl Sender {
         let exchange = async {
             let response = self.client.request(request).await.map_err(|error| {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-                format!("{error}{cause}")
+                format!("{error}{cause}{}", proxy_remark())
             })?;
             let (status, body) = (response.status().as_u16(), Body::new(response.into_body()));
             if answer_bytes_max == 0 {
@@ -79,7 +80,9 @@ impl Sender {
         };
         match timeout(self.timeout, exchange).await {
             Ok(answered) => answered,
-            Err(_) => Err(format!("no answer within {} ms", self.timeout.as_millis())),
+            Err(_) => {
+                Err(format!("no answer within {} ms{}", self.timeout.as_millis(), proxy_remark()))
+            }
         }
     }
 }

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;
-use blockdb::proof::{Checkpoint, Note};
+use blockdb::proof::{Checkpoint, Note, root_at};
+use blockdb::shard::carried::advance_to;
 use blockdb::shard::signed::Signed;
 use blockdb::{Code, Db, Error, Result};
-use blockdb_storage::{Place, PlaceOptions, publish};
+use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -146,9 +147,53 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
     let read = spawn_blocking(move || collection.last_checkpoint()).await;
     let read = read.map_err(|_| Error::new(Code::Internal, "reading a checkpoint panicked"))?;
     let Some(note) = read? else { return Ok(false) };
-    if Checkpoint::parse_text(Note::parse(&note)?.text())?.size < signed.size {
+    let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
+    if checkpoint.size < signed.size {
         return Ok(false);
+    }
+    if let Some(last) = latest(place, &checkpoint.origin).await?
+        && let Some(how) = contradiction(db, name, &last).await?
+    {
+        // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both histories.
+        publish_copy(place, &note).await?;
+        let detail = format!(
+            "{place}: the newest published checkpoint of {} has {} leaves, and {how}; it is kept; run `blockdb verify \
+             --against {place}`",
+            last.origin, last.size
+        );
+        return Err(Error::new(Code::IntegrityViolation, detail));
     }
     publish(place, &note).await?;
     Ok(true)
+}
+
+/// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
+async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+    let (name, published) = (name.to_owned(), published.clone());
+    let compared = spawn_blocking(move || {
+        let (database, shard) = (db.database(), &db.database().shard);
+        let compare = || -> Result<Option<String>> {
+            let view = shard.snapshot().by_name(&name)?.clone();
+            if database.origin(&view)? != published.origin {
+                return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
+            }
+            let tiles = view.core.ledger.tiles();
+            Ok(if published.size > tiles.size() {
+                Some(format!("this log has only {}, so it was rolled back", tiles.size()))
+            } else {
+                let is_contained = root_at(&tiles, published.size)? == published.root;
+                (!is_contained).then(|| "this log has another history".to_owned())
+            })
+        };
+        if compare()?.is_none() {
+            return Ok(None);
+        }
+        if shard.is_replica() {
+            // A later leader may have published it. Only a node that still leads can commit this empty entry.
+            advance_to(shard, shard.snapshot().last_time_us.saturating_add(1))?;
+        }
+        shard.write_blocks()?;
+        compare()
+    });
+    compared.await.map_err(|_| Error::new(Code::Internal, "comparing a checkpoint panicked"))?
 }
