@@ -12,6 +12,7 @@
 //! | `cluster` | Three nodes with real Raft lose no acknowledged write, stay equal, and accept writes again soon, under faults of network, disks, power and clocks. |
 //! | `groups` | A transaction over several groups is applied completely or not at all, and a collection that moves keeps its writes, receipts, feed and results of requests, under lost and late messages, crashes and changes of leaders. |
 //! | `erasure` | After the erasure of a person, no file of the database and of its next backup contains the erased texts, also if crashes interrupt the erasure. |
+//! | `retention` | Records are destroyed only by a time that the database trusts, and a change of rules shows their number first. |
 //! | `tamper` | Any single flipped byte in any file of a closed database is reported with the name of the file. So are exchanged, cut and earlier parts of encrypted files. |
 //! | `kill` (in `cli/tests`) | `kill -9` of the real command loses no acknowledged write. |
 //! | `processes` (in `cli/tests`) | If the process that serves a shared folder is killed, the others lose nothing and do nothing twice. |

@@ -11,9 +11,9 @@ use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
     access, aggregate, backup, bench, check, checkpoint, collections, configure, create, describe,
-    drop, encrypt, erase, export, export_tlog, find, hold, import, index, key, manual, prove, read,
-    receipt, repair, restore, schema, seal, sql, stats, top, txn, verifier_key, verify, watch,
-    write,
+    drop, encrypt, erase, expire, export, export_tlog, find, hold, import, index, key, manual,
+    prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn, verifier_key,
+    verify, watch, write,
 };
 use crate::output::Format;
 
@@ -254,6 +254,8 @@ It needs no database and removes its temporary files.")]
     Erase(erase::Erase),
     /// Manage legal holds, and see which records expire soon
     Hold(hold::Hold),
+    /// Confirm the clock, and erase expired records now
+    Expire(expire::Expire),
     /// Insert one document under a new key
     Insert(write::Insert),
     /// Append a revision of a key, or insert the key if it is new

@@ -229,6 +229,17 @@ pub const CLOCK_APART_MS_MAX: i64 = 60_000;
 /// Opening a database reports a clock that is further ahead of the last commit than this. Few
 /// databases are idle for longer, and a wrong date is often off by years.
 pub const CLOCK_IDLE_MS_MAX: i64 = 30 * 24 * 3_600_000;
+/// A database believes that this much time has passed since it last ran, and doubts a longer gap. So a nightly job
+/// causes no doubt, and neither does a wrong time zone.
+pub const CLOCK_GAP_MS_MAX: i64 = 2 * 24 * 3_600_000;
+/// How long a gap stays doubted. The operator needs time to see the warning and correct the clock.
+pub const CLOCK_DOUBT_MS: i64 = 24 * 3_600_000;
+/// A longer gap stays doubted until a user confirms the clock. A yearly job needs no confirmation.
+pub const CLOCK_UNCONFIRMED_MS_MAX: i64 = 400 * 24 * 3_600_000;
+/// The longest minimum age of records: a hundred years. It cannot be lowered, so a mistyped number would last for ever.
+pub const RETAIN_MIN_DAYS_MAX: u64 = 36_525;
+/// A longer minimum needs a confirmation. Most laws on bookkeeping require at most ten years.
+pub const RETAIN_MIN_UNCONFIRMED_DAYS_MAX: u64 = 3_660;
 /// How long a node waits until its Raft group commits a batch. After that, the outcome of the batch
 /// is unknown.
 pub const PROPOSAL_MS_MAX: u64 = 10_000;

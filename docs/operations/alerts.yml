@@ -58,9 +58,9 @@ groups:
         labels: { severity: warning }
         annotations: { summary: "{{ $value }} connections to {{ $labels.instance }} were lost in a minute" }
       - alert: BlockDBClock
-        expr: abs(blockdb_times_ahead_ms) > 60000
+        expr: abs(blockdb_times_ahead_ms) > 60000 or blockdb_clock_doubt_ms > 2592000000
         labels: { severity: warning }
-        annotations: { summary: "commit times of {{ $labels.instance }} are {{ $value }} ms ahead of its clock" }
+        annotations: { summary: "commit times or expiry of {{ $labels.instance }} are {{ $value }} ms away from its clock" }
       - alert: BlockDBInsecure
         expr: blockdb_alert{alert="insecure"} == 1
         labels: { severity: critical }

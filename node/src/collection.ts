@@ -560,9 +560,12 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     })
   }
 
-  /** Releases a legal hold. */
-  release(name: string, options: Waiting = {}): Answer<M, void> {
-    return this.#perform('release', options, () => ({ hold: textOf('name', name) }))
+  /** Releases a legal hold. It needs `confirm` if records then expire at once. */
+  release(name: string, options: { confirm?: boolean } & Waiting = {}): Answer<M, void> {
+    return this.#perform('release', options, () => {
+      checkOptions(options, 'confirm')
+      return { hold: textOf('name', name), confirm: options.confirm }
+    })
   }
 
   /** Returns the legal holds, the oldest first. */

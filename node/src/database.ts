@@ -8,6 +8,7 @@ import {
   type CollectionInfo,
   type Dropped,
   type EncryptionStatus,
+  type ExpiryReport,
   type PublishedReport,
   readInfo,
   type Recovery,
@@ -261,6 +262,17 @@ export class Database<M extends Mode = 'async'> {
    */
   rotateMasterKey(options: Waiting = {}): Answer<M, EncryptionStatus> {
     return this.#perform('rotate_master_key', options)
+  }
+
+  /**
+   * Counts the records older than `retainMaxDays`, and dropped collections that are due. `confirm` states that the clock
+   * is right, and erases them now.
+   */
+  expire(options: { confirm?: boolean } & Waiting = {}): Answer<M, ExpiryReport> {
+    return this.#perform('expire', options, () => {
+      checkOptions(options, 'confirm')
+      return { confirm: options.confirm }
+    })
   }
 
   /** Returns the verifier keys for auditors, one per line. */

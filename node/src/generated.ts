@@ -190,6 +190,10 @@ export interface HoldInfo {
   filter: object | null
   /** Whether keys and filter are left out, because the caller may not read the records. */
   isHidden: boolean
+  /**
+   * The number of records that it protects now, with all revisions. `null` if it is hidden, or if records are damaged.
+   */
+  records: number | null
 }
 
 /** The number of records that expire soon. */
@@ -200,6 +204,18 @@ export interface DueRecords {
   held: number
   /** When the first of them expires or has expired. */
   firstAt: Timestamp | null
+}
+
+/** What has expired by the clock. */
+export interface ExpiryReport {
+  /** The number of records that are older than the setting `retainMaxDays`, without those under a legal hold. */
+  records: number
+  /** The number of dropped collections whose retention time is over. */
+  droppedCollections: number
+  /** The time that the clock shows. In a cluster, it is the time of most nodes. */
+  clockAt: Timestamp
+  /** Whether the records were erased and the collections purged. Otherwise they were only counted. */
+  isDone: boolean
 }
 
 /** The outcome of a verification. */
@@ -302,6 +318,7 @@ export interface EncryptionStatus {
 /** @internal Fields that contain a time. */
 // prettier-ignore
 export const TIMES = new Set([
+  'clock_at',
   'created_at',
   'dropped_at',
   'first_at',

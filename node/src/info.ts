@@ -33,6 +33,8 @@ export interface Settings {
   personalKeys?: boolean
   /** The field that marks ended records. `scan`, `find` and `count` leave them out. */
   endedField?: string | null
+  /** Not stored. Confirms a change that erases records at once, hides held records, or sets a minimum above ten years. */
+  confirm?: boolean
 }
 
 /** A checkpoint with the signatures of witnesses. */

@@ -54,6 +54,7 @@ impl Monitor {
         loop {
             sleep(ms(running.config.load().health.interval_ms)).await;
             self.round(&running).await;
+            log_destroyed(&running);
         }
     }
 
@@ -116,6 +117,27 @@ impl Monitor {
                     tracing::info!(alert = name, severity, "the alert is cleared")
                 }
                 _ => {}
+            }
+        }
+    }
+}
+
+/// Logs what has expired since the last call.
+fn log_destroyed(running: &Running) {
+    for db in running.databases() {
+        for (collection, destroyed) in db.database().shard.trace.take_new() {
+            if destroyed.records > 0 {
+                tracing::info!(
+                    collection,
+                    records = destroyed.records,
+                    "expired records were erased"
+                );
+            }
+            if destroyed.collections > 0 {
+                tracing::info!(
+                    collection,
+                    "a dropped collection was purged after its retention time"
+                );
             }
         }
     }

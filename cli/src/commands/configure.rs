@@ -1,6 +1,6 @@
 //! `configure`: changes settings of a collection at run time.
 
-use blockdb::collection::settings::parse_change;
+use blockdb::collection::settings::{CONFIRM, parse_change};
 use clap::Args;
 
 use crate::args::Cli;
@@ -13,20 +13,26 @@ Example:
   blockdb configure events seal_interval_ms=200 description='What happened'
 
 Settings: block_records, seal_interval_ms, revisions (true only), key_field, compression (lz4 or
-none), flush_bytes, flush_interval_ms, description, ended_field. KEY= restores the default.
-`blockdb describe` shows the current settings.")]
+none), flush_bytes, flush_interval_ms, description, ended_field, retain_min_days, retain_max_days.
+KEY= restores the default. `blockdb describe` shows the current settings.")]
 pub struct Configure {
     /// Name of the collection
     name: String,
     /// Settings to change
     #[arg(required = true, value_name = "KEY=VALUE")]
     changes: Vec<String>,
+    /// Confirm a change that erases records at once, hides held records, or sets a minimum above ten years
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Configure {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let changes = self.changes.iter().map(|word| parse_change(word));
-        let changes = changes.collect::<blockdb::Result<Vec<_>>>()?;
+        let mut changes = changes.collect::<blockdb::Result<Vec<_>>>()?;
+        if self.yes {
+            changes.push((CONFIRM.to_owned(), true.into()));
+        }
         let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
         Ok(output.object(&info)?)
     }

@@ -1,7 +1,7 @@
 //! `drop`: hides a collection and releases its name. Without `--yes` it only describes what it would do.
 
 use blockdb::collection::render::hex;
-use blockdb::{CollectionInfo, Error};
+use blockdb::{Code, CollectionInfo, Error};
 use clap::Args;
 use serde_json::json;
 
@@ -27,7 +27,7 @@ pub struct Drop {
     /// Confirm the operation
     #[arg(long)]
     yes: bool,
-    /// Delete documents and tables immediately
+    /// Delete documents and tables immediately, also of a collection that is already dropped
     #[arg(long)]
     purge: bool,
 }
@@ -35,7 +35,14 @@ pub struct Drop {
 impl Drop {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         if !self.yes {
-            let info = cli.open_to_read()?.collection(&self.name).describe()?;
+            let info = match cli.open_to_read()?.collection(&self.name).describe() {
+                Err(error) if self.purge && error.code() == Code::CollectionNotFound => {
+                    let advice =
+                        "if it is already dropped, --yes removes all its documents at once";
+                    return Err(error.note(advice).into());
+                }
+                info => info?,
+            };
             return Err(self.refusal(&info).into());
         }
         let tombstone = cli.write(|db| Ok(db.drop_collection(&self.name, self.purge)?))?;

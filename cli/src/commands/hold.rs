@@ -7,14 +7,18 @@ use serde_json::json;
 use crate::args::Cli;
 use crate::commands::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
-const HEADINGS: [&str; 4] = ["name", "set at", "keys", "filter"];
+const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
+const PROTECTS_NOTHING: &str =
+    "the hold protects 0 records now; check its keys, and the names and types in its filter";
+const FILTER_STAYS: &str = "the filter stays in _system and in the log of the collection for ever, also after the \
+                            release. To hold the records of a person, use --key instead";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb hold set invoices case-7 --filter '{\"customer\": \"ada\"}'
+  blockdb hold set invoices case-7 --filter '{\"project\": \"bridge\"}'
   blockdb hold list invoices
   blockdb hold release invoices case-7
   blockdb hold due logs --days 30
@@ -39,7 +43,7 @@ enum Act {
         /// Key of a record
         #[arg(long = "key", value_name = "KEY")]
         keys: Vec<String>,
-        /// Filter for further records
+        /// Filter for further records; its values stay in the logs for ever
         #[arg(long, value_name = "JSON")]
         filter: Option<String>,
     },
@@ -50,6 +54,9 @@ enum Act {
         name: String,
         /// Name of the hold
         hold: String,
+        /// Release it even if records then expire at once
+        #[arg(long)]
+        yes: bool,
     },
     /// List the legal holds of a collection
     #[command(after_help = "Example:\n  blockdb hold list invoices")]
@@ -75,11 +82,25 @@ impl Hold {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                cli.write(|db| Ok(db.collection(name).hold(hold, &keys, filter.as_ref())?))?;
-                Ok(output.object(&json!({ "collection": name, "hold": hold }))?)
+                let holds = cli.write(|db| {
+                    db.collection(name).hold(hold, &keys, filter.as_ref())?;
+                    Ok(db.collection(name).holds()?)
+                })?;
+                let records = holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
+                if records == Some(0) {
+                    note(output.format(), PROTECTS_NOTHING);
+                }
+                if filter.is_some() {
+                    note(output.format(), FILTER_STAYS);
+                }
+                Ok(output
+                    .object(&json!({ "collection": name, "hold": hold, "records": records }))?)
             }
-            Act::Release { name, hold } => {
-                cli.write(|db| Ok(db.collection(name).release(hold)?))?;
+            Act::Release { name, hold, yes } => {
+                cli.write(|db| match *yes {
+                    true => Ok(db.collection(name).release_confirmed(hold)?),
+                    false => Ok(db.collection(name).release(hold)?),
+                })?;
                 Ok(output.object(&json!({ "collection": name, "released": hold }))?)
             }
             Act::List { name } => {
@@ -96,8 +117,9 @@ impl Hold {
 fn row(hold: &HoldInfo) -> Vec<String> {
     let (name, set_at) = (hold.name.clone(), hold.set_at.clone());
     if hold.is_hidden {
-        return vec![name, set_at, "hidden".to_owned(), "hidden".to_owned()];
+        return vec![name, set_at, "hidden".to_owned(), "hidden".to_owned(), "hidden".to_owned()];
     }
     let filter = hold.filter.as_ref().map(Document::to_json).unwrap_or_default();
-    vec![name, set_at, hold.keys.join(","), filter]
+    let records = hold.records.map_or("unknown".to_owned(), |records| records.to_string());
+    vec![name, set_at, hold.keys.join(","), filter, records]
 }

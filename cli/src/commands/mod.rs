@@ -21,6 +21,7 @@ pub mod dev;
 pub mod drop;
 pub mod encrypt;
 pub mod erase;
+pub mod expire;
 pub mod export;
 pub mod export_tlog;
 mod extended_json;
@@ -76,6 +77,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Drop(args) => args.run(cli, output),
         Command::Erase(args) => args.run(cli, output),
         Command::Hold(args) => args.run(cli, output),
+        Command::Expire(args) => args.run(cli, output),
         Command::Insert(args) => args.run(cli, output),
         Command::Put(args) => args.run(cli, output),
         Command::Import(args) => args.run(cli, output),

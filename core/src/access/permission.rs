@@ -38,7 +38,7 @@ permissions! {
     Configure "configure" "Change settings, schemas and legal holds, drop indexes, and encrypt the files.";
     Drop "drop" "Drop collections. Their data stays on disk for the retention time.";
     Purge "purge" "Drop collections and delete their documents immediately.";
-    Erase "erase" "Erase documents for ever.";
+    Erase "erase" "Erase documents for ever. Also needed to drop collections, release holds and lower the maximum age.";
     Verify "verify" "Re-hash and check stored data.";
     Audit "audit" "Read the collections `_audit` and `_system`.";
     Backup "backup" "Write backups.";

@@ -39,6 +39,7 @@ use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
+use crate::database::expire::ExpiryReport;
 use crate::database::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
 use crate::database::subjects::SubjectReport;
@@ -109,6 +110,8 @@ impl Db {
         committed(id: by_ref RequestId) -> Option<CommitInfo>;
         /// [`crate::Db::erase_subject`]
         erase_subject(subject: by_ref str, reason: by_ref str) -> SubjectReport;
+        /// [`crate::Db::expire`]
+        expire(confirm: by_value bool) -> ExpiryReport;
         /// [`crate::Db::stats`]
         stats() -> DatabaseStats;
         /// [`crate::Db::encryption`]

@@ -5,8 +5,10 @@ use crate::api::db::Db;
 use crate::api::operation::erasure::{
     Due, DueRecords, Erase, EraseSubject, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
 };
+use crate::api::operation::expiry::Expire;
 use crate::api::operation::{self, Control};
 use crate::database::erase::EraseOptions;
+use crate::database::expire::ExpiryReport;
 use crate::database::subjects::SubjectReport;
 use crate::document::Document;
 use crate::error::Result;
@@ -42,13 +44,19 @@ impl Collection {
         })
     }
 
-    /// Releases a legal hold.
+    /// Releases a legal hold. Fails with `precondition_failed` and their number if records would then expire at once.
     pub fn release(&self, hold: &str) -> Result<()> {
         let (collection, hold) = (self.name().to_owned(), hold.to_owned());
-        self.perform(&ReleaseHold { collection, hold })
+        self.perform(&ReleaseHold { collection, hold, confirm: false })
     }
 
-    /// Returns the legal holds.
+    /// Releases a legal hold, even if records then expire at once.
+    pub fn release_confirmed(&self, hold: &str) -> Result<()> {
+        let (collection, hold) = (self.name().to_owned(), hold.to_owned());
+        self.perform(&ReleaseHold { collection, hold, confirm: true })
+    }
+
+    /// Returns the legal holds, each with the number of records that it protects.
     pub fn holds(&self) -> Result<Vec<HoldInfo>> {
         self.perform(&Holds { collection: self.name().to_owned() }).map(|list| list.holds)
     }
@@ -61,6 +69,13 @@ impl Collection {
 }
 
 impl Db {
+    /// Counts the records that are older than `retain_max_days`, and the dropped collections whose retention time is over.
+    /// With `confirm`, the caller states that the clock is right. This ends the database's doubt about it, and they are
+    /// erased now.
+    pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
+        operation::perform(&*self.engine, &Expire { confirm }, &Control::default())
+    }
+
     /// Erases all records about one person: those with the value `subject` in a field that the schema of their collection
     /// marks with `"x-subject": true`. The call can be repeated with the same reason, for example after a crash.
     pub fn erase_subject(&self, subject: &str, reason: &str) -> Result<SubjectReport> {

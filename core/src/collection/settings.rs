@@ -42,7 +42,21 @@ pub struct Settings {
     pub ended_field: Option<String>,
 }
 
+/// The name of a flag among the changes of settings. It is not stored. It confirms a change that erases records at once,
+/// hides held records, or sets a very long minimum age.
+pub const CONFIRM: &str = "confirm";
+
+/// Whether `changes` contain the flag [`CONFIRM`].
+pub fn is_confirmed(changes: &[(String, Value)]) -> bool {
+    changes.iter().any(|(key, value)| key == CONFIRM && *value == Value::Bool(true))
+}
+
 impl Settings {
+    /// Whether records would expire earlier with `retain_max_days` set to `days`.
+    pub fn is_shortened_by(&self, days: u64) -> bool {
+        days > 0 && (self.retain_max_days == 0 || days < self.retain_max_days)
+    }
+
     /// Returns when records that are pending since `since_us` must be sealed. `None` if this is never, because the timer
     /// is disabled or its interval is longer than the clock can count.
     pub fn seal_deadline_us(&self, since_us: u64) -> Option<u64> {
@@ -179,6 +193,7 @@ impl Settings {
             "flush_interval_ms" => {
                 self.flush_interval_ms = number(key, value, default.flush_interval_ms, 0)?;
             }
+            CONFIRM => _ = flag(key, value)?,
             "revisions" => self.revisions = flag(key, value)?,
             "personal_keys" => self.personal_keys = flag(key, value)?,
             "retain_min_days" => self.retain_min_days = number(key, value, 0, 0)?,

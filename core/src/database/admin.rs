@@ -5,8 +5,10 @@
 use crate::collection::descriptor::{SchemaVersion, Tombstone};
 use crate::collection::name::{is_reserved, validate_name};
 use crate::collection::schema::Schema;
+use crate::collection::settings::is_confirmed;
 use crate::collection::{CollectionId, CollectionOptions, Descriptor, Settings, Status};
 use crate::database::Database;
+use crate::database::confirmation::{check_harmless, check_minimum};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, LeafKind};
@@ -48,6 +50,7 @@ impl Database {
         if missing.code() != Code::CollectionNotFound {
             return Err(missing);
         }
+        check_minimum(0, &settings, is_confirmed(options.changes()))?;
         let place = state.directory.as_ref().and_then(|directory| directory.places.get(name));
         let groups = self.all_groups()?;
         let _naming = groups.naming.lock();
@@ -90,33 +93,54 @@ impl Database {
         refuse_system(name, "configured")?;
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let _gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.settings = descriptor.settings.changed(changes)?;
         if descriptor.settings.personal_keys != view.descriptor.settings.personal_keys {
             let detail = "personal_keys can only be set when a collection is created; copy the records to a new one";
             return Err(Error::new(Code::Unsupported, detail));
         }
+        let before_days = view.descriptor.settings.retain_min_days;
+        check_minimum(before_days, &descriptor.settings, is_confirmed(changes))?;
+        if !is_confirmed(changes) {
+            // Counting can take long, so writers continue meanwhile. `act` excludes other changes of the descriptor.
+            check_harmless(&view, &descriptor, self.latest_time_us())?;
+        }
+        let _gate = view.core.gate.write();
+        self.shard.readers().refuse_prepared(view.core.id, name)?;
         if descriptor.settings == view.descriptor.settings {
             return Ok(descriptor);
         }
         let body = Document::from_value(&descriptor.rules())?;
         act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
+        if view.descriptor.settings.is_shortened_by(descriptor.settings.retain_max_days) {
+            self.shard.purges.hurry(&self.shard);
+        }
         Ok(descriptor)
+    }
+
+    /// The latest time that may turn out to be right. A count of expired records must not be too low.
+    pub(super) fn latest_time_us(&self) -> i64 {
+        self.shard.env.times.now_us().max(self.shard.env.host.clock.wall_us())
     }
 
     /// Drops a collection: signs it a last time, hides it, frees its name, and records its final
     /// size and root. With `purge`, documents and tables are deleted immediately, also from the log.
-    /// Leaves and tiles are kept forever.
+    /// Leaves and tiles are kept forever. If only dropped collections have the name, `purge` purges these.
     pub fn drop_collection(&self, name: &str, purge: bool, actor: &Actor) -> Result<Tombstone> {
         self.check_writable()?;
         refuse_system(name, "dropped")?;
+        if purge
+            && let Err(missing) = self.shard.snapshot().by_name(name)
+            && missing.code() == Code::CollectionNotFound
+        {
+            return self.purge_dropped(name, actor)?.ok_or(missing);
+        }
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
         let _gate = view.core.gate.write();
         self.shard.readers().refuse_prepared(view.core.id, name)?;
-        Retention::of(&view, self.shard.env.times.now_us())?.check_all()?;
+        // Records may have been written before the gate was closed.
+        Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
         self.shard.seal(view.core.id)?;
         self.wait_for_ledger(view.core.id)?;
         self.shard.signing.sign_if_possible(&self.shard, &[view.core.id])?;
@@ -137,6 +161,43 @@ impl Database {
         let purged = self.shard.purges.purge(&self.shard, view.core.id);
         let erased = self.shard.erasure.erase_log(&self.shard)?;
         purged.map(|()| Tombstone { erased, ..tombstone })
+    }
+
+    /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None` if
+    /// there is none.
+    fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
+        let has_groups = self.shard.current().groups().is_some();
+        match self.other_groups().filter(|_| has_groups) {
+            Some(others) => {
+                Ok(others.purge_dropped(name, actor)?.into_iter().max_by_key(|it| it.dropped_us))
+            }
+            None => self.purge_own_dropped(name, actor),
+        }
+    }
+
+    /// Purges the dropped collections of this group that have this name. Returns the final state of the last one.
+    pub(crate) fn purge_own_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
+        let act = Act::begin(&self.shard)?.by(actor);
+        let mut dropped: Vec<Descriptor> = (self.shard.snapshot().collections.values())
+            .filter(|view| {
+                view.descriptor.status == Status::Dropped && view.descriptor.name == name
+            })
+            .map(|view| Descriptor {
+                status: Status::Purged,
+                ..Descriptor::clone(&view.descriptor)
+            })
+            .collect();
+        dropped.sort_by_key(|descriptor| descriptor.predecessors);
+        let Some(tombstone) = dropped.last().and_then(|last| last.tombstone.clone()) else {
+            return Ok(None);
+        };
+        let mut purged = Ok(());
+        for descriptor in &dropped {
+            act.record(descriptor, None)?;
+            purged = purged.and(self.shard.purges.purge(&self.shard, descriptor.id));
+        }
+        let erased = self.shard.erasure.erase_log(&self.shard)?;
+        purged.map(|()| Some(Tombstone { erased, ..tombstone }))
     }
 
     /// Blocks until every sealed block of a collection is in the ledger.

@@ -87,6 +87,7 @@ impl Database {
         let mut next = RestartPoint {
             collections,
             last_time_us: cut.time_us,
+            clock: env.clock_mark(cut.time_us),
             clean: true,
             copied: Some(Copied::Backup),
             ..RestartPoint::default()

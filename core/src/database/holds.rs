@@ -1,10 +1,13 @@
 //! Legal holds, and what the retention rules of collections do next (`shard/retention.rs`).
 
+use std::collections::BTreeMap;
+
 use crate::collection::Descriptor;
 use crate::collection::descriptor::Hold;
-use crate::collection::query::Filter;
+use crate::collection::query::{FieldPath, Filter};
 use crate::database::Database;
 use crate::database::admin::refuse_system;
+use crate::database::confirmation::check_harmless;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{HOLD_KEYS_MAX, HOLDS_MAX};
@@ -21,24 +24,34 @@ impl Database {
             return Err(Error::invalid("a legal hold needs a name of 1 to 128 bytes"));
         }
         check_limit("the number of keys in a legal hold", hold.keys.len(), HOLD_KEYS_MAX)?;
-        hold.filter.as_ref().map(Filter::parse).transpose()?;
-        self.change_holds(name, actor, |view, descriptor, now_us| {
-            if descriptor.holds.iter().any(|other| other.name == hold.name) {
-                let detail =
-                    format!("collection {name:?} already has the legal hold {:?}", hold.name);
-                return Err(Error::new(Code::PreconditionFailed, detail));
-            }
-            if descriptor.holds.len() >= HOLDS_MAX {
-                let found = descriptor.holds.len() as u64 + 1;
-                return Err(Error::too_large("the number of legal holds", found, HOLDS_MAX as u64));
-            }
-            let hold = Hold { set_us: now_us, ..hold };
-            descriptor.holds.push(match view.core.has_personal_keys {
-                true => by_records(view, hold)?,
-                false => hold,
-            });
-            Ok(())
-        })
+        let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
+        self.change_holds(
+            name,
+            actor,
+            |_| Ok(()),
+            |view, descriptor, now_us| {
+                filter.iter().try_for_each(|filter| refuse_personal_keys(view, filter))?;
+                if descriptor.holds.iter().any(|other| other.name == hold.name) {
+                    let detail =
+                        format!("collection {name:?} already has the legal hold {:?}", hold.name);
+                    return Err(Error::new(Code::PreconditionFailed, detail));
+                }
+                if descriptor.holds.len() >= HOLDS_MAX {
+                    let found = descriptor.holds.len() as u64 + 1;
+                    return Err(Error::too_large(
+                        "the number of legal holds",
+                        found,
+                        HOLDS_MAX as u64,
+                    ));
+                }
+                let hold = Hold { set_us: now_us, ..hold };
+                descriptor.holds.push(match view.core.has_personal_keys {
+                    true => by_records(view, hold)?,
+                    false => hold,
+                });
+                Ok(())
+            },
+        )
     }
 
     /// Returns the legal holds of a collection, with the keys that they cover.
@@ -51,9 +64,25 @@ impl Database {
         view.descriptor.holds.iter().map(with_keys).collect()
     }
 
-    /// Releases a legal hold.
-    pub fn release(&self, name: &str, hold: &str, actor: &Actor) -> Result<()> {
-        self.change_holds(name, actor, |_, descriptor, _| {
+    /// Returns the number of records that each legal hold protects, by its name. Empty if damage prevents the count,
+    /// because the holds must still be listed then.
+    pub fn protected_records(&self, name: &str) -> Result<BTreeMap<String, u64>> {
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        let counts = match Retention::now(&view, &self.shard)?.count_protected() {
+            Err(error) if error.code() == Code::Corrupt => Vec::new(),
+            counts => counts?,
+        };
+        Ok(view.descriptor.holds.iter().map(|hold| hold.name.clone()).zip(counts).collect())
+    }
+
+    /// Releases a legal hold. Without `confirm`, fails with `precondition_failed` if records would expire at once.
+    pub fn release(&self, name: &str, hold: &str, confirm: bool, actor: &Actor) -> Result<()> {
+        let check = |view: &View| {
+            let mut next = Descriptor::clone(&view.descriptor);
+            next.holds.retain(|other| other.name != hold);
+            if confirm { Ok(()) } else { check_harmless(view, &next, self.latest_time_us()) }
+        };
+        self.change_holds(name, actor, check, |_, descriptor, _| {
             let at = descriptor.holds.iter().position(|other| other.name == hold);
             let missing = || {
                 Error::new(
@@ -62,20 +91,25 @@ impl Database {
                 )
             };
             descriptor.holds.remove(at.ok_or_else(missing)?);
+            // The next round waits for the end of this operation.
+            self.shard.purges.hurry(&self.shard);
             Ok(())
         })
     }
 
+    /// Runs `check` while writers continue, and `change` while they wait.
     fn change_holds(
         &self,
         name: &str,
         actor: &Actor,
+        check: impl FnOnce(&View) -> Result<()>,
         change: impl FnOnce(&View, &mut Descriptor, i64) -> Result<()>,
     ) -> Result<()> {
         self.check_writable()?;
         refuse_system(name, "changed")?;
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
+        check(&view)?;
         // No erasure is decided at the same time.
         let _gate = view.core.gate.write();
         self.shard.readers().refuse_prepared(view.core.id, name)?;
@@ -90,6 +124,24 @@ impl Database {
     pub fn due(&self, name: &str, days: u64) -> Result<Due> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         Retention::of(&view, self.shard.env.times.now_us())?.due(days)
+    }
+}
+
+/// Fails if a filter would put personal keys into the logs, which keep it for ever.
+fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
+    if !view.core.has_personal_keys {
+        return Ok(());
+    }
+    // No filter can name a key field that is not a valid path.
+    let key_field = view.descriptor.settings.key_field.as_deref();
+    let key_field = key_field.and_then(|field| FieldPath::parse(field).ok());
+    match filter.names_key() || key_field.is_some_and(|field| filter.names(&field)) {
+        false => Ok(()),
+        true => Err(Error::invalid(format!(
+            "the filter of the hold names keys of collection {:?}, which are personal, and filters can never be erased; \
+             give them as the keys of the hold (--key)",
+            view.descriptor.name
+        ))),
     }
 }
 

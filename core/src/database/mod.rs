@@ -14,11 +14,13 @@ pub mod admin;
 pub mod background;
 pub mod backup;
 mod claim_check;
+mod confirmation;
 pub(crate) mod copy;
 mod cosigned;
 pub mod encrypt;
 pub mod erase;
 mod erasure_check;
+pub mod expire;
 pub mod export_tlog;
 mod folder_check;
 pub(crate) mod folder_lock;
@@ -364,6 +366,8 @@ impl Database {
         drop(serving);
         self.end_waits();
         let groups = self.groups.close(completely);
+        // A short run would otherwise end before the background thread has looked for expired records.
+        let expired = if self.expires_at_close() { self.shard.run_expiry() } else { Ok(()) };
         let result = if self.shard.env.read_only { Ok(()) } else { self.close_writer(completely) };
         self.workers.lock().stop();
         self.shard.env.published.notify();
@@ -372,7 +376,13 @@ impl Database {
             self.shard.end_writes();
         }
         *self.lock.lock() = None;
-        result.and(groups)
+        result.and(groups).and(expired)
+    }
+
+    /// In a cluster, the next leader continues the expiry.
+    fn expires_at_close(&self) -> bool {
+        let env = &self.shard.env;
+        !env.read_only && !env.is_in_memory && !self.shard.is_replica()
     }
 
     /// Whether the files are as a complete close has left them. Otherwise a crash may have left older

@@ -61,7 +61,7 @@ impl RecoveryReport {
     }
 
     /// Whether the clock is so far ahead of the last commit that it may be wrong.
-    pub(super) fn clock_is_doubtful(&self) -> bool {
+    fn clock_is_doubtful(&self) -> bool {
         self.clock_ahead_ms > CLOCK_IDLE_MS_MAX
     }
 
@@ -139,6 +139,18 @@ pub fn times_apart(ahead_ms: i64) -> Option<String> {
             "this machine's clock is {span} ahead of commit times, which follow its jump slowly. Correct the \
              clock; if it is right, open the database again"
         ),
+    })
+}
+
+/// A warning if records expire `doubt_ms` late, because the clock is doubted.
+pub fn clock_doubt(doubt_ms: u64) -> Option<String> {
+    let doubt_ms = i64::try_from(doubt_ms).unwrap_or(i64::MAX);
+    (doubt_ms > CLOCK_IDLE_MS_MAX).then(|| {
+        format!(
+            "the clock has advanced by {} that the database has not seen, so expiry and purges do not count this time \
+             yet. If the clock is right, `blockdb expire` shows what is due, and `blockdb expire --yes` erases it",
+            span(doubt_ms)
+        )
     })
 }
 

@@ -4,10 +4,12 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::database::keep::Keep;
 use crate::error::Result;
+use crate::shard::entry::Actor;
 
 /// The amount of data of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,9 @@ impl Usage {
 pub trait OtherGroups: Debug + Send + Sync {
     /// Writes a backup of all groups.
     fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport>;
+
+    /// Purges the dropped collections with this name in all groups. Returns the last one of each group.
+    fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;
 
     /// Returns the data of a tenant in all groups except the given one, as it was a moment ago.
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage;

@@ -11,6 +11,7 @@ use crate::database::background::Crew;
 use crate::database::folder_lock::{is_locked, missing, sync_name, wait_for_lock};
 use crate::database::groups::{Parent, check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
+use crate::database::opening::clock_doubt;
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Storage};
@@ -136,6 +137,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     shard.register(descriptors.into_values().collect())?;
     directory::register(&shard)?;
     if options.member {
+        // The node can commit before it has applied its log.
+        shard.check_clock()?;
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });
     }
@@ -147,6 +150,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             open_log(&shard, recovered)?;
         }
     }
+    shard.check_clock()?;
     finish(&shard, &mut report)?;
     if !options.read_only {
         write_system_genesis(&shard)?;
@@ -174,8 +178,8 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     report.note_clock(env.host.clock.wall_us(), last_commit_us);
     report.warn(env.read_only, last_commit_us);
     report.warn_of_damage(&env.pool.damages().list());
-    if report.clock_is_doubtful() {
-        shard.purges.suspend(&shard.env);
+    if !env.read_only {
+        report.warnings.extend(clock_doubt(shard.clock_doubt_ms()));
     }
     check_all_claimed(shard, &env.dir)?;
     if env.read_only || can_write_later(shard) { Ok(()) } else { shard.write_blocks().map(drop) }

@@ -238,6 +238,7 @@ impl Options {
         // may have been left out.
         next.last_time_us =
             next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
+        next.clock = promised.clock;
         next.described = promised.described;
         next.copied = Some(Copied::Whole { incarnation: self.next_incarnation(&newest) });
         target.store(&next, database_id)?;

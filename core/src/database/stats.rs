@@ -145,6 +145,15 @@ pub struct DatabaseStats {
     /// clock jumped ahead; commit times then follow slowly. Usually close to zero.
     #[serde(default)]
     pub times_ahead_ms: i64,
+    /// By how many milliseconds expiry and purges are late, because the database doubts its clock.
+    #[serde(default)]
+    pub clock_doubt_ms: u64,
+    /// Records that were erased because of their age, since the database was opened.
+    #[serde(default)]
+    pub expired_records: u64,
+    /// Dropped collections that were purged after their retention time, since the database was opened.
+    #[serde(default)]
+    pub purged_collections: u64,
     /// The report of the last open.
     #[serde(default)]
     pub recovery: RecoveryReport,
@@ -182,6 +191,9 @@ impl Database {
             slowdowns: env.efforts.slowdowns.stats(),
             transactions: self.shard.sessions.stats(),
             times_ahead_ms: self.shard.times_ahead_ms(),
+            clock_doubt_ms: self.shard.clock_doubt_ms(),
+            expired_records: self.shard.trace.total().records,
+            purged_collections: self.shard.trace.total().collections,
             recovery: self.recovery.clone(),
             backup: self.scheduled_backups(),
         })

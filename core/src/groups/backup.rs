@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use super::calls::{At, Call, messages};
 use super::hub::Hub;
 use super::mover::Leaves;
+use crate::collection::descriptor::Tombstone;
 use crate::collection::{Descriptor, Status};
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::keep::Keep;
@@ -18,6 +19,7 @@ use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::proof::LeafKind;
+use crate::shard::entry::Actor;
 use crate::shard::incarnation::Cut;
 use crate::shard::two_phase::TxnId;
 
@@ -123,6 +125,12 @@ impl OtherGroups for Weak<Hub> {
         self.upgrade()
             .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
             .backup(dir, keep)
+    }
+
+    fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {
+        self.upgrade()
+            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
+            .purge_dropped(name, actor)
     }
 
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::hub::{Hub, Replica};
 use super::wire::{decode, encode, unreadable};
 use super::{
-    backup, branch_calls, cut, feed, gathering, mover, outcome, places, settling, survey, usage,
+    backup, branch_calls, cut, feed, gathering, mover, outcome, places, purging, settling, survey,
+    usage,
 };
 use crate::database::Database;
 use crate::disk::fields::Field;
@@ -156,6 +157,7 @@ impl Hub {
             cut { Hold Snap Release }
             feed { LastTime Events CheckCursor }
             gathering { Perform List HasLog Get }
+            purging { PurgeDropped }
             mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
             outcome { Run Outcome }
             places { Version Locate Reach IsDropped }

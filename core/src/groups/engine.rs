@@ -18,6 +18,7 @@ use crate::api::incoming::Incoming;
 use crate::api::operation::collections::CreateCollection;
 use crate::api::operation::database::{StatsOfDatabase, Verify};
 use crate::api::operation::erasure::EraseSubject;
+use crate::api::operation::expiry::Expire;
 use crate::api::operation::{Execution, Operation};
 use crate::api::operations::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
@@ -79,6 +80,7 @@ impl Guardable for Spread {
         let answer = match execution.collection() {
             Some(name) if path == CreateCollection::FACTS.path() => self.create(name, &perform)?,
             Some(name) => hub.in_group_of(name, |group| hub.call(group, &perform))?,
+            None if path == Expire::FACTS.path() => hub.expire(&perform)?,
             None if path == Verify::FACTS.path() => hub.verify(&perform, execution.control())?,
             None if path == StatsOfDatabase::FACTS.path() => hub.stats(&perform)?,
             None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform)?,

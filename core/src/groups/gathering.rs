@@ -14,6 +14,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::operation::database::Verify;
 use crate::api::operation::{self, Control};
 use crate::api::record::Record;
+use crate::database::expire::ExpiryReport;
 use crate::database::stats::DatabaseStats;
 use crate::database::subjects::SubjectReport;
 use crate::database::verify::{VerifyOptions, VerifyReport};
@@ -174,6 +175,18 @@ impl Hub {
         to_json(&whole)
     }
 
+    /// Counts or erases what has expired in all groups.
+    pub(super) fn expire(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let (root, others) = parts.split_first().expect("group 0 is among them");
+        let mut whole: ExpiryReport = from_json(root)?;
+        for json in others {
+            whole.add(&from_json(json)?);
+        }
+        to_json(&whole)
+    }
+
     /// Verifies all groups, one after the other, or the log that a checkpoint or a receipt names.
     pub(super) fn verify(
         self: &Arc<Self>,
@@ -236,6 +249,9 @@ pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
 pub fn add_stats(whole: &mut DatabaseStats, part: &DatabaseStats) {
     whole.collections += part.collections;
     whole.applied += part.applied;
+    whole.clock_doubt_ms = whole.clock_doubt_ms.max(part.clock_doubt_ms);
+    whole.expired_records += part.expired_records;
+    whole.purged_collections += part.purged_collections;
     whole.log_bytes += part.log_bytes;
     whole.memtable_bytes += part.memtable_bytes;
     whole.pending_bytes += part.pending_bytes;

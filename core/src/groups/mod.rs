@@ -43,6 +43,7 @@ mod orders;
 mod outcome;
 mod places;
 pub mod plan;
+mod purging;
 mod raft;
 pub mod replicas;
 mod settling;

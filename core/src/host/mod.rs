@@ -17,6 +17,7 @@ pub mod supervision;
 pub mod suspension;
 pub mod sync;
 pub mod threads;
+pub mod trusted;
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::Clock;
 use crate::host::sync::Mutex;
-use crate::limits::{CLOCK_CORRECTION_DIVISOR, CLOCK_STEP_MS_MAX};
+use crate::limits::{CLOCK_APART_MS_MAX, CLOCK_CORRECTION_DIVISOR, CLOCK_STEP_MS_MAX};
 
 const STEP_US_MAX: i64 = CLOCK_STEP_MS_MAX * 1_000;
 
@@ -33,6 +33,8 @@ struct Reading {
     /// Time that passed and was not yet used for corrections: each microsecond of correction costs
     /// [`CLOCK_CORRECTION_DIVISOR`] of it.
     credit_us: i64,
+    /// What is added to the wall clock, because the other nodes of a cluster agree on another time.
+    offset_us: i64,
 }
 
 impl SteadyClock {
@@ -42,14 +44,36 @@ impl SteadyClock {
             time_us: clock.wall_us(),
             elapsed_us: clock.elapsed_us(),
             credit_us: STEP_US_MAX * CLOCK_CORRECTION_DIVISOR,
+            offset_us: 0,
         };
         SteadyClock { clock, last: Mutex::new(last) }
     }
 
-    /// Microseconds since the Unix epoch. It may go back by [`CLOCK_STEP_MS_MAX`] at most.
+    /// Continues at the time that the wall clock shows now, because a user has confirmed it.
+    pub fn restart(&self) {
+        self.jump(&mut self.last.lock(), 0);
+    }
+
+    /// Follows the wall clock plus `offset_us` from now on. A large change of the offset is followed at once.
+    pub fn set_offset(&self, offset_us: i64) {
+        let mut last = self.last.lock();
+        match offset_us.abs_diff(last.offset_us) > CLOCK_APART_MS_MAX.unsigned_abs() * 1_000 {
+            true => self.jump(&mut last, offset_us),
+            false => last.offset_us = offset_us,
+        }
+    }
+
+    fn jump(&self, last: &mut Reading, offset_us: i64) {
+        last.time_us = self.clock.wall_us().saturating_add(offset_us);
+        (last.elapsed_us, last.offset_us) = (self.clock.elapsed_us(), offset_us);
+    }
+
+    /// Microseconds since the Unix epoch. By itself, it goes back by [`CLOCK_STEP_MS_MAX`] at most.
     pub fn now_us(&self) -> i64 {
         let mut last = self.last.lock();
-        let (wall_us, elapsed_us) = (self.clock.wall_us(), self.clock.elapsed_us());
+        let offset_us = last.offset_us;
+        let wall_us = self.clock.wall_us().saturating_add(offset_us);
+        let elapsed_us = self.clock.elapsed_us();
         let passed_us = i64::try_from(elapsed_us.saturating_sub(last.elapsed_us)).unwrap_or(0);
         let expected_us = last.time_us.saturating_add(passed_us);
         let credit_us = last.credit_us.saturating_add(passed_us);
@@ -59,6 +83,7 @@ impl SteadyClock {
         *last = Reading {
             time_us: expected_us + correction_us,
             elapsed_us,
+            offset_us,
             // An idle hour must not allow a jump of minutes later on.
             credit_us: (credit_us - spent_us).min(STEP_US_MAX * CLOCK_CORRECTION_DIVISOR),
         };

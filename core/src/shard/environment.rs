@@ -19,6 +19,7 @@ use crate::host::steady::SteadyClock;
 use crate::host::suspension::{self, Resumable};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
+use crate::host::trusted::TrustedClock;
 use crate::shard::operations::Efforts;
 use crate::shard::rebuild::RepairScope;
 use crate::shard::resources::{Resources, Usage};
@@ -107,6 +108,8 @@ pub struct Environment {
     pub keys: KeySource,
     /// Clock for stored times: those of commits and of administrative operations.
     pub times: SteadyClock,
+    /// Clock for decisions that destroy records.
+    pub trusted: TrustedClock,
     /// Number of the shard. An embedded database has one shard, number 0.
     pub shard_number: u32,
     /// Number of the Raft group that replicates the shard. 0 for a single database.
@@ -202,6 +205,7 @@ impl Environment {
             pool,
             cache,
             times: SteadyClock::new(host.clock.clone()),
+            trusted: TrustedClock::new(host.clock.clone()),
             opened_us: host.clock.wall_us(),
             host,
             keys: KeySource::default(),

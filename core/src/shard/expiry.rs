@@ -11,12 +11,14 @@ use crate::collection::CollectionId;
 use crate::error::{Code, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::host::trusted::TrustedTimes;
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::retention::{Retention, days_us};
 use crate::shard::state::{ShardState, View};
+use crate::shard::trace::Destroyed;
 
 /// Leaves that one step examines.
 const LEAVES_AT_ONCE: u64 = 20_000;
@@ -94,10 +96,11 @@ struct Expired {
 
 impl Expired {
     /// Finds expired records from `from_seq` on.
-    fn find(view: &View, from_seq: u64, now_us: i64) -> Result<Self> {
+    fn find(view: &View, from_seq: u64, times: TrustedTimes) -> Result<Self> {
         let (core, settings) = (&view.core, &view.descriptor.settings);
-        let end_seq = view.seq_at(now_us.saturating_sub(days_us(settings.retain_max_days)))?;
-        let retention = Retention::of(view, now_us)?;
+        let end_seq =
+            view.seq_at(times.maximum_us.saturating_sub(days_us(settings.retain_max_days)))?;
+        let retention = Retention::of(view, times.minimum_us)?;
         let erased = core.erasures.load_full();
         let mut found = Expired {
             positions: Positions::default(),
@@ -178,7 +181,8 @@ fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Op
     let shard = act.shard;
     let (core, state) = (shard.core(id)?, shard.snapshot());
     let Some(view) = expiring(&state, id) else { return Ok(None) };
-    let expired = Expired::find(view, from_seq, shard.env.times.now_us())?;
+    let Some(times) = shard.trusted_times() else { return Ok(None) };
+    let expired = Expired::find(view, from_seq, times)?;
     if expired.records == 0 {
         return Ok(expired.next_seq);
     }
@@ -205,6 +209,7 @@ fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Op
     batch.part(id);
     add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     shard.commit(Work::Write(batch.finish()))?;
+    shard.trace.note(&view.descriptor.name, Destroyed { records, collections: 0 });
     Ok(next_seq)
 }
 

@@ -36,6 +36,7 @@ pub mod apply;
 pub mod backward;
 pub mod builder;
 pub mod carried;
+mod clock;
 pub mod collections;
 pub mod committer;
 pub mod context;
@@ -85,6 +86,7 @@ mod table_workers;
 pub mod throttle;
 mod ticket;
 pub mod times;
+pub mod trace;
 pub mod two_phase;
 mod unreadable;
 pub mod workers;
@@ -133,6 +135,8 @@ pub struct Shard {
     pub(crate) purges: Purges,
     pub(crate) erasure: Erasure,
     expiring: Expiring,
+    /// Counts expired records and purged collections.
+    pub trace: trace::Trace,
     pub(crate) removals: Removals,
     heals: Heals,
     pub(crate) departed: departed::Departed,
@@ -174,6 +178,7 @@ impl Shard {
         let committer = Committer::new(state.clone(), trail);
         if restart.member.is_some() {
             committer.epoch.share();
+            env.trusted.await_voters();
         }
         Shard {
             env,
@@ -186,6 +191,7 @@ impl Shard {
             requests: requests::Turns::default(),
             purges: Purges::default(),
             expiring: Expiring::default(),
+            trace: trace::Trace::default(),
             erasure: Erasure::default(),
             removals: Removals::default(),
             heals: Heals::default(),
@@ -362,6 +368,11 @@ impl Shard {
         self.purges.purge_agreed(self)?;
         self.erasure.continue_erasure(self)?;
         self.sealer.make_due_restart_point(self)
+    }
+
+    /// Completes the hourly round of expiry and purges on the caller's thread, if it is due or has begun.
+    pub fn run_expiry(&self) -> Result<()> {
+        self.purges.finish_round(self)
     }
 
     /// Does the most urgent piece of work on tables. Returns false if there is none.

@@ -19,6 +19,7 @@ use crate::shard::Shard;
 use crate::shard::acts::Act;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::trace::Destroyed;
 use crate::table::{Manifest, MemTable, Table, TableFiles, TableSet};
 
 /// How long the record bodies of a dropped collection are kept.
@@ -27,9 +28,6 @@ pub const RETENTION: Duration = Duration::from_secs(16 * 24 * 3600);
 const LOOK_US: u64 = 3_600_000_000;
 /// Delay before the next check if an administrative operation was in progress.
 const LOOK_AGAIN_US: u64 = 1_000_000;
-/// How long purges are suspended if the clock may be wrong when the database is opened. A purge cannot be undone, so
-/// the operator needs time to see the warning and correct the clock.
-const DOUBTFUL_CLOCK_US: u64 = 24 * 3_600_000_000;
 
 /// How long a purge waits for readers and workers that use the tables. Then it deletes the files anyway, and these
 /// readers fail.
@@ -92,6 +90,9 @@ impl Purges {
         if now_us < next_us {
             return Ok(self.is_awaited(shard).then_some(next_us));
         }
+        if shard.trusted_times().is_none() {
+            return Ok(self.is_awaited(shard).then_some(now_us + LOOK_AGAIN_US));
+        }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.
         let Some(act) = Act::try_begin(shard)? else { return Ok(Some(now_us + LOOK_AGAIN_US)) };
         self.next_us.store(now_us + LOOK_US, Ordering::Release);
@@ -106,13 +107,37 @@ impl Purges {
         Ok(self.is_awaited(shard).then_some(now_us + LOOK_US))
     }
 
-    /// Suspends purges for a day, because the clock may be wrong.
-    pub fn suspend(&self, env: &Environment) {
-        let now_us = env.host.clock.monotonic_us();
-        self.next_us.store(now_us + DOUBTFUL_CLOCK_US, Ordering::Release);
+    /// Makes the next round due now, because a rule has changed.
+    pub fn hurry(&self, shard: &Shard) {
+        shard.expiring.end_round();
+        self.next_us.store(0, Ordering::Release);
+        shard.env.work.notify();
     }
 
-    fn is_awaited(&self, shard: &Shard) -> bool {
+    /// Completes the round that is due or has begun.
+    pub fn finish_round(&self, shard: &Shard) -> Result<()> {
+        if !self.is_awaited(shard) || !shard.leads() {
+            return Ok(());
+        }
+        let act = Act::begin(shard)?;
+        let now_us = shard.env.host.clock.monotonic_us();
+        match now_us >= self.next_us.load(Ordering::Acquire) {
+            true => self.run_round(&act),
+            false => Ok(()),
+        }
+    }
+
+    /// Purges all collections whose retention is over, and erases all expired records.
+    pub fn run_round(&self, act: &Act<'_>) -> Result<()> {
+        let shard = act.shard;
+        shard.expiring.end_round();
+        self.purge_older(shard, RETENTION, act)?;
+        while shard.expiring.erase_some(act)? {}
+        Ok(())
+    }
+
+    /// Whether a collection is dropped or has records that expire.
+    pub(super) fn is_awaited(&self, shard: &Shard) -> bool {
         self.dropped.load(Ordering::Acquire) > 0 || shard.expiring.is_any()
     }
 
@@ -129,15 +154,14 @@ impl Purges {
     }
 
     fn purge_older(&self, shard: &Shard, retention: Duration, act: &Act<'_>) -> Result<usize> {
-        let now_us = shard.env.times.now_us();
+        let Some(times) = shard.trusted_times() else { return Ok(0) };
         let mut count = 0;
         for (id, view) in shard.snapshot().collections.iter() {
-            let Some(tombstone) = &view.descriptor.tombstone else { continue };
-            let due_us = tombstone.dropped_us.saturating_add(retention.as_micros() as i64);
-            if view.descriptor.status == Status::Dropped && due_us <= now_us {
+            if is_due(&view.descriptor, retention, times.maximum_us) {
                 let mut descriptor = Descriptor::clone(&view.descriptor);
                 descriptor.status = Status::Purged;
                 act.record(&descriptor, None)?;
+                shard.trace.note(&descriptor.name, Destroyed { records: 0, collections: 1 });
                 accept_damage(self.purge(shard, *id))?;
                 count += 1;
             }
@@ -225,6 +249,12 @@ impl Purges {
         }
         shard.erasure.erase_if_due(shard)
     }
+}
+
+/// Whether a collection is dropped, and has kept its documents for `retention`.
+pub(crate) fn is_due(descriptor: &Descriptor, retention: Duration, now_us: i64) -> bool {
+    let dropped = descriptor.tombstone.as_ref().filter(|_| descriptor.status == Status::Dropped);
+    dropped.is_some_and(|it| it.dropped_us.saturating_add(retention.as_micros() as i64) <= now_us)
 }
 
 /// Deletes the files of tables that no manifest names any more. They contain keys and indexed values.

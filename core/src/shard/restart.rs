@@ -147,6 +147,7 @@ impl Sealer {
             next.removed.entry(*id).or_insert(0);
         }
         next.last_time_us = state.last_time_us;
+        next.clock = cx.env.clock_mark(state.last_time_us);
         Ok(())
     }
 

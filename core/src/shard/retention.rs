@@ -1,8 +1,9 @@
 //! How long the records of a collection are kept. A minimum and legal holds protect records from everybody, also from
 //! administrators. After a maximum, records are erased by themselves (`expiry.rs`).
 //!
-//! The age of a record counts from its commit time. The current time is that of new commits, which follow a jump of the
-//! clock only slowly (`host/steady.rs`). If the clock is doubtful, nothing is erased for a day, as with purges.
+//! The age of a record counts from its commit time to the trusted time (`host/trusted.rs`).
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -12,15 +13,23 @@ use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
+use crate::shard::Shard;
 use crate::shard::find::encoded;
 use crate::shard::state::View;
 
 const DAY_US: i64 = 86_400_000_000;
 
+const OWN_CLOCK: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
+                         right, confirm it with `blockdb expire --yes`";
+const OTHER_CLOCKS: &str = "the clock of this node shows a later time, but most nodes have not confirmed it. See \
+                            `blockdb cluster status`, and try again";
+
 /// The rules that protect the records of a collection at one moment.
 pub struct Retention<'v> {
     view: &'v View,
     now_us: i64,
+    /// The time of the machine's clock and what to do about it, if `now_us` can be earlier.
+    doubt: Option<(i64, &'static str)>,
     min_us: i64,
     holds: Vec<ActiveHold<'v>>,
 }
@@ -66,7 +75,7 @@ impl View {
 }
 
 impl<'v> Retention<'v> {
-    /// The rules of the collection of `view`.
+    /// The rules of the collection of `view` at the time `now_us`.
     pub fn of(view: &'v View, now_us: i64) -> Result<Self> {
         let active = |hold: &'v Hold| {
             let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
@@ -77,7 +86,15 @@ impl<'v> Retention<'v> {
         };
         let holds = view.descriptor.holds.iter().map(active).collect::<Result<_>>()?;
         let min_us = days_us(view.descriptor.settings.retain_min_days);
-        Ok(Retention { view, now_us, min_us, holds })
+        Ok(Retention { view, now_us, doubt: None, min_us, holds })
+    }
+
+    /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
+    pub fn now(view: &'v View, shard: &Shard) -> Result<Self> {
+        let now_us = shard.trusted_times().map_or(i64::MIN, |times| times.minimum_us);
+        let advice = if shard.env.trusted.has_voters() { OTHER_CLOCKS } else { OWN_CLOCK };
+        let doubt = Some((shard.env.host.clock.wall_us(), advice));
+        Ok(Retention { doubt, ..Retention::of(view, now_us)? })
     }
 
     /// Whether the record at `seq` may be erased. Otherwise returns `retained`, with the rule.
@@ -109,17 +126,21 @@ impl<'v> Retention<'v> {
 
     fn check_age(&self, leaf: &StoredLeaf) -> Result<()> {
         let end_us = leaf.time_us.saturating_add(self.min_us);
-        match end_us > self.now_us && self.min_us > 0 {
-            false => Ok(()),
-            true => Err(retained(format!(
-                "the record at seq {} must be kept until {}, because collection {:?} keeps records for at least {} \
-                 days",
-                leaf.seq,
-                Timestamp::from_micros(end_us),
-                self.view.descriptor.name,
-                self.view.descriptor.settings.retain_min_days
-            ))),
+        if end_us <= self.now_us || self.min_us == 0 {
+            return Ok(());
         }
+        let error = retained(format!(
+            "the record at seq {} must be kept until {}, because collection {:?} keeps records for at least {} \
+             days",
+            leaf.seq,
+            Timestamp::from_micros(end_us),
+            self.view.descriptor.name,
+            self.view.descriptor.settings.retain_min_days
+        ));
+        Err(match self.doubt {
+            Some((clock_us, advice)) if end_us <= clock_us => error.note(advice),
+            _ => error,
+        })
     }
 
     /// The first legal hold that covers a record.
@@ -131,6 +152,65 @@ impl<'v> Retention<'v> {
             }
         }
         Ok(None)
+    }
+
+    /// The number of records that each legal hold protects, with all their revisions. Reads the whole collection if a hold
+    /// has a filter or covers everything.
+    pub fn count_protected(&self) -> Result<Vec<u64>> {
+        let core = &self.view.core;
+        let mut counts = vec![0; self.holds.len()];
+        if self.holds.iter().any(|active| active.covers_all || active.filter.is_some()) {
+            self.visit_records(|leaf, key, body| {
+                for (active, count) in self.holds.iter().zip(&mut counts) {
+                    *count += u64::from(active.covers(leaf, key, body)?);
+                }
+                Ok(())
+            })?;
+            return Ok(counts);
+        }
+        for (active, count) in self.holds.iter().zip(&mut counts) {
+            for key in active.keys.iter().collect::<BTreeSet<_>>() {
+                let mut next = core.newest(key.as_bytes(), self.view.end_seq)?.map(|hit| hit.seq);
+                while let Some(seq) = next {
+                    *count += u64::from(!core.is_erased(seq));
+                    next = core.read_leaf(seq)?.prev_seq;
+                }
+            }
+        }
+        Ok(counts)
+    }
+
+    /// The number of newest revisions that match `filter` and are under a legal hold.
+    pub fn count_held(&self, filter: &Filter) -> Result<u64> {
+        let mut count = 0;
+        if !self.holds.is_empty() {
+            self.visit_records(|leaf, key, body| {
+                let is_counted = self.hold_of(leaf)?.is_some()
+                    && filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)?
+                    && self.view.core.is_newest_of(key, leaf.seq, self.view.end_seq)?;
+                count += u64::from(is_counted);
+                Ok(())
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// Calls `visit` with leaf, key and document of each record that is not erased.
+    fn visit_records(
+        &self,
+        mut visit: impl FnMut(&StoredLeaf, &[u8], &Bytes) -> Result<()>,
+    ) -> Result<()> {
+        let core = &self.view.core;
+        let mut reader = core.ledger.reader();
+        for seq in (0..self.view.end_seq).filter(|seq| !core.is_erased(*seq)) {
+            let Some(leaf) = core.look_with(&mut reader, seq)? else { continue };
+            if let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
+                (leaf.kind, &leaf.key, &leaf.slot)
+            {
+                visit(&leaf, key, body)?;
+            }
+        }
+        Ok(())
     }
 
     /// What expires within the next `days` days.

@@ -101,7 +101,7 @@ pub fn erase(
     // The locks are held from here on, so the state of these keys cannot change.
     let state = shard.snapshot();
     let view = state.view_of(core, &view.descriptor.name)?;
-    let retention = Retention::of(view, shard.env.times.now_us())?;
+    let retention = Retention::now(view, shard)?;
     let (found, retained) = find(view, keys, chosen, &retention)?;
     if found.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });

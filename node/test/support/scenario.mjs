@@ -173,6 +173,8 @@ export class Play {
         return info(await db.dropCollection(name, options))
       case 'erase_subject':
         return info(await db.eraseSubject(args.subject, { reason: args.reason }))
+      case 'expire':
+        return info(await db.expire(options))
       case 'run': {
         const { results } = await db.run(operations, options)
         return new Many(results.map(result => (result?.document ? record(result) : info(result))))
@@ -283,7 +285,7 @@ export class Play {
         return on.hold(name, { ...how, ...(filter && { filter }) })
       }
       case 'release':
-        return on.release(args.name)
+        return on.release(args.name, { confirm: args.confirm })
       case 'holds':
         return new Many(info(await on.holds()))
       case 'due':

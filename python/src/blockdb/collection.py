@@ -554,9 +554,10 @@ class Collection(Generic[D]):
         )
         return discard(answer)
 
-    def release(self, name: str) -> None:
-        """Releases a legal hold."""
-        return discard(self._perform("release", hold=text("name", name)))
+    def release(self, name: str, *, confirm: bool = False) -> None:
+        """Releases a legal hold. It needs `confirm` if records then expire at once."""
+        answer = self._perform("release", hold=text("name", name), confirm=flag("confirm", confirm))
+        return discard(answer)
 
     def holds(self) -> list[results.HoldInfo]:
         """Returns the legal holds, the oldest first."""

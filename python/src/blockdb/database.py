@@ -306,6 +306,14 @@ class Database:
         """
         return results.read(results.BackupReport, self._native.backup(path))
 
+    def expire(self, *, confirm: bool = False) -> results.ExpiryReport:
+        """Counts the records older than `retain_max_days`, and dropped collections that are due.
+
+        `confirm` states that the clock is right, and erases them now.
+        """
+        answer = self._perform("expire", confirm=flag("confirm", confirm))
+        return results.read(results.ExpiryReport, answer)
+
     def encryption(self) -> results.EncryptionStatus:
         """Returns whether the files are encrypted, and how many are not yet.
 

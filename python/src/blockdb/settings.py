@@ -29,3 +29,6 @@ class Settings(TypedDict, total=False):
     """Whether `erase` removes keys too (default: no). Only for new collections."""
     ended_field: str | None
     """The field that marks ended records. Scans, queries and counts leave them out."""
+    confirm: bool
+    """Not stored. Confirms a change that erases records at once, hides held records, or sets a
+    minimum of more than ten years."""

@@ -19,6 +19,8 @@ use crate::beat;
 
 /// Time between two comparisons.
 const EVERY: Duration = Duration::from_secs(5);
+/// The same until the clocks of most voters are known. Before that, no record expires and no minimum age ends.
+const EVERY_AT_START: Duration = Duration::from_millis(500);
 
 /// Nodes whose ledgers differ from those of this one.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +54,10 @@ pub async fn compare(
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut known: BTreeMap<u64, (Peer, BTreeMap<_, u64>)> = BTreeMap::new();
     loop {
-        beat::next(EVERY).await;
+        let knows_time = database.shard.trusted_times().is_some();
+        beat::next(if knows_time { EVERY } else { EVERY_AT_START }).await;
+        // The time of each voter, and when it arrived by the monotonic clock.
+        let mut clocks = Vec::new();
         let own = ends(&database);
         let (mut different, mut reported) = (Vec::new(), BTreeMap::new());
         let others = members::others_of(&node, identity.node);
@@ -72,6 +77,10 @@ pub async fn compare(
             // Nodes that do not answer are reported elsewhere.
             let Ok(answer) = peer.compare(due.clone()).await else { continue };
             if let Some(report) = answer.report {
+                // An old node sends no time.
+                if voters.contains(number) && report.time_us != 0 {
+                    clocks.push((report.time_us, clock.monotonic_us()));
+                }
                 let condition = Condition::reported(report, sent_us, clock.wall_us());
                 reported.insert(*number, condition);
             }
@@ -86,6 +95,12 @@ pub async fn compare(
                 different.push(*number);
             }
         }
+        let now_us = clock.monotonic_us();
+        let current =
+            |(time_us, at_us): (i64, u64)| time_us.saturating_add_unsigned(now_us - at_us);
+        let mut times_us: Vec<i64> = clocks.into_iter().map(current).collect();
+        times_us.extend(voters.contains(&identity.node).then(|| clock.wall_us()));
+        database.shard.note_clocks(&times_us, voters.len());
         let against = different.iter().filter(|number| voters.contains(number)).count();
         *differing.0.lock().unwrap_or_else(PoisonError::into_inner) = different;
         conditions.store(Arc::new(reported));

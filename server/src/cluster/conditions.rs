@@ -1,8 +1,8 @@
 //! Finds problems in the conditions of the nodes, such as wrong clocks. A node reports its condition when another node
 //! compares the ledgers (`comparing.rs`).
 //!
-//! Wrong clocks are only reported. A node with a fast clock may still lead, because an election must not depend on
-//! clocks, and when the difference is noticed, the log already contains the wrong times.
+//! A node with a wrong clock may still lead, because an election must not depend on clocks. It destroys records only by the
+//! time of the majority, and its commit times follow the majority if they differ by more than a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,7 +111,7 @@ fn clock_problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<Str
         let solution = "synchronise the clock, for example with chrony, and restart the node";
         Some(match node == leader {
             true => format!(
-                "the clock of node {node} is {apart}, and new records get their times from it, because the node leads: \
+                "the clock of node {node} is {apart}, and new records can get their times from it, because the node leads: \
                  transfer the lead with `blockdb cluster transfer-leader`, then {solution}"
             ),
             false => format!("the clock of node {node} is {apart}: {solution}"),

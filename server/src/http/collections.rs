@@ -39,7 +39,7 @@ pub fn routes() -> Vec<Route> {
         .gives(201, "The collection was created.", named("Collection"))
         .leads("name", "collection", &["describeCollection", "insertRecords", "scanRecords"])
         .writes()
-        .fails(&[Code::CollectionExists]),
+        .fails(&[Code::CollectionExists, Code::PreconditionFailed]),
         on!(
             Method::PATCH,
             "",
@@ -50,7 +50,7 @@ pub fn routes() -> Vec<Route> {
         .takes(closed(settings_to_give()))
         .gives(200, "The changed collection.", named("Collection"))
         .writes()
-        .fails(&[Code::Unsupported]),
+        .fails(&[Code::Unsupported, Code::PreconditionFailed]),
     ]
 }
 

@@ -135,6 +135,12 @@ impl Figures {
         page.gauge("level0_tables_max", about, stats.level0_tables_max)?;
         let about = "Milliseconds by which commit times are ahead of the clock";
         page.difference("times_ahead_ms", about, stats.times_ahead_ms)?;
+        let about = "Milliseconds by which expiry is late, because the clock is doubted";
+        page.gauge("clock_doubt_ms", about, stats.clock_doubt_ms)?;
+        let about = "Records that were erased because of their age";
+        page.count("expired_records", about, stats.expired_records)?;
+        let about = "Dropped collections that were purged after their retention time";
+        page.count("purged_collections", about, stats.purged_collections)?;
         page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
         let env = &self.db.database().shard.env;
         if let Ok(Some(free)) = env.host.vfs.free_bytes(&env.dir) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::database::opening::times_apart;
+use blockdb::database::opening::{clock_doubt, times_apart};
 use blockdb::groups::stats_of_node;
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
@@ -65,7 +65,7 @@ pub enum Alert {
     CompactionDelay,
     /// Connections are refused, or closed after timeouts.
     Network,
-    /// Commit times and the machine's clock differ.
+    /// Commit times and the machine's clock differ, or expiry waits because the clock is doubted.
     Clock,
     /// The server runs with `--insecure`, so every client that reaches it can read and write.
     Insecure,
@@ -184,6 +184,8 @@ pub struct Figures {
     level0_tables: u64,
     /// By how much commit times are ahead of the clock.
     times_ahead_ms: i64,
+    /// By how much expiry is late, because the clock is doubted.
+    clock_doubt_ms: u64,
     /// Whether the server was started with `--insecure`.
     is_insecure: bool,
     /// A problem with certificates.
@@ -262,6 +264,7 @@ impl Figures {
                 .max(share(stats.pending_bytes, tuning.pending_bytes_max()));
             figures.level0_tables = stats.level0_tables_max;
             figures.times_ahead_ms = stats.times_ahead_ms;
+            figures.clock_doubt_ms = stats.clock_doubt_ms;
         }
         figures
     }
@@ -316,7 +319,9 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
             recent.connections_lost > u64::from(limits.connections_lost_max),
             format!("{} connections lost in a minute", recent.connections_lost),
         ),
-        Alert::Clock => times_apart(figures.times_ahead_ms),
+        Alert::Clock => {
+            times_apart(figures.times_ahead_ms).or_else(|| clock_doubt(figures.clock_doubt_ms))
+        }
         Alert::Insecure => when(
             figures.is_insecure,
             "started with --insecure: every client that reaches this server can read and write"
@@ -400,6 +405,7 @@ mod tests {
         assert_eq!(with(|f| f.recent.connections_lost += 1), [Alert::Network]);
         assert_eq!(with(|f| f.times_ahead_ms = 60_001), [Alert::Clock]);
         assert_eq!(with(|f| f.times_ahead_ms = -60_001), [Alert::Clock]);
+        assert_eq!(with(|f| f.clock_doubt_ms = 31 * 86_400_000), [Alert::Clock]);
         assert_eq!(with(|f| f.is_insecure = true), [Alert::Insecure]);
         assert_eq!(with(|f| f.certificate = Some("expires".into())), [Alert::Certificate]);
         assert_eq!(with(|f| f.witnesses = vec!["w1 refuses".into()]), [Alert::Witness]);

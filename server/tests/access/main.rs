@@ -7,6 +7,7 @@ mod callers;
 mod encryption;
 mod holds;
 mod operations;
+mod retention;
 mod revoked;
 mod served;
 mod tenants;

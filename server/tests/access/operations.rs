@@ -19,6 +19,7 @@ database.create_collection    - + - - - -
 database.collections          + + + + + +
 database.drop_collection      - - - - - +
 database.erase_subject        - - - - - +
+database.expire               - - - - - +
 database.run                  + + + + + +
 database.begin                + + + + + +
 database.changes              + + + + + +
@@ -62,7 +63,7 @@ collection.drop_index         - - - + - -
 collection.indexes            + + + + + +
 collection.erase              - - - - - +
 collection.hold               - - - + - -
-collection.release            - - - + - -
+collection.release            - - - - - -
 collection.holds              - - - + - -
 collection.due                + + + + + +
 collection.export_tlog        + + + - - -
@@ -127,6 +128,7 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
             db.drop_collection(&name, false).map(drop)
         }
         "database.erase_subject" => db.erase_subject("nobody", REASON).map(drop),
+        "database.expire" => db.expire(true).map(drop),
         "database.run" => db.run(&OperationList::default(), Default::default()).map(drop),
         "database.begin" => db.begin(Default::default()).map(drop),
         "database.changes" => db.changes("", None)?.try_for_each(|event| event.map(drop)),
@@ -245,6 +247,7 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
             Value::Null
         }
         "database.erase_subject" => json!({ "subject": "nobody", "reason": REASON }),
+        "database.expire" => json!({ "confirm": true }),
         "database.run" => json!([]),
         "database.backup" => json!({ "folder": served.dir.path().join(fresh("backup")) }),
         "database.rotate_master_key" => {

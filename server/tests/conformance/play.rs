@@ -198,6 +198,7 @@ impl<'a> Play<'a> {
             "verify" => verify(db, a.text("collection"), a),
             "stats" => Answer::of(&db.stats()?),
             "backup" => Answer::of(&db.backup(a.needed("dir"))?),
+            "expire" => Answer::of(&db.expire(a.flag("confirm").unwrap_or_default())?),
             "encryption" => Answer::of(&db.encryption()?),
             "encrypt" => Answer::of(&db.encrypt()?),
             "rotate_master_key" => Answer::of(&db.rotate_master_key()?),
@@ -344,6 +345,9 @@ impl<'a> Play<'a> {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
                 on.hold(&name, &keys, filter.as_ref()).map(|()| Answer::Nothing)?
+            }
+            "release" if a.flag("confirm") == Some(true) => {
+                on.release_confirmed(&a.needed("name")).map(|()| Answer::Nothing)?
             }
             "release" => on.release(&a.needed("name")).map(|()| Answer::Nothing)?,
             "holds" => Answer::each(on.holds()?)?,

@@ -105,8 +105,9 @@ pub const REPORTS: &[Row] = &[
         Time("time"),
         Note("seq", "The leaf can be proved."),
     ]),
-    ("HoldInfo", "listHolds.holds", &[Time("set_at"), Note("filter", "Null without a filter.")]),
+    ("HoldInfo", "listHolds.holds", &[Time("set_at"), Added("records"), Note("filter", "Null without a filter.")]),
     ("DueRecords", "getDueRecords", &[Time("first_at")]),
+    ("ExpiryReport", "expire", &[Time("clock_at")]),
 
     // Verification and maintenance
     ("VerifyReport", "VerifyReport", &[
@@ -136,6 +137,9 @@ pub const REPORTS: &[Row] = &[
         Added("times_ahead_ms"),
         Added("recovery"),
         Added("backup"),
+        Added("clock_doubt_ms"),
+        Added("expired_records"),
+        Added("purged_collections"),
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[STATISTICS, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[STATISTICS]),

@@ -5,6 +5,7 @@ mod isolation;
 mod light;
 mod moving;
 mod nodes;
+mod retention;
 mod scenarios;
 mod watching;
 mod whole;

@@ -125,6 +125,8 @@ impl Collection {
         indexes() -> Vec<IndexInfo>;
         /// [`crate::Collection::release`]
         release(hold: by_ref str) -> ();
+        /// [`crate::Collection::release_confirmed`]
+        release_confirmed(hold: by_ref str) -> ();
         /// [`crate::Collection::holds`]
         holds() -> Vec<HoldInfo>;
         /// [`crate::Collection::due`]

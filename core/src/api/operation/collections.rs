@@ -7,12 +7,12 @@ use super::text::{Hexadecimal, Time};
 use super::{Answer, Context, Facts, Offer, Operation, Scope, on_collection, on_database};
 use crate::access::{Guard, Needs, Permission};
 use crate::api::info::CollectionInfo;
-use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::name::validate_name;
+use crate::collection::{CollectionOptions, Settings};
 use crate::database::Database;
 use crate::database::stats::{CollectionStats, collection_stats};
-use crate::document::Object;
+use crate::document::{Object, Value};
 use crate::error::{Code, Result};
 
 /// The operations of this file.
@@ -30,6 +30,29 @@ pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<StatsOfCollection>(),
     Offer::generic::<Configure>(),
 ];
+
+const ERASES: &str = "a new or lower retain_max_days erases records";
+
+/// Checks a second permission of an operation. The error gives the reason `why`.
+pub(super) fn also_needs(
+    guard: &Guard,
+    operation: &str,
+    permission: Permission,
+    collection: &str,
+    why: &str,
+) -> Result<()> {
+    guard
+        .check(operation, Needs::One(permission), Some(collection))
+        .map_err(|error| error.note(why))
+}
+
+/// The number of days in a setting. 0 if it is missing, or invalid, which the operation reports.
+fn days_of(settings: &Object, name: &str) -> u64 {
+    match settings.get(name) {
+        Some(Value::Int(days)) => u64::try_from(*days).unwrap_or(0),
+        _ => 0,
+    }
+}
 
 /// Creates a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -75,6 +98,17 @@ impl Operation for CreateCollection {
     }
 
     fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+        // The settings of an existing collection do not change.
+        if database.shard.snapshot().by_name(&self.name).is_err() {
+            let (operation, name) = (Self::FACTS.name, &self.name);
+            if days_of(&self.settings, "retain_min_days") > 0 {
+                let why = "retain_min_days forbids erasures, and cannot be lowered";
+                also_needs(guard, operation, Permission::Configure, name, why)?;
+            }
+            if days_of(&self.settings, "retain_max_days") > 0 {
+                also_needs(guard, operation, Permission::Erase, name, ERASES)?;
+            }
+        }
         match &guard.principal.tenant {
             Some(tenant) if database.shard.snapshot().by_name(&self.name).is_err() => {
                 tenant.check_collection(database)
@@ -100,7 +134,7 @@ impl Operation for CreateCollection {
 pub struct DropCollection {
     /// The name of the collection.
     pub collection: String,
-    /// Remove documents and indexes now, not after the retention time.
+    /// Remove documents and indexes now, not after the retention time. This also works if it is already dropped.
     #[serde(default)]
     pub purge: bool,
 }
@@ -161,6 +195,11 @@ impl Operation for DropCollection {
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
+    }
+
+    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+        let why = "the documents of a dropped collection are deleted";
+        also_needs(guard, self.facts().name, Permission::Erase, &self.collection, why)
     }
 
     fn run(&self, on: &Context<'_>) -> Result<Dropped> {
@@ -244,12 +283,24 @@ impl Operation for Configure {
         .http("PATCH /collections/{collection}")
         .body("changes")
         .route_id("configureCollection")
-        .fails(&[Code::Unsupported])
+        .fails(&[Code::Unsupported, Code::PreconditionFailed])
         .grpc("ConfigureCollection")
         .command("configure");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
+    }
+
+    fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+        let (state, unknown) = (database.shard.snapshot(), Settings::default());
+        let view = state.by_name(&self.collection);
+        let settings = view.map_or(&unknown, |view| &view.descriptor.settings);
+        match settings.is_shortened_by(days_of(&self.changes, "retain_max_days")) {
+            true => {
+                also_needs(guard, Self::FACTS.name, Permission::Erase, &self.collection, ERASES)
+            }
+            false => Ok(()),
+        }
     }
 
     fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {

@@ -3,9 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::collections::also_needs;
 use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
 use crate::access::{Guard, Permission};
 use crate::collection::descriptor::Hold;
+use crate::database::Database;
 use crate::database::erase::EraseOptions;
 use crate::database::subjects::SubjectReport;
 use crate::document::{Document, Timestamp};
@@ -171,6 +173,9 @@ pub struct ReleaseHold {
     pub collection: String,
     /// The name of the hold.
     pub hold: String,
+    /// Release it even if records then expire at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confirm: bool,
 }
 
 impl Operation for ReleaseHold {
@@ -181,7 +186,7 @@ impl Operation for ReleaseHold {
         .writes()
         .http("DELETE /collections/{collection}/holds/{hold}")
         .route_id("releaseHold")
-        .fails(&[Code::NotFound])
+        .fails(&[Code::NotFound, Code::PreconditionFailed])
         .command("hold");
 
     fn collection(&self) -> Option<&str> {
@@ -192,8 +197,13 @@ impl Operation for ReleaseHold {
         Some(&self.hold)
     }
 
+    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+        let why = "records can expire or be erased after the release";
+        also_needs(guard, Self::FACTS.name, Permission::Erase, &self.collection, why)
+    }
+
     fn run(&self, on: &Context<'_>) -> Result<()> {
-        on.database.release(&self.collection, &self.hold, on.actor)
+        on.database.release(&self.collection, &self.hold, self.confirm, on.actor)
     }
 }
 
@@ -228,6 +238,9 @@ pub struct HoldInfo {
     /// Whether keys and filter are left out, because the caller may not read the records.
     #[serde(default)]
     pub is_hidden: bool,
+    /// The number of records that it protects now, with all revisions. Null if it is hidden, or if records are damaged.
+    #[serde(default)]
+    pub records: Option<u64>,
 }
 
 impl Answer for HoldList {
@@ -235,6 +248,8 @@ impl Answer for HoldList {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
             for hold in &mut self.holds {
                 (hold.keys, hold.filter, hold.is_hidden) = (Vec::new(), None, true);
+                // With filters of its own, the caller could find out the values of records.
+                hold.records = None;
             }
         }
     }
@@ -254,8 +269,10 @@ impl Operation for Holds {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<HoldList> {
+        let protected = on.database.protected_records(&self.collection)?;
         let info = |hold: Hold| {
             Ok(HoldInfo {
+                records: protected.get(&hold.name).copied(),
                 name: hold.name,
                 set_at: Timestamp::from_micros(hold.set_us).to_string(),
                 keys: hold.keys,

@@ -25,6 +25,7 @@ pub mod collections;
 pub mod database;
 pub mod encryption;
 pub mod erasure;
+pub mod expiry;
 mod facts;
 mod offer;
 pub mod proofs;
@@ -79,7 +80,8 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
         Self::FACTS
     }
 
-    /// Fails if the limits of the caller's tenant do not allow it. The audit log has not recorded anything yet.
+    /// Fails if the limits of the caller's tenant do not allow it, or if its arguments need a further permission. The audit
+    /// log has not recorded anything yet.
     fn check_limits(&self, _database: &Database, _guard: &Guard) -> Result<()> {
         Ok(())
     }

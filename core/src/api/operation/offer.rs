@@ -109,6 +109,7 @@ fn perform_document<O: Operation>(
 const FAMILIES: &[&[Offer]] = &[
     collections::OPERATIONS,
     super::erasure::OPERATIONS,
+    super::expiry::OPERATIONS,
     records::OPERATIONS,
     aggregation::OPERATIONS,
     proofs::OPERATIONS,

@@ -116,6 +116,11 @@ impl Filter {
         self.targets_any(|target| target.field().is_some_and(|path| path.is_or_passes(field)))
     }
 
+    /// Whether a condition concerns `$key`.
+    pub fn names_key(&self) -> bool {
+        self.targets_any(|target| matches!(target, Target::Key))
+    }
+
     /// Whether every record is accepted.
     pub fn is_all(&self) -> bool {
         self.0.is_all()

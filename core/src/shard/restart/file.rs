@@ -14,6 +14,7 @@
 //! - feature 128, the folder is one of these groups: `database id 16, group u32`;
 //! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
 //! - feature 512, a light replica of group 0: no content;
+//! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64`;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use crate::disk::found::read_found;
 use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
 use crate::disk::replace::{replace_file, replace_hidden_file};
 use crate::error::{Error, Result};
+use crate::host::trusted::ClockMark;
 use crate::ledger::LedgerPosition;
 use crate::log::Position;
 use crate::proof::Positions;
@@ -55,6 +57,8 @@ const FEATURE_PART: u32 = 128;
 const FEATURE_DESCRIBED: u32 = 256;
 /// The folder has only the system collection of group 0.
 const FEATURE_LIGHT: u32 = 512;
+/// The file contains the mark of the clock.
+const FEATURE_CLOCK: u32 = 1024;
 
 /// The place of a folder with one group of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +114,7 @@ impl Field for Copied {
 type Removed = (CollectionId, u64, Vec<(u64, u64)>);
 
 fields!(Position { generation, offset });
+fields!(ClockMark { seen_us, doubted_us, since_us });
 
 /// The state from which recovery starts. The default is that of a new, empty database.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -149,6 +154,8 @@ pub struct RestartPoint {
     pub described: Vec<Descriptor>,
     /// Whether this is a light replica of group 0 (`shard/light.rs`).
     pub is_light: bool,
+    /// When the database last ran, and its doubt about the clock. `None` if it has no doubt and ran until its last commit.
+    pub clock: Option<ClockMark>,
 }
 
 impl RestartPoint {
@@ -192,6 +199,7 @@ impl RestartPoint {
                 &mut body,
             )
             | if self.is_light { FEATURE_LIGHT } else { 0 }
+            | put(FEATURE_CLOCK, self.clock.as_ref(), &mut body)
             | put(FEATURE_TWO_PHASE, two_phase, &mut body);
         let header =
             FileHeader { kind: FileKind::RestartPoint, owner: database_id.0, number: shard };
@@ -212,6 +220,7 @@ impl RestartPoint {
             | FEATURE_GROUPS
             | FEATURE_PART
             | FEATURE_DESCRIBED
+            | FEATURE_CLOCK
             | FEATURE_LIGHT;
         let features = identity.check_with(known, header, path)?;
         let mut rest = body_of(bytes, path)?;
@@ -293,6 +302,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
     point.part_of = take(has(FEATURE_PART), rest)?;
     point.described = take(has(FEATURE_DESCRIBED), rest)?.unwrap_or_default();
     point.is_light = has(FEATURE_LIGHT);
+    point.clock = take(has(FEATURE_CLOCK), rest)?;
     point.two_phase = take(has(FEATURE_TWO_PHASE), rest)?.unwrap_or_default();
     let is_possible = point.collections.values().all(LedgerPosition::is_possible);
     is_possible.then_some(point)

@@ -34,6 +34,7 @@ class Database:
     verify_published = awaited(blockdb.Database.verify_published)
     stats = awaited(blockdb.Database.stats)
     backup = awaited(blockdb.Database.backup)
+    expire = awaited(blockdb.Database.expire)
     encryption = awaited(blockdb.Database.encryption)
     encrypt = awaited(blockdb.Database.encrypt)
     rotate_master_key = awaited(blockdb.Database.rotate_master_key)

@@ -22,6 +22,7 @@ from blockdb.results.erasure import (
     ErasedFrom,
     EraseResult,
     ErasureEntry,
+    ExpiryReport,
     HoldInfo,
     SubjectReport,
 )
@@ -87,6 +88,7 @@ __all__ = [
     "ErasedBy",
     "ErasedFrom",
     "ErasureEntry",
+    "ExpiryReport",
     "Explain",
     "Fault",
     "GrowthStats",

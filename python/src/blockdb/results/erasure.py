@@ -9,11 +9,20 @@ from blockdb.results.generated import (
     ErasedFrom,
     EraseResult,
     ErasureEntry,
+    ExpiryReport,
     HoldInfo,
     SubjectReportFields,
 )
 
-__all__ = ["DueRecords", "EraseResult", "ErasedFrom", "ErasureEntry", "HoldInfo", "SubjectReport"]
+__all__ = [
+    "DueRecords",
+    "EraseResult",
+    "ErasedFrom",
+    "ErasureEntry",
+    "ExpiryReport",
+    "HoldInfo",
+    "SubjectReport",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -287,6 +287,9 @@ class HoldInfo:
     """The filter for further records. `None` without a filter."""
     is_hidden: bool
     """Whether keys and filter are left out, because the caller may not read the records."""
+    records: int | None = None
+    """The number of records that it protects now, with all revisions. `None` if it is hidden, or if
+    records are damaged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -300,6 +303,22 @@ class DueRecords:
     """The number of others of the same age that a legal hold protects."""
     first_at: datetime | None
     """When the first of them expires or has expired."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ExpiryReport:
+    """What has expired by the clock."""
+
+    records: int
+    """The number of records that are older than the setting `retain_max_days`, without those under
+    a legal hold."""
+    dropped_collections: int
+    """The number of dropped collections whose retention time is over."""
+    clock_at: datetime
+    """The time that the clock shows. In a cluster, it is the time of most nodes."""
+    is_done: bool
+    """Whether the records were erased and the collections purged. Otherwise they were only
+    counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -580,6 +599,14 @@ class DatabaseStats:
     """The report of the last open."""
     backup: ScheduledBackups | None = None
     """The scheduled backups of the server. `None` if none are configured."""
+    clock_doubt_ms: int = 0
+    """By how many milliseconds expiry and purges are late, because the database doubts its
+    clock."""
+    expired_records: int = 0
+    """Records that were erased because of their age, since the database was opened."""
+    purged_collections: int = 0
+    """Dropped collections that were purged after their retention time, since the database was
+    opened."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -358,9 +358,9 @@ public struct Collection: Sendable {
         try await perform("hold", arguments)
     }
 
-    /// Releases a legal hold.
-    public func release(_ hold: String) async throws {
-        try await perform("release", ["hold": .string(hold)])
+    /// Releases a legal hold. It needs `confirm` if records then expire at once.
+    public func release(_ hold: String, confirm: Bool = false) async throws {
+        try await perform("release", ["hold": .string(hold), "confirm": .bool(confirm)])
     }
 
     /// Returns the legal holds, the oldest first.

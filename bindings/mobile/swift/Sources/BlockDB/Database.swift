@@ -266,6 +266,13 @@ public final class Database: Sendable {
         try report(await perform("rotate_master_key"))
     }
 
+    /// Counts the records older than `retainMaxDays`, and dropped collections that are due. `confirm` states that the
+    /// clock is right, and erases them now.
+    @discardableResult
+    public func expire(confirm: Bool = false) async throws -> ExpiryReport {
+        try report(await perform("expire", ["confirm": .bool(confirm)]))
+    }
+
     /// Returns the verifier keys for auditors, one per line.
     public func verifierKey() async throws -> String {
         try partOf(await perform("verifier_key"), "lines")

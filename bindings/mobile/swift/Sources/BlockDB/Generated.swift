@@ -231,6 +231,9 @@ public struct HoldInfo: Codable, Hashable, Sendable {
     public let filter: Value?
     /// Whether keys and filter are left out, because the caller may not read the records.
     public let isHidden: Bool
+    /// The number of records that it protects now, with all revisions. `nil` if it is hidden, or if records are
+    /// damaged.
+    public let records: Int64?
 }
 
 /// The number of records that expire soon.
@@ -241,6 +244,18 @@ public struct DueRecords: Codable, Hashable, Sendable {
     public let held: Int64
     /// When the first of them expires or has expired.
     public let firstAt: String?
+}
+
+/// What has expired by the clock.
+public struct ExpiryReport: Codable, Hashable, Sendable {
+    /// The number of records that are older than the setting `retainMaxDays`, without those under a legal hold.
+    public let records: Int64
+    /// The number of dropped collections whose retention time is over.
+    public let droppedCollections: Int64
+    /// The time that the clock shows. In a cluster, it is the time of most nodes.
+    public let clockAt: String
+    /// Whether the records were erased and the collections purged. Otherwise they were only counted.
+    public let isDone: Bool
 }
 
 /// The outcome of a verification.

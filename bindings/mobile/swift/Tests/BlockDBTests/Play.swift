@@ -148,6 +148,7 @@ final class Play {
                         collection: a.text("collection"), against: a.text("against"), expect: a.bytes("expect"))))
         case "stats": return .value(.object(try await db.stats()))
         case "backup": return .value(try told(try await db.backup(dir: a.text("dir")!)))
+        case "expire": return .value(try told(try await db.expire(confirm: a.flag("confirm") ?? false)))
         case "encryption": return .value(try told(try await db.encryption()))
         case "encrypt": return .value(try told(try await db.encrypt()))
         case "rotate_master_key": return .value(try told(try await db.rotateMasterKey()))
@@ -266,7 +267,7 @@ final class Play {
             try await on.hold(a.text("name")!, keys: a.texts("keys"), filter: a.object("filter"))
             return .nothing
         case "release":
-            try await on.release(a.text("name")!)
+            try await on.release(a.text("name")!, confirm: a.flag("confirm") ?? false)
             return .nothing
         case "holds": return .values(try await on.holds().map(told))
         case "due": return .value(try told(try await on.due(days: a.number("days") ?? 0)))

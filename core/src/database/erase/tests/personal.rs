@@ -182,7 +182,7 @@ fn a_personal_key_stays_known_while_one_of_its_revisions_is_held() {
         left.into_iter().map(|record| record.revision).collect::<Vec<_>>()
     };
     assert_eq!((left("a"), left("b")), (vec![2, 3], vec![1]));
-    people.release("case 7").unwrap();
+    people.release_confirmed("case 7").unwrap();
     expire();
     assert_eq!((left("a"), left("b")), (vec![], vec![1]));
     assert_eq!(people.get("a").unwrap(), None);

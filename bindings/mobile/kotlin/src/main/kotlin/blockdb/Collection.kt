@@ -283,8 +283,8 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
     suspend fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null): Unit =
         away { blocking.hold(name, keys, filter) }
 
-    /** Releases a legal hold. */
-    suspend fun release(name: String): Unit = away { blocking.release(name) }
+    /** Releases a legal hold. It needs [confirm] if records then expire at once. */
+    suspend fun release(name: String, confirm: Boolean = false): Unit = away { blocking.release(name, confirm) }
 
     /** Returns the legal holds, the oldest first. */
     suspend fun holds(): List<HoldInfo> = away { blocking.holds() }

@@ -160,6 +160,12 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      */
     suspend fun rotateMasterKey(): EncryptionStatus = away { blocking.rotateMasterKey() }
 
+    /**
+     * Counts the records older than `retainMaxDays`, and dropped collections that are due. [confirm] states that the
+     * clock is right, and erases them now.
+     */
+    suspend fun expire(confirm: Boolean = false): ExpiryReport = away { blocking.expire(confirm) }
+
     /** Returns the verifier keys for auditors, one per line. */
     suspend fun verifierKey(): String = away { blocking.verifierKey() }
 

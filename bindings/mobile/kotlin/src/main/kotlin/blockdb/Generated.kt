@@ -269,6 +269,11 @@ data class HoldInfo(
     val filter: JsonElement?,
     /** Whether keys and filter are left out, because the caller may not read the records. */
     val isHidden: Boolean,
+    /**
+     * The number of records that it protects now, with all revisions. `null` if it is hidden, or if records are
+     * damaged.
+     */
+    val records: Long? = null,
 )
 
 /** The number of records that expire soon. */
@@ -280,6 +285,19 @@ data class DueRecords(
     val held: Long,
     /** When the first of them expires or has expired. */
     val firstAt: String?,
+)
+
+/** What has expired by the clock. */
+@Serializable
+data class ExpiryReport(
+    /** The number of records that are older than the setting `retainMaxDays`, without those under a legal hold. */
+    val records: Long,
+    /** The number of dropped collections whose retention time is over. */
+    val droppedCollections: Long,
+    /** The time that the clock shows. In a cluster, it is the time of most nodes. */
+    val clockAt: String,
+    /** Whether the records were erased and the collections purged. Otherwise they were only counted. */
+    val isDone: Boolean,
 )
 
 /** The outcome of a verification. */

@@ -270,8 +270,9 @@ class Collection internal constructor(private val native: NativeDatabase, val na
     }
 
     /** See [blockdb.Collection.release]. */
-    fun release(name: String) {
-        perform("release", "hold" to name)
+    @JvmOverloads
+    fun release(name: String, confirm: Boolean = false) {
+        perform("release", "hold" to name, "confirm" to confirm)
     }
 
     /** See [blockdb.Collection.holds]. */

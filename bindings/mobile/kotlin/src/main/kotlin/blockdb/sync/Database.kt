@@ -4,6 +4,7 @@ import blockdb.BackupReport
 import blockdb.Checked
 import blockdb.CollectionInfo
 import blockdb.EncryptionStatus
+import blockdb.ExpiryReport
 import blockdb.PublishedReport
 import blockdb.Recovery
 import blockdb.RepairReport
@@ -160,6 +161,9 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
 
     /** See [blockdb.Database.rotateMasterKey]. */
     fun rotateMasterKey(): EncryptionStatus = report(perform("rotate_master_key"))
+
+    /** See [blockdb.Database.expire]. */
+    fun expire(confirm: Boolean = false): ExpiryReport = report(perform("expire", "confirm" to confirm))
 
     /** See [blockdb.Database.verifierKey]. */
     fun verifierKey(): String = report(partOf(perform("verifier_key"), "lines"))

@@ -1,0 +1,37 @@
+//! `expire`: confirms the clock, and erases what is due by it. Without `--yes` it only counts.
+
+use clap::Args;
+
+use crate::args::Cli;
+use crate::exit::Outcome;
+use crate::output::{Output, note};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb expire
+  blockdb expire --yes
+
+Records older than retain_max_days are erased by themselves, and dropped collections are purged after
+16 days. After a long pause, the database doubts its clock and postpones this, and also the end of
+retain_min_days. --yes confirms that the clock is right, and erases now. Check \"clock at\" first.
+In a cluster, the clocks of most nodes decide.")]
+pub struct Expire {
+    /// Confirm the clock, and erase for ever
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Expire {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if self.yes {
+            return Ok(output.object(&cli.write(|db| Ok(db.expire(true)?))?)?);
+        }
+        let report = cli.open_to_read()?.expire(false)?;
+        note(
+            output.format(),
+            "nothing was changed. If the clock is right, repeat the command with --yes",
+        );
+        Ok(output.object(&report)?)
+    }
+}

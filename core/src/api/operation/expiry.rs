@@ -1,0 +1,48 @@
+//! Expiry on request.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use crate::access::Permission;
+use crate::database::expire::ExpiryReport;
+use crate::error::Result;
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] = &[Offer::generic::<Expire>()];
+
+/// Counts what has expired by the clock, or confirms the clock and erases it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Expire {
+    /// Confirm that the clock is right, and erase now. Otherwise nothing is changed.
+    #[serde(default)]
+    pub confirm: bool,
+}
+
+impl Answer for ExpiryReport {}
+
+impl Operation for Expire {
+    type Answer = ExpiryReport;
+
+    const FACTS: Facts = on_database(
+        "expire",
+        "Counts the records and dropped collections that are due. With `confirm`, trusts the clock and erases them.",
+    )
+    .needs(Permission::Erase)
+    .writes()
+    .http("POST /expire")
+    .command("expire");
+
+    fn facts(&self) -> Facts {
+        Facts { writes: self.confirm, can_repeat: !self.confirm, ..Self::FACTS }
+    }
+
+    fn collection(&self) -> Option<&str> {
+        None
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ExpiryReport> {
+        on.database.expire(self.confirm, on.actor)
+    }
+}

@@ -1,0 +1,212 @@
+//! The time on which a database relies when it destroys records. A wrong clock must not end a minimum age, let records
+//! expire or purge a dropped collection, because none of this can be undone.
+//!
+//! A single database has one clock. It compares the clock with the last time at which it ran, and *doubts* a long gap.
+//! Doubted time does not count for the age of records. The doubt is stored ([`ClockMark`]), because the next commit would
+//! make the clock look right. It ends after a day, or when a user confirms the clock.
+//!
+//! ```text
+//!   last run ──────── gap, doubted ────────▶ open ──── one day ────▶ the gap counts
+//! ```
+//!
+//! In a cluster, the time is the latest one that more than half of the voters have reached.
+
+use std::sync::Arc;
+
+use super::Clock;
+use crate::host::sync::Mutex;
+use crate::limits::{
+    CLOCK_APART_MS_MAX, CLOCK_DOUBT_MS, CLOCK_GAP_MS_MAX, CLOCK_IDLE_MS_MAX,
+    CLOCK_UNCONFIRMED_MS_MAX,
+};
+
+const GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
+const UNCONFIRMED_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
+
+/// What a database remembers about its clock. All times are in microseconds, points in time since the epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockMark {
+    /// The last time at which the database ran, by its clock.
+    pub seen_us: i64,
+    /// How much of the time before is doubted.
+    pub doubted_us: i64,
+    /// When the doubt began, by the same clock.
+    pub since_us: i64,
+}
+
+impl ClockMark {
+    fn without_doubt(seen_us: i64) -> Self {
+        ClockMark { seen_us, ..ClockMark::default() }
+    }
+
+    /// The mark after the database has run until `now_us`.
+    fn at(self, now_us: i64) -> Self {
+        let seen_us = self.seen_us.max(now_us);
+        let has_lasted = seen_us.saturating_sub(self.since_us) >= CLOCK_DOUBT_MS * 1_000;
+        match has_lasted && self.doubted_us <= UNCONFIRMED_US_MAX {
+            true => ClockMark::without_doubt(seen_us),
+            false => ClockMark { seen_us, ..self },
+        }
+    }
+
+    /// The mark after an open at `now_us`.
+    fn opened(self, now_us: i64) -> Self {
+        let gap_us = now_us.saturating_sub(self.seen_us);
+        if (0..=GAP_US_MAX).contains(&gap_us) {
+            return self.at(now_us);
+        }
+        // A clock that went back, or that jumped by years, does not show that a day has passed.
+        let before =
+            if (0..=UNCONFIRMED_US_MAX).contains(&gap_us) { self.at(now_us) } else { self };
+        let trusted_us = self.seen_us.saturating_sub(before.doubted_us);
+        match now_us.saturating_sub(trusted_us) {
+            doubted_us if doubted_us > GAP_US_MAX => {
+                ClockMark { seen_us: now_us, doubted_us, since_us: now_us }
+            }
+            _ => ClockMark::without_doubt(now_us.max(trusted_us)),
+        }
+    }
+}
+
+/// The current time for each kind of rule, in microseconds since the epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrustedTimes {
+    /// For the minimum age of records. It contains no doubted time.
+    pub minimum_us: i64,
+    /// For the maximum age and for purges. They promise that documents are gone in time, so a gap of up to
+    /// [`CLOCK_IDLE_MS_MAX`] counts at once.
+    pub maximum_us: i64,
+}
+
+/// A time that continues with the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct Anchor {
+    time_us: i64,
+    elapsed_us: u64,
+}
+
+impl Anchor {
+    fn new(time_us: i64, clock: &dyn Clock) -> Self {
+        Anchor { time_us, elapsed_us: clock.elapsed_us() }
+    }
+
+    fn now_us(self, clock: &dyn Clock) -> i64 {
+        self.time_us.saturating_add_unsigned(clock.elapsed_us().saturating_sub(self.elapsed_us))
+    }
+}
+
+/// The clocks that decide.
+#[derive(Clone, Copy, Debug)]
+enum Judges {
+    /// That of this machine.
+    Own,
+    /// Those of the voters of a cluster, which have not answered yet.
+    Silent,
+    /// Those of most voters.
+    Majority(Anchor),
+}
+
+#[derive(Debug)]
+struct Trust {
+    /// The last reading of the own clock that followed no jump.
+    own: Anchor,
+    mark: ClockMark,
+    judges: Judges,
+}
+
+impl Trust {
+    /// Returns the own time without jumps since the open, and updates the mark. Commit times (`steady_us`) follow each
+    /// jump slowly, which adds up to months if nobody corrects the clock.
+    fn advance(&mut self, clock: &dyn Clock, steady_us: i64) -> i64 {
+        let wall_us = clock.wall_us();
+        if wall_us.abs_diff(self.own.now_us(clock)) <= GAP_US_MAX.unsigned_abs() {
+            self.own = Anchor::new(wall_us, clock);
+        }
+        let now_us = self.own.now_us(clock).min(steady_us);
+        self.mark = self.mark.at(now_us);
+        now_us
+    }
+}
+
+/// The trusted time of one open shard. Arguments named `steady_us` are the current time of its
+/// [`SteadyClock`](super::steady::SteadyClock).
+#[derive(Debug)]
+pub struct TrustedClock {
+    clock: Arc<dyn Clock>,
+    trust: Mutex<Trust>,
+}
+
+impl TrustedClock {
+    /// Starts without doubt at the time that `clock` shows now.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        let own = Anchor::new(clock.wall_us(), &*clock);
+        let trust = Trust { own, mark: ClockMark::without_doubt(own.time_us), judges: Judges::Own };
+        TrustedClock { clock, trust: Mutex::new(trust) }
+    }
+
+    /// Compares the clock with the `stored` mark, or else with the last commit, which is 0 in a new database.
+    pub fn open(&self, stored: Option<ClockMark>, last_commit_us: i64, steady_us: i64) {
+        let last =
+            stored.or((last_commit_us > 0).then(|| ClockMark::without_doubt(last_commit_us)));
+        if let Some(last) = last {
+            self.trust.lock().mark = last.opened(steady_us);
+        }
+    }
+
+    /// Trusts no time until [`TrustedClock::note_clocks`] was called.
+    pub fn await_voters(&self) {
+        self.trust.lock().judges = Judges::Silent;
+    }
+
+    /// Notes the current times of those of the `voters` that have answered. If most voters agree with each other, returns
+    /// their time.
+    pub fn note_clocks(&self, times_us: &[i64], voters: usize) -> Option<i64> {
+        if voters == 1 && times_us.len() == 1 {
+            self.trust.lock().judges = Judges::Own;
+            return None;
+        }
+        let mut sorted = times_us.to_vec();
+        sorted.sort_unstable_by(|a, b| b.cmp(a));
+        let time_us = *sorted.get(voters / 2)?;
+        self.trust.lock().judges = Judges::Majority(Anchor::new(time_us, &*self.clock));
+        let apart_us_max = CLOCK_APART_MS_MAX.unsigned_abs() * 1_000;
+        let agreeing = sorted.iter().filter(|other| other.abs_diff(time_us) <= apart_us_max);
+        (agreeing.count() > voters / 2).then_some(time_us)
+    }
+
+    /// The trusted times. `None` if the voters of the cluster have not answered yet.
+    pub fn times(&self, steady_us: i64) -> Option<TrustedTimes> {
+        let mut trust = self.trust.lock();
+        let (now_us, doubted_us) = match trust.judges {
+            Judges::Silent => return None,
+            Judges::Majority(majority) => (majority.now_us(&*self.clock).min(steady_us), 0),
+            Judges::Own => (trust.advance(&*self.clock, steady_us), trust.mark.doubted_us),
+        };
+        let minimum_us = now_us.saturating_sub(doubted_us);
+        let maximum_us = if doubted_us > CLOCK_IDLE_MS_MAX * 1_000 { minimum_us } else { now_us };
+        Some(TrustedTimes { minimum_us, maximum_us })
+    }
+
+    /// Whether the clocks of a cluster decide, so that no user can confirm the own one.
+    pub fn has_voters(&self) -> bool {
+        !matches!(self.trust.lock().judges, Judges::Own)
+    }
+
+    /// Ends all doubt about the own clock.
+    pub fn confirm(&self) {
+        let own = Anchor::new(self.clock.wall_us(), &*self.clock);
+        let mut trust = self.trust.lock();
+        (trust.own, trust.mark) = (own, ClockMark::without_doubt(own.time_us));
+    }
+
+    /// The mark to store. `None` if the time of the last commit serves as well.
+    pub fn mark(&self, last_commit_us: i64, steady_us: i64) -> Option<ClockMark> {
+        let mut trust = self.trust.lock();
+        if matches!(trust.judges, Judges::Majority(_)) || last_commit_us <= 0 {
+            return None;
+        }
+        trust.advance(&*self.clock, steady_us);
+        let is_apart = trust.mark.seen_us.abs_diff(last_commit_us) > GAP_US_MAX.unsigned_abs();
+        (trust.mark.doubted_us > 0 || is_apart).then_some(trust.mark)
+    }
+}

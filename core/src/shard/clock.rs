@@ -1,0 +1,72 @@
+//! Connects a shard with its trusted time (`host/trusted.rs`): stores the doubt, and passes on the clocks of a cluster.
+
+use crate::error::Result;
+use crate::host::bugs::bug;
+use crate::host::trusted::{ClockMark, TrustedTimes};
+use crate::limits::CLOCK_APART_MS_MAX;
+use crate::shard::Shard;
+use crate::shard::environment::Environment;
+
+impl Environment {
+    /// The mark of the clock for a restart point or a backup whose last commit has this time.
+    pub(crate) fn clock_mark(&self, last_commit_us: i64) -> Option<ClockMark> {
+        let mark = self.trusted.mark(last_commit_us, self.times.now_us());
+        mark.filter(|_| !bug!("clock_doubt_forgotten"))
+    }
+}
+
+impl Shard {
+    /// Compares the clock with the last run, and stores a doubt. Must be called before the first commit.
+    pub(crate) fn check_clock(&self) -> Result<()> {
+        let stored = self.sealer.lock().clock;
+        self.env.trusted.open(stored, self.current().last_time_us, self.env.times.now_us());
+        if self.env.read_only { Ok(()) } else { self.store_clock_mark() }
+    }
+
+    /// Ends the doubt about the clock of this machine, and lets commit times follow it at once. Does nothing if the clocks
+    /// of a cluster decide.
+    pub(crate) fn confirm_clock(&self) -> Result<()> {
+        if self.env.trusted.has_voters() {
+            return Ok(());
+        }
+        self.env.times.restart();
+        self.env.trusted.confirm();
+        self.store_clock_mark()
+    }
+
+    fn store_clock_mark(&self) -> Result<()> {
+        let env = &self.env;
+        let clock = env.clock_mark(self.current().last_time_us);
+        let mut restart = self.sealer.lock();
+        if restart.clock != clock {
+            let mut next = restart.clone();
+            next.clock = clock;
+            next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+            *restart = next;
+        }
+        Ok(())
+    }
+
+    /// Notes the current wall times of those of the group's `voters` that have answered, including this node if it votes.
+    /// If most of them agree and the own clock differs, commit times follow the majority.
+    pub fn note_clocks(&self, times_us: &[i64], voters: usize) {
+        let Some(time_us) = self.env.trusted.note_clocks(times_us, voters) else { return };
+        let offset_us = time_us.saturating_sub(self.env.host.clock.wall_us());
+        let is_wrong = offset_us.saturating_abs() > CLOCK_APART_MS_MAX * 1_000;
+        self.env.times.set_offset(if is_wrong { offset_us } else { 0 });
+    }
+
+    /// The times by which records may be destroyed. `None` on a replica that does not know the clocks of the others yet.
+    pub fn trusted_times(&self) -> Option<TrustedTimes> {
+        self.env.trusted.times(self.env.times.now_us())
+    }
+
+    /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is doubted.
+    /// 0 if no collection waits for them, and if the clocks of a cluster decide.
+    pub fn clock_doubt_ms(&self) -> u64 {
+        let is_relevant = self.purges.is_awaited(self) && !self.env.trusted.has_voters();
+        let Some(times) = self.trusted_times().filter(|_| is_relevant) else { return 0 };
+        let doubt_ms = self.env.host.clock.wall_us().saturating_sub(times.maximum_us) / 1_000;
+        if doubt_ms > CLOCK_APART_MS_MAX { doubt_ms.unsigned_abs() } else { 0 }
+    }
+}

@@ -1,0 +1,39 @@
+//! Counts what a shard has destroyed by itself since it was opened, for the log and the metrics of a server.
+
+use std::collections::BTreeMap;
+
+use crate::host::sync::Mutex;
+
+/// Records that have expired, and dropped collections that were purged after their retention time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Destroyed {
+    /// The number of records.
+    pub records: u64,
+    /// The number of collections.
+    pub collections: u64,
+}
+
+/// The totals, and by name of the collection what nobody has fetched yet.
+#[derive(Debug, Default)]
+pub struct Trace(Mutex<(Destroyed, BTreeMap<String, Destroyed>)>);
+
+impl Trace {
+    pub(super) fn note(&self, name: &str, destroyed: Destroyed) {
+        let mut counts = self.0.lock();
+        let (total, new) = &mut *counts;
+        for sum in [total, new.entry(name.to_owned()).or_default()] {
+            sum.records += destroyed.records;
+            sum.collections += destroyed.collections;
+        }
+    }
+
+    /// The sums over all collections.
+    pub fn total(&self) -> Destroyed {
+        self.0.lock().0
+    }
+
+    /// Returns what was destroyed since the last call, by name of the collection.
+    pub fn take_new(&self) -> BTreeMap<String, Destroyed> {
+        std::mem::take(&mut self.0.lock().1)
+    }
+}

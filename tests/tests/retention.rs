@@ -1,0 +1,295 @@
+//! Records are destroyed only by a time that the database trusts, and only after their number was shown.
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use std::sync::Arc;
+
+use blockdb::disk::simulated::SimDisk;
+use blockdb::host::simulated::SimClock;
+use blockdb::host::trusted::TrustedClock;
+use blockdb::host::{Clock, Host};
+use blockdb::{Code, CollectionOptions, Db, EraseOptions, Options, Result, Value, doc};
+
+const START_US: i64 = 1_790_000_000_000_000;
+const DAY_US: i64 = 86_400_000_000;
+const ELEVEN_YEARS: i64 = 4018;
+
+struct Machine {
+    disk: SimDisk,
+    clock: SimClock,
+}
+
+impl Machine {
+    /// A closed database whose collection `c` has these rules and the records `a` and `b`.
+    fn with(min_days: i64, max_days: i64) -> Machine {
+        let machine = Machine { disk: SimDisk::new(), clock: SimClock::new(START_US) };
+        let db = machine.open();
+        let rules = CollectionOptions::new().set("retain_min_days", min_days);
+        let c = db.create_collection("c", rules.set("retain_max_days", max_days)).unwrap();
+        c.insert_many(["a", "b"].map(|key| (key, doc! { "name": key }))).unwrap();
+        db.create_collection("other", CollectionOptions::new()).unwrap();
+        db.close().unwrap();
+        machine.clock.advance_us(1_000_000);
+        machine
+    }
+
+    fn options(&self) -> Options {
+        let seed = self.clock.monotonic_us() ^ self.clock.wall_us().unsigned_abs();
+        Options::new().host(Host::simulated(Arc::new(self.disk.clone()), self.clock.clone(), seed))
+    }
+
+    fn open(&self) -> Db {
+        self.clock.advance_us(1_000);
+        self.options().open("/db").unwrap()
+    }
+
+    fn jump(&self, days: i64) {
+        self.clock.advance_wall_us(days * DAY_US);
+    }
+
+    fn wait(&self, days: i64) {
+        self.clock.advance_us((days * DAY_US).unsigned_abs());
+    }
+
+    /// A short run that writes to another collection. Returns the number of records in `c` after it.
+    fn run(&self) -> u64 {
+        let db = self.open();
+        db.collection("other").insert(doc! {}).unwrap();
+        db.close().unwrap();
+        let db = self.options().read_only(true).open("/db").unwrap();
+        db.collection("c").count().unwrap()
+    }
+}
+
+fn erase(db: &Db, key: &str) -> Result<u64> {
+    let options = EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() };
+    db.collection("c").erase(&[key], &options).map(|erased| erased.records)
+}
+
+fn configure(db: &Db, setting: &str, value: impl Into<Value>, confirm: bool) -> Result<()> {
+    let changes = [(setting.to_owned(), value.into()), ("confirm".to_owned(), confirm.into())];
+    db.collection("c").configure(&changes).map(drop)
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T>, code: Code, words: &str) {
+    let error = result.unwrap_err();
+    assert!(error.code() == code && error.detail().contains(words), "{error}");
+}
+
+#[test]
+fn a_jump_of_years_destroys_nothing_until_the_clock_is_confirmed() {
+    let machine = Machine::with(2555, 3650);
+    machine.jump(ELEVEN_YEARS);
+    for _ in 0..3 {
+        assert_eq!(machine.run(), 2);
+        machine.wait(1);
+    }
+    let db = machine.open();
+    let warnings = db.recovery().unwrap().warnings.clone();
+    assert!(warnings.iter().any(|it| it.contains("blockdb expire --yes")), "{warnings:?}");
+    assert_eq!(db.stats().unwrap().clock_doubt_ms / 86_400_000, ELEVEN_YEARS.unsigned_abs());
+    let counted = db.expire(false).unwrap();
+    assert_eq!((counted.records, counted.is_done), (2, false));
+    assert_eq!(db.collection("c").count().unwrap(), 2);
+    assert_eq!(db.expire(true).unwrap().records, 2);
+    let stats = db.stats().unwrap();
+    assert_eq!((stats.clock_doubt_ms, stats.expired_records), (0, 2));
+    assert_eq!(db.collection("c").count().unwrap(), 0);
+}
+
+#[test]
+fn doubt_about_the_clock_survives_a_crash_and_a_restore() {
+    let mut machine = Machine::with(0, 3650);
+    machine.jump(ELEVEN_YEARS);
+    let db = machine.open();
+    db.collection("other").insert(doc! {}).unwrap();
+    machine.disk = machine.disk.process_crash_image();
+    assert_eq!(machine.run(), 2);
+
+    let db = machine.open();
+    db.backup("/backup").unwrap();
+    db.close().unwrap();
+    machine.options().restore("/backup", "/restored", &[]).unwrap();
+    let restored = machine.options().open("/restored").unwrap();
+    restored.database().shard.run_expiry().unwrap();
+    assert_eq!(restored.collection("c").count().unwrap(), 2);
+}
+
+#[test]
+fn the_minimum_does_not_count_doubted_time() {
+    for (min_days, jump_days) in [(3650, ELEVEN_YEARS), (14, 20)] {
+        let machine = Machine::with(min_days, 0);
+        machine.jump(jump_days);
+        machine.run();
+        let db = machine.open();
+        assert_refused(erase(&db, "a"), Code::Retained, "blockdb expire --yes");
+        assert_refused(db.drop_collection("c", true), Code::Retained, "blockdb expire --yes");
+        db.expire(true).unwrap();
+        db.close().unwrap();
+        assert_eq!(erase(&machine.open(), "a").unwrap(), 1);
+    }
+}
+
+#[test]
+fn a_doubt_of_weeks_ends_after_a_day() {
+    let machine = Machine::with(14, 14);
+    machine.wait(20);
+    assert_eq!(machine.run(), 2);
+    let db = machine.open();
+    machine.wait(1);
+    db.database().shard.run_expiry().unwrap();
+    assert_eq!(db.collection("c").count().unwrap(), 0);
+}
+
+#[test]
+fn records_expire_in_a_database_that_is_opened_rarely() {
+    for (every_days, left) in [(20, [2, 0, 0]), (35, [2, 0, 0]), (365, [2, 0, 0])] {
+        let machine = Machine::with(0, 30);
+        let counts = [(); 3].map(|()| {
+            machine.wait(every_days);
+            machine.run()
+        });
+        assert_eq!(counts, left, "every {every_days} days");
+    }
+}
+
+#[test]
+fn a_clock_that_was_wrong_once_is_trusted_when_it_is_right_and_doubted_when_it_is_wrong_again() {
+    let machine = Machine::with(10, 10);
+    for _ in 0..2 {
+        machine.jump(ELEVEN_YEARS);
+        assert_eq!(machine.run(), 2);
+        machine.jump(-ELEVEN_YEARS);
+        machine.wait(1);
+        assert_eq!(machine.run(), 2);
+    }
+    let counts = [(); 9].map(|()| {
+        machine.wait(1);
+        machine.run()
+    });
+    assert_eq!(counts, [2, 2, 2, 2, 2, 2, 2, 0, 0]);
+}
+
+#[test]
+fn a_clock_that_was_in_the_past_leaves_no_doubt() {
+    let machine = Machine::with(1, 0);
+    machine.jump(-ELEVEN_YEARS);
+    machine.run();
+    machine.jump(ELEVEN_YEARS);
+    machine.wait(1);
+    assert_eq!(erase(&machine.open(), "a").unwrap(), 1);
+}
+
+#[test]
+fn a_jump_while_the_database_is_open_does_not_shorten_the_minimum() {
+    let machine = Machine::with(100, 100);
+    let db = machine.open();
+    machine.jump(ELEVEN_YEARS);
+    // Commit times have gained almost five days by now.
+    machine.wait(98);
+    assert_refused(erase(&db, "a"), Code::Retained, "has not seen this time pass");
+    db.close().unwrap();
+    assert_eq!(machine.run(), 2);
+}
+
+#[test]
+fn a_dropped_collection_is_purged_by_trusted_time_or_on_request() {
+    let machine = Machine::with(0, 0);
+    let db = machine.open();
+    db.drop_collection("c", false).unwrap();
+    db.drop_collection("other", false).unwrap();
+    db.close().unwrap();
+    machine.jump(ELEVEN_YEARS);
+    machine.open().close().unwrap();
+    let db = machine.open();
+    assert_eq!(db.expire(false).unwrap().dropped_collections, 2);
+    assert!(db.drop_collection("c", true).unwrap().erased);
+    assert_refused(db.drop_collection("c", true), Code::CollectionNotFound, "\"c\"");
+    assert_eq!(db.expire(true).unwrap().dropped_collections, 1);
+}
+
+#[test]
+fn the_time_of_a_cluster_is_the_latest_that_most_voters_have_reached() {
+    let ahead_us = START_US + 20 * DAY_US;
+    let trusted = TrustedClock::new(Arc::new(SimClock::new(ahead_us)));
+    trusted.await_voters();
+    let time_us = || trusted.times(ahead_us).map(|times| times.minimum_us.max(times.maximum_us));
+    assert_eq!((trusted.note_clocks(&[ahead_us], 3), time_us()), (None, None));
+    assert_eq!((trusted.note_clocks(&[ahead_us, START_US], 3), time_us()), (None, Some(START_US)));
+    let agreed = trusted.note_clocks(&[ahead_us, START_US, START_US], 3);
+    assert_eq!((agreed, time_us()), (Some(START_US), Some(START_US)));
+    trusted.note_clocks(&[ahead_us, ahead_us, START_US], 3);
+    assert_eq!(time_us(), Some(ahead_us));
+}
+
+#[test]
+fn a_leader_with_a_wrong_clock_erases_and_dates_records_by_the_majority() {
+    let machine = Machine::with(14, 14);
+    machine.jump(20);
+    let db = machine.open();
+    let right_us = machine.clock.wall_us() - 20 * DAY_US;
+    db.database().shard.note_clocks(&[machine.clock.wall_us(), right_us, right_us], 3);
+    assert_eq!(db.expire(true).unwrap().records, 0);
+    assert_refused(erase(&db, "a"), Code::Retained, "most nodes");
+    assert_eq!(db.collection("c").insert(doc! {}).unwrap().timestamp.micros(), right_us);
+}
+
+#[test]
+fn a_change_that_lets_records_expire_at_once_is_refused_with_their_number() {
+    let machine = Machine::with(0, 0);
+    let db = machine.open();
+    let c = db.collection("c");
+    machine.wait(3);
+    c.hold("case-7", &["a"], None).unwrap();
+    configure(&db, "retain_max_days", 10, false).unwrap();
+    let lower = |confirm| configure(&db, "retain_max_days", 1, confirm);
+    assert_refused(lower(false), Code::PreconditionFailed, "erase 1 records");
+    assert_eq!(c.describe().unwrap().settings.retain_max_days, 10);
+    lower(true).unwrap();
+    assert_refused(c.release("case-7"), Code::PreconditionFailed, "erase 1 records");
+    c.release_confirmed("case-7").unwrap();
+    db.close().unwrap();
+    assert_eq!(machine.open().collection("c").count().unwrap(), 0);
+}
+
+#[test]
+fn a_long_minimum_needs_a_confirmation_and_has_a_limit() {
+    let db = Machine::with(3650, 0).open();
+    let raise = |days: i64, confirm| configure(&db, "retain_min_days", days, confirm);
+    assert_refused(raise(i64::MAX, true), Code::InvalidArgument, "the limit is 36525");
+    assert_refused(raise(11_000, false), Code::PreconditionFailed, "11000 days");
+    raise(11_000, true).unwrap();
+    let create = |days: i64| {
+        db.create_collection("new", CollectionOptions::new().set("retain_min_days", days)).map(drop)
+    };
+    assert_refused(create(999_999), Code::InvalidArgument, "the limit is 36525");
+    assert_refused(create(11_000), Code::PreconditionFailed, "11000 days");
+}
+
+#[test]
+fn holds_report_their_records_which_no_setting_hides_silently() {
+    let db = Machine::with(0, 0).open();
+    let c = db.collection("c");
+    configure(&db, "revisions", true, false).unwrap();
+    c.put("a", doc! { "name": "a", "paid": true }, None).unwrap();
+    c.hold("keys", &["a", "a", "typo"], None).unwrap();
+    let counts = || c.holds().unwrap().iter().map(|it| it.records.unwrap()).collect::<Vec<_>>();
+    assert_eq!(counts(), [2]);
+    c.hold("typo", &[], Some(&doc! { "nmae": "b" })).unwrap();
+    c.hold("all", &[], None).unwrap();
+    assert_eq!(counts(), [2, 0, 3]);
+    let hide = |confirm| configure(&db, "ended_field", "paid", confirm);
+    assert_refused(hide(false), Code::PreconditionFailed, "hide 1 records");
+    hide(true).unwrap();
+}
+
+#[test]
+fn the_filter_of_a_hold_cannot_name_personal_keys() {
+    let db = Machine::with(0, 0).open();
+    let options = CollectionOptions::new().personal_keys(true).key_field("email");
+    let users = db.create_collection("users", options).unwrap();
+    for filter in [doc! { "$or": [{ "$key": "ada" }, { "n": 1 }] }, doc! { "email": "ada" }] {
+        assert_refused(users.hold("h", &[], Some(&filter)), Code::InvalidArgument, "personal");
+    }
+    users.hold("h", &[], Some(&doc! { "n": 1 })).unwrap();
+}
