@@ -73,8 +73,9 @@ pub use api::{
     CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo, InsertMany,
     IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Observed, OperationList, OperationResult,
     OperationResults, Page, Place, Record, RecordRef, Records, RequestId, Scan, SchemaInfo,
-    Stopper, Transaction, TransactionCollection, TransactionFind, Trust, VerifiedLeaf,
-    VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check, check_with, unpack,
+    Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind, Trust,
+    VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check, check_with,
+    unpack,
 };
 #[cfg(feature = "client")]
 pub use api::{ConnectOptions, Reads, aio};
@@ -94,7 +95,9 @@ pub use database::repair::RepairReport;
 pub use database::restore::{RestoreReport, RestoredCollection, restore, restore_at};
 pub use database::schedule::ScheduledBackups;
 pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
-pub use database::subjects::{ErasedFrom, ErasureEntry, SubjectReport};
+pub use database::subjects::{
+    ErasedFrom, ErasureEntry, SubjectExport, SubjectOutcome, SubjectRecord, SubjectReport,
+};
 pub use database::verify::{
     ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyOptions, VerifyReport,
 };

@@ -37,6 +37,7 @@ for (const name of ['reverse', 'block', 'cose', 'create', 'readOnly', 'purge', '
   OPTIONS.set(name, FLAG)
 for (const name of ['forUpdate', 'unique', 'sparse', 'background', 'ifNotExists', 'allRevisions'])
   OPTIONS.set(name, FLAG)
+OPTIONS.set('tenant', TEXT).set('dryRun', FLAG)
 
 function check(name: string, value: unknown, kind: Kind): void {
   if (!kind.accepts(value)) {

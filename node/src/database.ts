@@ -1,6 +1,6 @@
 // A database in this process or on a server, with the same operations.
 
-import { checkOptions, keyOf, optionalWholeOf, textOf } from './arguments.js'
+import { checkOptions, keyOf, namesOf, optionalWholeOf, textOf } from './arguments.js'
 import { Collection } from './collection.js'
 import { invalid } from './errors.js'
 import {
@@ -14,6 +14,7 @@ import {
   type Recovery,
   type Settings,
   type Stats,
+  type SubjectExport,
   type SubjectReport,
   type VerifyReport,
   type Written,
@@ -32,6 +33,7 @@ import type { Handle } from './native.js'
 import {
   type PublishedOptions,
   settingsOf,
+  type SubjectOptions,
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
@@ -154,11 +156,42 @@ export class Database<M extends Mode = 'async'> {
    * Erases the records of all collections that are about one person, and returns a report. The schemas of the
    * collections mark the fields that identify a person with `"x-subject": true`. `reason` stays in the logs for ever, so
    * it must not contain personal data. If the call is interrupted, repeat it with the same reason.
+   * The call also succeeds if nothing matches, so check `outcome`. `dryRun` only counts.
    */
-  eraseSubject(subject: string, options: { reason: string } & Waiting): Answer<M, SubjectReport> {
+  eraseSubject(
+    subject: string,
+    options: { reason: string; dryRun?: boolean } & SubjectOptions & Waiting,
+  ): Answer<M, SubjectReport> {
     return this.#perform('erase_subject', options, () => {
-      checkOptions(options, 'reason')
-      return { subject: textOf('subject', subject), reason: textOf('reason', options?.reason) }
+      checkOptions(options, 'reason', 'dryRun', 'tenant', 'on', 'allRevisions')
+      return {
+        subject: textOf('subject', subject),
+        reason: textOf('reason', options?.reason),
+        tenant: options.tenant,
+        on: namesOf('on', options.on),
+        all_revisions: options.allRevisions,
+        dry_run: options.dryRun,
+      }
+    })
+  }
+
+  /**
+   * Returns the records of all collections that are about one person. If the result has a `cursor`, repeat the call with
+   * it to get more records.
+   */
+  exportSubject(
+    subject: string,
+    options: { cursor?: string | null } & SubjectOptions & Waiting = {},
+  ): Answer<M, SubjectExport> {
+    return this.#perform('export_subject', options, () => {
+      checkOptions(options, 'cursor', 'tenant', 'on', 'allRevisions')
+      return {
+        subject: textOf('subject', subject),
+        tenant: options.tenant,
+        on: namesOf('on', options.on),
+        all_revisions: options.allRevisions,
+        cursor: options.cursor,
+      }
     })
   }
 

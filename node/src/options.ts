@@ -80,3 +80,13 @@ export function verifyArguments(name: string | undefined, options: VerifyOptions
   }
   return [name, options.against, expect, options.fromBlock]
 }
+
+/** Which records about a person `exportSubject` and `eraseSubject` take. */
+export interface SubjectOptions {
+  /** Search only the collections of this tenant. */
+  tenant?: string
+  /** Search only these collections: names, or prefixes such as `shop.*`. */
+  on?: string | string[]
+  /** Take all revisions of a key if one of them names the person. */
+  allRevisions?: boolean
+}

@@ -34,6 +34,7 @@ impl Configure {
             changes.push((CONFIRM.to_owned(), true.into()));
         }
         let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
+        super::subject::note_lasting_keys(&info, output)?;
         Ok(output.object(&info)?)
     }
 }

@@ -92,6 +92,7 @@ impl Create {
         if let Some(group) = self.group {
             super::groups::move_collection(cli, &self.name, group, output.format())?;
         }
+        super::subject::note_lasting_keys(&info, output)?;
         Ok(output.object(&info)?)
     }
 }

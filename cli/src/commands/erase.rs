@@ -1,9 +1,10 @@
 //! `erase`: erases documents for ever. Without `--yes` it only says what it would do.
 
-use blockdb::{EraseOptions, ErasedRevisions, Error, SubjectReport};
+use blockdb::{EraseOptions, ErasedRevisions, Error, SubjectOptions};
 use clap::Args;
 use serde_json::json;
 
+use super::subject::{self, SubjectScope};
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::Output;
@@ -12,6 +13,7 @@ use crate::output::Output;
 #[command(after_help = "\
 Example:
   blockdb erase users ada --reason 'request 2026-17' --yes
+  blockdb erase --subject ada@example.org
   blockdb erase --subject ada@example.org --reason 'request 2026-17' --yes
 
 The documents are removed from all files of the database. Keys, times and hashes stay, so that all
@@ -19,7 +21,9 @@ receipts and proofs remain valid. The log says what was erased, when, by whom an
 collection with personal keys (see create), the keys are removed too.
 
 With --subject, all collections are searched whose schema marks a field with \"x-subject\": true. The
-output is a report. If the command is interrupted, repeat it with the same reason.
+output is a report. Without --yes it only shows the counts; `blockdb export --subject` shows the
+records. If the command is interrupted, repeat it with the same reason. The status is 4 if nothing
+matches, and 1 if rules protect all matches. Protected records are erased when their rule ends.
 
 Backups keep the documents until the next backup into the same folder.")]
 pub struct Erase {
@@ -32,14 +36,16 @@ pub struct Erase {
     /// Erase everything about the person with this identifier
     #[arg(long, value_name = "ID")]
     subject: Option<String>,
+    #[command(flatten)]
+    scope: SubjectScope,
     /// Why; it stays in the log for ever, so it must not name the person
-    #[arg(long, value_name = "TEXT")]
-    reason: String,
+    #[arg(long, value_name = "TEXT", required_unless_present = "subject")]
+    reason: Option<String>,
     /// Erase only this revision of each key
     #[arg(long, value_name = "N", conflicts_with_all = ["all_revisions", "subject"])]
     revision: Option<u64>,
-    /// Erase all revisions of each key
-    #[arg(long, alias = "all", conflicts_with = "subject")]
+    /// Erase all revisions of each key; with --subject, also those that do not name the person
+    #[arg(long, alias = "all")]
     all_revisions: bool,
     /// Confirm the operation
     #[arg(long)]
@@ -48,23 +54,22 @@ pub struct Erase {
 
 impl Erase {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let reason = self.reason.clone().unwrap_or_default();
+        if let Some(subject) = &self.subject {
+            let options =
+                SubjectOptions { dry_run: !self.yes, ..self.scope.options(self.all_revisions) };
+            return subject::erase(cli, (subject, &reason), &options, output);
+        }
         if !self.yes {
             return Err(Error::invalid(format!(
-                "this would erase {}, which cannot be undone; nothing was changed. Repeat the command with --yes",
-                match self.subject {
-                    Some(_) => "all records about a person".to_owned(),
-                    None => format!("the documents of {} keys", self.keys.len()),
-                }
+                "this would erase the documents of {} keys, which cannot be undone; nothing was changed. Repeat the \
+                 command with --yes",
+                self.keys.len()
             ))
             .into());
         }
-        if let Some(subject) = &self.subject {
-            let report = cli.write(|db| Ok(db.erase_subject(subject, &self.reason)?))?;
-            return print(&report, output);
-        }
         let revisions = ErasedRevisions::of(self.revision, self.all_revisions);
-        let options =
-            EraseOptions { revisions, reason: self.reason.clone(), ..EraseOptions::default() };
+        let options = EraseOptions { revisions, reason, ..EraseOptions::default() };
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let name = self.name.as_deref().unwrap_or_default();
         let erased = cli.write(|db| Ok(db.collection(name).erase(&keys, &options)?))?;
@@ -75,14 +80,4 @@ impl Erase {
             "is_removed": erased.is_removed,
         }))?)
     }
-}
-
-fn print(report: &SubjectReport, output: &mut Output) -> Outcome {
-    if output.is_json() {
-        return Ok(output.object(report)?);
-    }
-    for line in report.to_string().lines() {
-        output.line(line)?;
-    }
-    Ok(())
 }

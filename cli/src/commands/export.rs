@@ -20,6 +20,7 @@ use serde_json::json;
 use super::extended_json;
 use super::salvage::Salvage;
 use super::setup::Setup;
+use super::subject::{self, SubjectScope};
 use crate::args::{Cli, parsed};
 use crate::exit::{Failure, Outcome};
 use crate::files;
@@ -43,6 +44,7 @@ Example:
   blockdb export events --after 17@2024-05-01T09:30:00.000000Z
   blockdb export events events.csv --format csv --fields '$key,user,home.city'
   blockdb export events events.parquet --format parquet
+  blockdb export --subject ada@example.org > ada.jsonl
 
 Records are written in sequence order with all revisions; --output makes no difference. --after is
 exclusive, --until is inclusive. Each takes a sequence number, a time (RFC 3339), or both values of
@@ -58,10 +60,14 @@ writes them in the format of MongoDB, where times have a precision of millisecon
 --format csv writes a table for spreadsheets. Without --fields it has a column for each field, and
 all records are read twice. A text such as =1+1 gets an apostrophe, so that it does not become a
 formula. --format parquet writes typed columns for pandas, Polars and DuckDB, and also reads all
-records twice. docs/import.md describes both tables.")]
+records twice. docs/import.md describes both tables.
+
+--subject writes the records about one person from all collections whose schema marks a field with
+\"x-subject\": true. The status is 4 if there are none.")]
 pub struct Export {
     /// Name of the collection
-    name: String,
+    #[arg(required_unless_present = "subject")]
+    name: Option<String>,
     /// File to write instead of standard output; an existing file is overwritten
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
@@ -86,6 +92,16 @@ pub struct Export {
     /// Leave out damaged records, report each of them, and end with status 3
     #[arg(long)]
     skip_damaged: bool,
+    /// Write the records about the person with this identifier, from all collections
+    #[arg(long, value_name = "ID", conflicts_with_all = [
+        "name", "after", "until", "format", "fields", "documents", "extended_json", "skip_damaged",
+    ])]
+    subject: Option<String>,
+    #[command(flatten)]
+    scope: SubjectScope,
+    /// With --subject: also write the revisions of the same keys that do not name the person
+    #[arg(long, requires = "subject", conflicts_with = "name")]
+    all_revisions: bool,
 }
 
 /// The arrangement of the records in the file.
@@ -116,10 +132,13 @@ impl Written {
 
 impl Export {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if let Some(subject) = &self.subject {
+            return subject::export(cli, subject, self.scope.options(self.all_revisions), output);
+        }
         let clock = Stopwatch::start();
         self.check_format(output)?;
         let db = cli.open_to_read()?;
-        let collection = db.collection(&self.name);
+        let collection = db.collection(self.name.as_deref().unwrap_or_default());
         let after = self.after.unwrap_or_default();
         let mut until = self.until.unwrap_or_default();
         let layout = match self.format {

@@ -53,6 +53,7 @@ mod setup;
 mod similar;
 pub mod sql;
 pub mod stats;
+mod subject;
 pub mod top;
 pub mod txn;
 pub mod verifier_key;

@@ -48,7 +48,11 @@ impl SchemaCommand {
         match &self.act {
             Act::Set { name, file } => {
                 let schema = read_schema(file)?;
-                let version = cli.write(|db| Ok(db.collection(name).set_schema(&schema)?))?;
+                let (version, info) = cli.write(|db| {
+                    let collection = db.collection(name);
+                    Ok((collection.set_schema(&schema)?, collection.describe()?))
+                })?;
+                super::subject::note_lasting_keys(&info, output)?;
                 Ok(output.object(&json!({ "collection": name, "schema": version }))?)
             }
             Act::Show { name } => {

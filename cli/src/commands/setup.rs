@@ -45,6 +45,8 @@ impl Setup {
         };
         let mut settings = json!(info.settings);
         settings["description"] = json!(info.description);
+        // It cannot be applied to an existing collection.
+        settings["personal_keys"] = Value::Null;
         let settings = settings.as_object().into_iter().flatten();
         let settings = settings.filter(|(name, value)| !is_default(name, value));
         let indexes = info.indexes.iter().filter(|index| index.state != "failed");

@@ -103,10 +103,13 @@ impl Guard {
         let name = &self.principal.name;
         let place = match collection {
             Some(collection) => format!("in collection {collection:?}"),
+            None if matches!(needs, Needs::Anywhere(_)) => "in a collection".to_owned(),
             None => "in all collections".to_owned(),
         };
         let needed = match needs {
-            Needs::One(permission) => format!("the permission {:?}", permission.as_str()),
+            Needs::One(permission) | Needs::Anywhere(permission) => {
+                format!("the permission {:?}", permission.as_str())
+            }
             Needs::Sight | Needs::Login => "a permission".to_owned(),
         };
         let detail = format!("{name:?} may not use {operation}: it needs {needed} {place}");

@@ -19,6 +19,7 @@ mod principal;
 mod registry;
 mod repeats;
 mod role;
+mod scope;
 mod tenant;
 mod token;
 
@@ -38,5 +39,6 @@ pub use permission::{Needs, Permission, Permissions};
 pub use principal::{Principal, Right};
 pub use registry::{Registry, Table};
 pub use role::{BUILT_IN, Grant};
+pub use scope::permitted_patterns;
 pub use tenant::{Room, Tenant, Usage, usage_in_group};
 pub use token::{TokenId, is_token};

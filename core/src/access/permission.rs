@@ -101,6 +101,8 @@ pub enum Needs {
     Sight,
     /// This permission in the collection, or in all collections if the operation affects the whole database.
     One(Permission),
+    /// This permission in at least one collection. The operation then uses only such collections.
+    Anywhere(Permission),
 }
 
 /// A set of permissions.

@@ -42,13 +42,13 @@ use crate::database::encrypt::EncryptionStatus;
 use crate::database::expire::ExpiryReport;
 use crate::database::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
-use crate::database::subjects::SubjectReport;
+use crate::database::subjects::{SubjectExport, SubjectReport};
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::error::Result;
 use crate::transaction::TransactionOptions;
 use crate::{
     CollectionInfo, CommitInfo, ConnectOptions, Event, OperationList, OperationResults, Options,
-    RecoveryReport, RequestId,
+    RecoveryReport, RequestId, SubjectOptions,
 };
 
 pub use self::collection::Collection;
@@ -110,6 +110,10 @@ impl Db {
         committed(id: by_ref RequestId) -> Option<CommitInfo>;
         /// [`crate::Db::erase_subject`]
         erase_subject(subject: by_ref str, reason: by_ref str) -> SubjectReport;
+        /// [`crate::Db::erase_subject_with`]
+        erase_subject_with(subject: by_ref str, reason: by_ref str, options: by_ref SubjectOptions) -> SubjectReport;
+        /// [`crate::Db::export_subject`]
+        export_subject(subject: by_ref str, options: by_ref SubjectOptions) -> SubjectExport;
         /// [`crate::Db::expire`]
         expire(confirm: by_value bool) -> ExpiryReport;
         /// [`crate::Db::stats`]

@@ -3,13 +3,12 @@
 use crate::api::collection::Collection;
 use crate::api::db::Db;
 use crate::api::operation::erasure::{
-    Due, DueRecords, Erase, EraseSubject, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
+    Due, DueRecords, Erase, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
 };
 use crate::api::operation::expiry::Expire;
 use crate::api::operation::{self, Control};
 use crate::database::erase::EraseOptions;
 use crate::database::expire::ExpiryReport;
-use crate::database::subjects::SubjectReport;
 use crate::document::Document;
 use crate::error::Result;
 use crate::transaction::ErasedRevisions;
@@ -74,12 +73,5 @@ impl Db {
     /// erased now.
     pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
         operation::perform(&*self.engine, &Expire { confirm }, &Control::default())
-    }
-
-    /// Erases all records about one person: those with the value `subject` in a field that the schema of their collection
-    /// marks with `"x-subject": true`. The call can be repeated with the same reason, for example after a crash.
-    pub fn erase_subject(&self, subject: &str, reason: &str) -> Result<SubjectReport> {
-        let (subject, reason) = (subject.to_owned(), reason.to_owned());
-        operation::perform(&*self.engine, &EraseSubject { subject, reason }, &Control::default())
     }
 }

@@ -160,6 +160,9 @@ pub struct SettingsInfo {
     /// The field that marks ended records, which scans, queries and counts leave out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_field: Option<String>,
+    /// True if an erasure removes the key too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub personal_keys: bool,
 }
 
 impl CollectionInfo {
@@ -192,6 +195,7 @@ impl CollectionInfo {
                 retain_min_days: settings.retain_min_days,
                 retain_max_days: settings.retain_max_days,
                 ended_field: settings.ended_field.clone(),
+                personal_keys: settings.personal_keys,
             },
             schema: descriptor.schema.as_ref().and_then(SchemaInfo::of),
             indexes: descriptor

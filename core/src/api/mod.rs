@@ -37,6 +37,7 @@ pub mod results;
 pub mod retries;
 #[cfg(feature = "client")]
 mod shared_folder;
+mod subjects;
 pub mod transaction;
 pub mod trust;
 mod update;
@@ -63,6 +64,7 @@ pub use remote::ConnectOptions;
 pub use remote::reads::Reads;
 pub use request::RequestId;
 pub use results::{BulkError, BulkResult, InsertMany, Scan};
+pub use subjects::SubjectOptions;
 pub use transaction::{
     CommitInfo, Transaction, TransactionCollection, TransactionFind, WrittenInfo,
 };

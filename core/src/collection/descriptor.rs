@@ -98,6 +98,8 @@ pub struct Descriptor {
     pub next_index_id: u32,
     /// The legal holds.
     pub holds: Vec<Hold>,
+    /// The position of the newest leaf with a postponed erasure that is not complete (`shard/postponed.rs`).
+    pub postponed_seq: Option<u64>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -215,6 +217,9 @@ impl Descriptor {
             object.insert("indexes", Value::Array(indexes.collect()));
             object.insert("next_index_id", Value::Int(i64::from(self.next_index_id)));
         }
+        if let Some(seq) = self.postponed_seq {
+            object.insert("postponed_erasure", Value::Int(seq as i64));
+        }
         if let Some(tombstone) = &self.tombstone {
             let dropped = Timestamp::from_micros(tombstone.dropped_us);
             object.insert("dropped_at", Value::Timestamp(dropped));
@@ -268,6 +273,7 @@ impl Descriptor {
             next_index_id: u32::try_from(number(&object, "next_index_id")?)
                 .map_err(|_| malformed("next_index_id"))?,
             holds,
+            postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
         })
     }
 
@@ -280,6 +286,12 @@ impl Descriptor {
             rules.insert(HOLDS, Value::Array(holds.collect()));
         }
         rules
+    }
+
+    /// Whether the hourly round of expiry may have to erase records of this collection.
+    pub fn awaits_expiry(&self) -> bool {
+        self.status == Status::Live
+            && (self.settings.retain_max_days > 0 || self.postponed_seq.is_some())
     }
 
     /// The number of this log among all logs with the same name, starting at 1.

@@ -70,6 +70,7 @@ impl Database {
             indexes: Vec::new(),
             next_index_id: 0,
             holds: Vec::new(),
+            postponed_seq: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;

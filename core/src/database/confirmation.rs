@@ -5,6 +5,7 @@ use crate::collection::query::{FieldPath, Filter};
 use crate::collection::{Descriptor, Settings};
 use crate::error::{Code, Error, Result};
 use crate::limits::{RETAIN_MIN_DAYS_MAX, RETAIN_MIN_UNCONFIRMED_DAYS_MAX};
+use crate::shard::postponed::count_due;
 use crate::shard::retention::Retention;
 use crate::shard::state::View;
 
@@ -42,6 +43,14 @@ pub(super) fn check_harmless(view: &View, next: &Descriptor, now_us: i64) -> Res
         return Err(unconfirmed(&format!(
             "this would erase {records} records of collection {name:?} for ever, because they are older than {days} days"
         )));
+    }
+    if next.holds.len() < before.holds.len() {
+        let records = count_due(&changed, now_us)?.saturating_sub(count_due(view, now_us)?);
+        if records > 0 {
+            return Err(unconfirmed(&format!(
+                "this would erase {records} records of collection {name:?} for ever, because the hold has postponed their erasure"
+            )));
+        }
     }
     match newly_hidden(view, &next.settings, now_us)? {
         0 => Ok(()),

@@ -2,6 +2,7 @@
 
 use crate::database::Database;
 use crate::database::admin::refuse_system;
+use crate::database::subjects::Subject;
 use crate::error::{Error, Result};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::shard::removal::finish_erasures;
@@ -43,6 +44,11 @@ impl Database {
         refuse_system(name, "erased from")?;
         check_reason(&options.reason)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
+        if view.core.has_personal_keys {
+            keys.iter()
+                .filter(|key| !key.is_empty())
+                .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
+        }
         let (chosen, reason) = (Chosen::Revisions(options.revisions), options.reason.trim());
         let logged =
             transaction::erase(&self.shard, &self.locks, &view, keys, chosen, reason, caller)?;

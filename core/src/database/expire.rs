@@ -9,6 +9,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::shard::acts::Act;
 use crate::shard::entry::Actor;
+use crate::shard::postponed;
 use crate::shard::purge::{RETENTION, is_due};
 use crate::shard::removal::finish_erasures;
 use crate::shard::retention::Retention;
@@ -17,7 +18,8 @@ use crate::shard::retention::Retention;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ExpiryReport {
-    /// The number of records that are older than the setting `retain_max_days`, without those under a legal hold.
+    /// The number of records that are older than the setting `retain_max_days`, or whose erasure a rule has postponed.
+    /// Those that a rule still protects are not counted.
     pub records: u64,
     /// The number of dropped collections whose retention time is over.
     pub dropped_collections: u64,
@@ -70,6 +72,7 @@ impl Database {
             report.dropped_collections += u64::from(is_due(&view.descriptor, RETENTION, now_us));
             if view.descriptor.status == Status::Live {
                 report.records += Retention::of(view, now_us)?.due(0)?.records;
+                report.records += postponed::count_due(view, now_us)?;
             }
         }
         Ok(report)
@@ -81,13 +84,12 @@ impl Database {
         let act = Act::begin(shard)?.by(actor);
         let clock_at = Timestamp::from_micros(self.confirmed_us()?).to_string();
         shard.confirm_clock()?;
-        let before = shard.trace.total();
+        let (state, before) = (shard.snapshot(), shard.trace.total());
         shard.purges.run_round(&act)?;
         let after = shard.trace.total();
         drop(act);
-        let state = shard.snapshot();
         for view in state.names.values().filter_map(|id| state.live(*id)) {
-            if view.descriptor.settings.retain_max_days > 0 {
+            if view.descriptor.awaits_expiry() {
                 finish_erasures(shard, view.core.id)?;
             }
         }

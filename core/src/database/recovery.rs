@@ -334,6 +334,7 @@ fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descrip
         indexes: Vec::new(),
         next_index_id: 0,
         holds: Vec::new(),
+        postponed_seq: None,
     }
 }
 

@@ -17,8 +17,8 @@ use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
 use crate::api::operation::collections::CreateCollection;
 use crate::api::operation::database::{StatsOfDatabase, Verify};
-use crate::api::operation::erasure::EraseSubject;
 use crate::api::operation::expiry::Expire;
+use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::api::operation::{Execution, Operation};
 use crate::api::operations::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
@@ -83,7 +83,8 @@ impl Guardable for Spread {
             None if path == Expire::FACTS.path() => hub.expire(&perform)?,
             None if path == Verify::FACTS.path() => hub.verify(&perform, execution.control())?,
             None if path == StatsOfDatabase::FACTS.path() => hub.stats(&perform)?,
-            None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform)?,
+            None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform, guard)?,
+            None if path == ExportSubject::FACTS.path() => hub.export_subject(&perform, guard)?,
             // Keys, tokens, roles and tenants belong to group 0. The server sends these requests to its leader.
             None => {
                 execution.run(&hub.root, &self.actor, guard)?;

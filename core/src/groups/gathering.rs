@@ -7,16 +7,18 @@ use super::calls::{At, Call, LONG, PART_BYTES, messages};
 use super::feed::groups_of;
 use super::hub::Hub;
 use super::wire::{from_json, to_json};
+use crate::access::Guard;
 use crate::api::Db;
 use crate::api::embedded::Embedded;
 use crate::api::engine::{CollectionInfos, Engine};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::database::Verify;
-use crate::api::operation::{self, Control};
+use crate::api::operation::subjects::{EraseSubject, ExportSubject};
+use crate::api::operation::{self, Control, Operation};
 use crate::api::record::Record;
 use crate::database::expire::ExpiryReport;
 use crate::database::stats::DatabaseStats;
-use crate::database::subjects::SubjectReport;
+use crate::database::subjects::{SubjectExport, SubjectReport};
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::Document;
 use crate::error::Result;
@@ -160,19 +162,41 @@ impl Hub {
     }
 
     /// Erases the records about a person in all groups.
-    pub(super) fn erase_subject(self: &Arc<Self>, perform: &Perform) -> Result<String> {
-        let parts =
-            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+    pub(super) fn erase_subject(
+        self: &Arc<Self>,
+        perform: &Perform,
+        guard: Option<&Guard>,
+    ) -> Result<String> {
+        let operation: EraseSubject = perform.arguments.deserialize()?;
         let mut whole = SubjectReport::default();
-        for json in parts {
-            let part: SubjectReport = from_json(&json)?;
-            whole.collections.extend(part.collections);
-            whole.not_searched.extend(part.not_searched);
-            (whole.reason, whole.made_at) = (part.reason, whole.made_at.max(part.made_at));
+        for json in self.perform_in_all(perform, &operation.limited(&self.root, guard)?)? {
+            whole.add(from_json(&json)?);
         }
-        whole.collections.sort_by(|a, b| a.collection.cmp(&b.collection));
-        whole.not_searched.sort();
         to_json(&whole)
+    }
+
+    /// Returns a page of the records about a person in all groups.
+    pub(super) fn export_subject(
+        self: &Arc<Self>,
+        perform: &Perform,
+        guard: Option<&Guard>,
+    ) -> Result<String> {
+        let operation: ExportSubject = perform.arguments.deserialize()?;
+        let parts = self.perform_in_all(perform, &operation.limited(&self.root, guard)?)?;
+        let parts = parts.iter().map(|json| from_json(json)).collect::<Result<_>>()?;
+        to_json(&SubjectExport::combined(parts)?)
+    }
+
+    /// Executes an operation with other arguments in all groups. The groups do not know the rights of the caller, so the
+    /// arguments must contain them.
+    fn perform_in_all(
+        self: &Arc<Self>,
+        perform: &Perform,
+        arguments: &impl Operation,
+    ) -> Result<Vec<String>> {
+        let perform =
+            Perform { arguments: Document::from_serialize(arguments)?, ..perform.clone() };
+        self.without_switches(|directory| self.call_all(&directory.founded(), &perform))
     }
 
     /// Counts or erases what has expired in all groups.

@@ -52,6 +52,11 @@ impl<'a> Act<'a> {
         Act { actor: actor.clone(), ..self }
     }
 
+    /// The principal that the records of this operation name.
+    pub(super) fn actor(&self) -> &Actor {
+        &self.actor
+    }
+
     /// Logs a new revision of a record of the system collection.
     pub fn record_system(&self, key: &str, body: &Document) -> Result<()> {
         let mut batch = BatchBuilder::new(self.permit, None).by(self.actor.clone());

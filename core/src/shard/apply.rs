@@ -309,9 +309,7 @@ impl Shard {
         if status == Status::Purged && before.is_some_and(|before| before != Status::Purged) {
             self.purges.note_agreed(self, id);
         }
-        let expires = |descriptor: &Descriptor| {
-            descriptor.status == Status::Live && descriptor.settings.retain_max_days > 0
-        };
+        let expires = Descriptor::awaits_expiry;
         let had_expiring = state.collections.get(&id).is_some_and(|view| expires(&view.descriptor));
         self.expiring.note(had_expiring, expires(&descriptor));
         match state.collections.get_mut(&id) {

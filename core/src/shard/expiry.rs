@@ -16,6 +16,7 @@ use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::acts::{Act, add_own_leaf};
 use crate::shard::committer::Work;
 use crate::shard::entry::BatchBuilder;
+use crate::shard::postponed;
 use crate::shard::retention::{Retention, days_us};
 use crate::shard::state::{ShardState, View};
 use crate::shard::trace::Destroyed;
@@ -66,11 +67,20 @@ impl Expiring {
             None => true,
         };
         let ids = state.names.values().copied();
-        let Some(id) = ids.filter(|id| is_due(id) && expiring(&state, *id).is_some()).min() else {
+        let awaits = |id| state.live(id).is_some_and(|view| view.descriptor.awaits_expiry());
+        let Some(id) = ids.filter(|id| is_due(id) && awaits(*id)).min() else {
             self.end_round();
             return Ok(false);
         };
         let from_seq = last.filter(|(last, _)| *last == id).and_then(|(_, seq)| seq).unwrap_or(0);
+        if from_seq == 0 {
+            match postponed::erase_due(act, id) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    act.shard.env.pool.damages().note(&error);
+                }
+                erased => erased?,
+            }
+        }
         let next_seq = match erase_expired_of(act, id, from_seq) {
             // An error would disable the writes of all collections.
             Err(error) if error.code() == Code::Corrupt => {

@@ -66,6 +66,7 @@ mod note_file;
 mod opening;
 pub mod operations;
 pub mod pending;
+pub mod postponed;
 pub mod purge;
 pub mod read;
 pub mod rebuild;

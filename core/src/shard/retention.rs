@@ -276,7 +276,7 @@ pub struct Due {
 }
 
 /// A number of days in microseconds.
-pub(super) fn days_us(days: u64) -> i64 {
+pub(crate) fn days_us(days: u64) -> i64 {
     i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_US)
 }
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::collection::query::Filter;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::sync::RwLockReadGuard;
@@ -16,7 +15,6 @@ use crate::shard::acts::add_own_leaf;
 use crate::shard::committer::Work;
 use crate::shard::core::Core;
 use crate::shard::entry::BatchBuilder;
-use crate::shard::find::encoded;
 use crate::shard::retention::Retention;
 use crate::shard::state::View;
 use crate::table::Entry;
@@ -54,8 +52,8 @@ impl ErasedRevisions {
 pub enum Chosen<'a> {
     /// These revisions. If a rule of the collection protects one of them, nothing is erased.
     Revisions(ErasedRevisions),
-    /// All revisions that match. Those that a rule protects are kept and counted.
-    Matching(&'a Filter),
+    /// The revisions at these positions, which a search has found. Those that a rule protects are kept and counted.
+    Matching(&'a Positions),
 }
 
 /// The result of an erasure.
@@ -115,6 +113,17 @@ pub fn erase(
     drop((gate, owner));
     let (seq, records) = (committed.first_seqs.first().copied(), erasure.records);
     Ok(LoggedErasure { seq, records, retained })
+}
+
+/// Returns the positions of the records that [`erase`] would erase now. Changes nothing.
+pub fn plan_erasure(
+    shard: &Shard,
+    view: &View,
+    keys: &[&str],
+    chosen: Chosen<'_>,
+) -> Result<Positions> {
+    let retention = Retention::now(view, shard)?;
+    Ok(find(view, keys, chosen, &retention)?.0.positions)
 }
 
 /// Locks the keys, waits until no other transaction depends on their documents, and takes the collection lock.
@@ -182,8 +191,8 @@ fn find(
             }
         };
         let seqs = match chosen {
-            Chosen::Matching(filter) if core.has_personal_keys => {
-                let (seqs, kept) = up_to_match(core, &found, filter, retention)?;
+            Chosen::Matching(matches) if core.has_personal_keys => {
+                let (seqs, kept) = up_to_match(&found, matches, retention)?;
                 retained += kept;
                 newest_erased += u64::from(seqs.last() == Some(&newest));
                 erased.extend(seqs);
@@ -196,8 +205,8 @@ fn find(
             check_order(key, &found, &seqs)?;
         }
         for seq in seqs.into_iter().filter(|seq| !erasures.contains(*seq)) {
-            if let Chosen::Matching(filter) = chosen {
-                if !matches(core, seq, filter)? {
+            if let Chosen::Matching(matches) = chosen {
+                if !matches.contains(seq) {
                     continue;
                 }
                 if let Err(error) = retention.check(seq) {
@@ -265,9 +274,8 @@ fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
 /// must be erased before (`shard/keys.rs`). Ends before a revision that a rule protects. Also returns the number of matching
 /// revisions that stay for this reason.
 fn up_to_match(
-    core: &Core,
     found: &[Entry],
-    filter: &Filter,
+    matches: &Positions,
     retention: &Retention<'_>,
 ) -> Result<(Vec<u64>, u64)> {
     let (mut due, mut seqs, mut kept) = (Vec::new(), Vec::new(), 0);
@@ -278,21 +286,11 @@ fn up_to_match(
             Err(error) if error.code() == Code::Retained => is_protected = true,
             checked => checked?,
         }
-        match (matches(core, entry.seq, filter)?, is_protected) {
+        match (matches.contains(entry.seq), is_protected) {
             (true, false) => seqs.append(&mut due),
             (true, true) => kept += 1,
             (false, _) => {}
         }
     }
     Ok((seqs, kept))
-}
-
-fn matches(core: &Core, seq: u64, filter: &Filter) -> Result<bool> {
-    let leaf = core.read(seq)?;
-    match &leaf.slot {
-        Slot::Live { body, .. } => {
-            filter.check(&encoded(&leaf, &Document::from_trusted(body.clone()))?)
-        }
-        _ => Ok(false),
-    }
 }

@@ -31,7 +31,7 @@ mod tests;
 pub use batches::{BatchResult, OnError, PreparedBatch, Rejected, check_batch, check_batches};
 pub use commit::{Commit, CommittedRecord};
 pub use draft::Draft;
-pub use erase::{Chosen, ErasedRevisions, LoggedErasure, erase};
+pub use erase::{Chosen, ErasedRevisions, LoggedErasure, erase, plan_erasure};
 pub use expect::Expect;
 pub use locks::LockManager;
 pub use merged::Merged;

@@ -172,7 +172,10 @@ export class Play {
       case 'drop_collection':
         return info(await db.dropCollection(name, options))
       case 'erase_subject':
-        return info(await db.eraseSubject(args.subject, { reason: args.reason }))
+      case 'export_subject': {
+        const { subject, ...others } = options
+        return info(await db[camel(operation)](subject, others))
+      }
       case 'expire':
         return info(await db.expire(options))
       case 'run': {

@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 import os
 import warnings
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from blockdb import _native, results
 from blockdb._answers import read_field
 from blockdb._calls import then
-from blockdb._native import Record, flag, mapping, text
+from blockdb._native import Record, flag, mapping, text, texts
 from blockdb._types import D
 from blockdb.collection import Collection
-from blockdb.records import Records, Watch
+from blockdb.records import Records, Watch, names
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, transact
 
@@ -139,24 +139,72 @@ class Database:
         )
         return results.read(results.Tombstone, answer)
 
-    def erase_subject(self, subject: str, *, reason: str) -> results.SubjectReport:
+    def erase_subject(
+        self,
+        subject: str,
+        *,
+        reason: str,
+        tenant: str | None = None,
+        on: str | Sequence[str] = (),
+        all_revisions: bool = False,
+        dry_run: bool = False,
+    ) -> results.SubjectReport:
         """Erases the records of all collections that are about one person, and returns a report.
 
         The schemas of the collections mark the fields that identify a person with
         `"x-subject": true`. `reason` stays in the logs for ever, so it must not contain personal
-        data. If the call is interrupted, repeat it with the same reason.
+        data. If the call is interrupted, repeat it with the same reason. The call also succeeds if
+        nothing matches, so check `outcome`. `dry_run` only counts. The other arguments are those of
+        `export_subject`.
 
         >>> schema = {"properties": {"mail": {"type": "string", "x-subject": True}}}
         >>> users = db.create_collection("users", schema=schema)
         >>> _ = users.insert({"mail": "ada@example.org"})
         >>> report = db.erase_subject("ada@example.org", reason="request 17")
-        >>> report.records, report.not_searched
-        (1, ['events'])
+        >>> report.outcome, report.records, report.not_searched
+        ('erased', 1, ['events'])
         """
         answer = self._perform(
-            "erase_subject", subject=text("subject", subject), reason=text("reason", reason)
+            "erase_subject",
+            subject=text("subject", subject),
+            reason=text("reason", reason),
+            tenant=None if tenant is None else text("tenant", tenant),
+            on=texts("on", names(on)),
+            all_revisions=flag("all_revisions", all_revisions),
+            dry_run=flag("dry_run", dry_run),
         )
         return results.read(results.SubjectReport, answer)
+
+    def export_subject(
+        self,
+        subject: str,
+        *,
+        tenant: str | None = None,
+        on: str | Sequence[str] = (),
+        all_revisions: bool = False,
+        cursor: str | None = None,
+    ) -> results.SubjectExport:
+        """Returns the records of all collections that are about one person.
+
+        `tenant` and `on` limit the search to a tenant, and to collections or prefixes such as
+        `shop.*`. `all_revisions` adds the revisions of the same keys that do not name the person.
+        If the result has a `cursor`, repeat the call with it to get more records.
+
+        >>> schema = {"properties": {"mail": {"type": "string", "x-subject": True}}}
+        >>> users = db.create_collection("users", schema=schema)
+        >>> _ = users.insert({"mail": "Ada@example.org"})
+        >>> [each.document_json for each in db.export_subject("ada@example.org").records]
+        ['{"mail":"Ada@example.org"}']
+        """
+        answer = self._perform(
+            "export_subject",
+            subject=text("subject", subject),
+            tenant=None if tenant is None else text("tenant", tenant),
+            on=texts("on", names(on)),
+            all_revisions=flag("all_revisions", all_revisions),
+            cursor=None if cursor is None else text("cursor", cursor),
+        )
+        return results.read(results.SubjectExport, answer)
 
     def begin(
         self,

@@ -10,5 +10,6 @@ mod operations;
 mod retention;
 mod revoked;
 mod served;
+mod subjects;
 mod tenants;
 mod tokens;

@@ -19,6 +19,7 @@ database.create_collection    - + - - - -
 database.collections          + + + + + +
 database.drop_collection      - - - - - +
 database.erase_subject        - - - - - +
+database.export_subject       + + - - - -
 database.expire               - - - - - +
 database.run                  + + + + + +
 database.begin                + + + + + +
@@ -128,6 +129,7 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
             db.drop_collection(&name, false).map(drop)
         }
         "database.erase_subject" => db.erase_subject("nobody", REASON).map(drop),
+        "database.export_subject" => db.export_subject("nobody", &Default::default()).map(drop),
         "database.expire" => db.expire(true).map(drop),
         "database.run" => db.run(&OperationList::default(), Default::default()).map(drop),
         "database.begin" => db.begin(Default::default()).map(drop),
@@ -247,6 +249,7 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
             Value::Null
         }
         "database.erase_subject" => json!({ "subject": "nobody", "reason": REASON }),
+        "database.export_subject" => json!({ "subject": "nobody" }),
         "database.expire" => json!({ "confirm": true }),
         "database.run" => json!([]),
         "database.backup" => json!({ "folder": served.dir.path().join(fresh("backup")) }),

@@ -69,6 +69,17 @@ impl Arguments {
         texts.map(|text| text.as_str().expect("a list of texts").to_owned()).collect()
     }
 
+    /// The options of the operations on the records about a person.
+    pub fn subject_options(&mut self) -> blockdb::SubjectOptions {
+        blockdb::SubjectOptions {
+            tenant: self.text("tenant"),
+            on: self.texts("on"),
+            all_revisions: self.flag("all_revisions").unwrap_or_default(),
+            dry_run: self.flag("dry_run").unwrap_or_default(),
+            cursor: self.text("cursor"),
+        }
+    }
+
     /// The description of groups: all remaining arguments.
     pub fn groups(&mut self) -> Aggregate {
         let query: Object = self.rest().collect();

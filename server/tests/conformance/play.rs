@@ -169,7 +169,10 @@ impl<'a> Play<'a> {
             }
             "erase_subject" => {
                 let (subject, reason) = (a.needed("subject"), a.needed("reason"));
-                Answer::of(&db.erase_subject(&subject, &reason)?)
+                Answer::of(&db.erase_subject_with(&subject, &reason, &a.subject_options())?)
+            }
+            "export_subject" => {
+                Answer::of(&db.export_subject(&a.needed("subject"), &a.subject_options())?)
             }
             "run" => {
                 let operations = serde_json::to_string(&a.list("operations")).unwrap();

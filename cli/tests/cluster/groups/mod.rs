@@ -7,6 +7,7 @@ mod moving;
 mod nodes;
 mod retention;
 mod scenarios;
+mod subjects;
 mod watching;
 mod whole;
 

@@ -4,20 +4,23 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::collections::also_needs;
-use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
+use super::subjects::ExportSubject;
+use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::{Guard, Permission};
 use crate::collection::descriptor::Hold;
 use crate::database::Database;
 use crate::database::erase::EraseOptions;
-use crate::database::subjects::SubjectReport;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Result};
 use crate::transaction::{Caller, ErasedRevisions};
 
-/// The operations of this file.
+pub use super::subjects::EraseSubject;
+
+/// The operations of this file and of `subjects.rs`.
 pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<Erase>(),
     Offer::generic::<EraseSubject>(),
+    Offer::generic::<ExportSubject>(),
     Offer::generic::<SetHold>(),
     Offer::generic::<ReleaseHold>(),
     Offer::generic::<Holds>(),
@@ -85,40 +88,6 @@ impl Operation for Erase {
         let caller = Caller { actor: on.actor.clone(), ..Caller::default() };
         let erased = on.database.erase(&self.collection, &keys, &options, caller)?;
         Ok(Erased { records: erased.records, seq: erased.seq, is_removed: erased.is_removed })
-    }
-}
-
-/// Erases everything about one person.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EraseSubject {
-    /// The value that identifies the person in the fields marked with `x-subject`.
-    pub subject: String,
-    /// Why the records are erased. It stays in the log for ever, so it must not contain personal data. Repeat an
-    /// interrupted call with the same reason: the report then contains all erasures.
-    pub reason: String,
-}
-
-impl Answer for SubjectReport {}
-
-impl Operation for EraseSubject {
-    type Answer = SubjectReport;
-
-    const FACTS: Facts = on_database(
-        "erase_subject",
-        "Erases the records of all collections that are about one person, and returns a report.",
-    )
-    .needs(Permission::Erase)
-    .writes_once()
-    .http("POST /erase-subject")
-    .command("erase");
-
-    fn collection(&self) -> Option<&str> {
-        None
-    }
-
-    fn run(&self, on: &Context<'_>) -> Result<SubjectReport> {
-        on.database.erase_subject(&self.subject, &self.reason, on.actor)
     }
 }
 

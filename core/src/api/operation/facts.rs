@@ -134,6 +134,11 @@ impl Facts {
         Facts { needs: Needs::One(permission), ..self }
     }
 
+    /// The caller needs this permission in at least one collection. The operation must use only such collections.
+    pub const fn needs_anywhere(self, permission: Permission) -> Facts {
+        Facts { needs: Needs::Anywhere(permission), ..self }
+    }
+
     /// It changes something. If a client gets no answer, it does not send the operation again.
     pub const fn writes(self) -> Facts {
         Facts { writes: true, can_repeat: false, ..self }
@@ -216,6 +221,7 @@ impl Facts {
 
     /// Whether the audit log records each execution, and not only those that were refused.
     pub fn is_audited(&self) -> bool {
-        self.writes && matches!(self.needs, Needs::One(needed) if needed.is_administrative())
+        self.writes
+            && matches!(self.needs, Needs::One(needed) | Needs::Anywhere(needed) if needed.is_administrative())
     }
 }

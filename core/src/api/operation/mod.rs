@@ -31,6 +31,7 @@ mod offer;
 pub mod proofs;
 pub mod records;
 pub mod schemas;
+pub mod subjects;
 pub mod text;
 pub mod witnesses;
 

@@ -57,7 +57,7 @@ use self::compatible::Side;
 use self::findings::{Findings, Path};
 use self::kinds::Kinds;
 use self::node::{ANYTHING, Node, NodeId};
-pub use self::subject::subject_paths;
+pub use self::subject::SubjectMarks;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation, check_limit};
 use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX};
@@ -100,7 +100,6 @@ impl Schema {
     /// the invalid schema within `source`, the rule is its keyword. Returns `too_large` if a limit
     /// is exceeded.
     pub fn compile(source: &Object) -> Result<Schema> {
-        subject_paths(source)?;
         Schema::compile_as(source, true)
     }
 
@@ -123,6 +122,9 @@ impl Schema {
         default::complete(&mut nodes, &parts.list, &mut faults);
         if faults.total() > 0 {
             return Err(faults.into_error(Code::InvalidArgument, "the schema cannot be used"));
+        }
+        if is_new {
+            subject::check_marks(source, &parts.list)?;
         }
         Ok(Schema { source: source.clone(), nodes: nodes.list, root: nodes.root })
     }

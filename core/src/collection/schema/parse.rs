@@ -12,6 +12,7 @@ use super::kinds::Kinds;
 use super::order::{self, Number};
 use super::part::{Choices, Part, PartId, Place, Pointer, Step};
 use super::pattern::{Pattern, Patterns};
+use super::subject::MARK;
 use crate::document::{Object, Value};
 
 /// The parts of a source, the root first.
@@ -111,6 +112,7 @@ impl<'s> Reader<'s, '_> {
                 "enum" => self.choices(at, value),
                 "$ref" => self.parts.list[at].reference_text = self.text(at, word, value),
                 "default" => self.parts.list[at].default = Some(Arc::new(value.clone())),
+                MARK => self.parts.list[at].is_subject = *value == Value::Bool(true),
                 _ => self.other(at, word, value),
             }
         }

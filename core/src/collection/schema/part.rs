@@ -82,6 +82,8 @@ pub(super) struct Part<'s> {
     /// The part to which `$ref` refers. It is set after all parts are read.
     pub(super) reference: Option<PartId>,
     pub(super) default: Option<Arc<Value>>,
+    /// Whether the value identifies a person (`subject.rs`).
+    pub(super) is_subject: bool,
 }
 
 impl Part<'_> {

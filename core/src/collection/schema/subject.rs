@@ -1,97 +1,197 @@
 //! The fields that name the person whom a document is about. A schema marks them with `"x-subject": true`.
+//!
+//! A document is walked together with the parts of the schema. So a mark can be behind `$ref` and in unions, and a
+//! schema can be recursive. The document need not be valid, because it can be older or newer than the schema.
 
+use super::findings::Findings;
+use super::kinds::Kinds;
+use super::part::{Part, PartId, Pointer};
+use super::{order, parse, reference};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result};
 
 /// The annotation.
-const MARK: &str = "x-subject";
+pub(super) const MARK: &str = "x-subject";
 
-/// Returns the paths of the marked fields. A field can contain one value or an array of values, and it can be in the
-/// objects of an array.
-///
-/// Fails if the annotation is at a place that conditions of queries cannot reach, because documents would not be found
-/// then.
-pub fn subject_paths(schema: &Object) -> Result<Vec<String>> {
-    let mut paths = Vec::new();
-    add_marked(schema, "", &mut paths);
-    match count_marks(&Value::Object(schema.clone())) == paths.len() {
-        true => Ok(paths),
-        false => Err(Error::invalid(format!(
-            "{MARK:?} can mark fields in \"properties\", and the values of an array in \"items\"; the names of these \
-             fields must not contain a dot or begin with \"$\""
-        ))),
+/// The marks of one schema.
+pub struct SubjectMarks<'s> {
+    parts: Vec<Part<'s>>,
+    /// For each part, whether a mark can be reached from it. The walk skips the other parts.
+    leads_to_mark: Vec<bool>,
+}
+
+impl<'s> SubjectMarks<'s> {
+    /// Reads the marks of a schema that was accepted before. Returns `None` if it marks no field.
+    pub fn of(source: &'s Object) -> Option<Self> {
+        // The faults were reported when the schema was set.
+        let mut faults = Findings::default();
+        let mut parts = parse::parse(source, false, &mut faults);
+        reference::resolve(&mut parts, &mut faults);
+        let leads_to_mark = leading_to_marks(&parts.list);
+        leads_to_mark[0].then_some(SubjectMarks { parts: parts.list, leads_to_mark })
+    }
+
+    /// Passes each value in a marked field of `document` to `visit`. The items of an array are passed one by one.
+    pub fn for_each_value(&self, document: &Value, visit: &mut dyn FnMut(&Value)) {
+        self.walk(vec![0], document, visit);
+    }
+
+    /// Whether the field with this dotted path is marked.
+    pub fn covers(&self, path: &str) -> bool {
+        let nest = |inner, name| Value::Object(Object::from_iter([(name, inner)]));
+        let document = path.rsplit('.').fold(Value::String(String::new()), nest);
+        let mut is_marked = false;
+        self.for_each_value(&document, &mut |_| is_marked = true);
+        is_marked
+    }
+
+    /// `first` are the parts that the parent value assigns to `value`. The depth of documents limits the recursion.
+    fn walk(&self, first: Vec<PartId>, value: &Value, visit: &mut dyn FnMut(&Value)) {
+        let applied = self.applied(first, value);
+        if applied.is_empty() {
+            return;
+        }
+        let parts = || applied.iter().map(|at| &self.parts[*at]);
+        match value {
+            Value::Object(fields) => {
+                for (name, field) in fields.iter() {
+                    let children = parts().flat_map(|part| part.children(name));
+                    self.walk(children.map(|(child, _)| child).collect(), field, visit);
+                    let names: Vec<PartId> = parts().filter_map(|part| part.names).collect();
+                    if !names.is_empty() {
+                        self.walk(names, &Value::String(name.to_owned()), visit);
+                    }
+                }
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    let mut next = Vec::new();
+                    for (at, part) in applied.iter().zip(parts()) {
+                        let own = part.prefix.get(index).copied().or(part.items);
+                        next.extend(own);
+                        // As in queries, a field that is declared with one value can contain an array of them.
+                        if part.is_subject || part.prefix.is_empty() {
+                            next.push(*at);
+                        }
+                    }
+                    self.walk(next, item, visit);
+                }
+            }
+            _ if parts().any(|part| part.is_subject) => visit(value),
+            _ => {}
+        }
+    }
+
+    /// Returns `open` with all parts that apply to the same value, as far as they lead to a mark.
+    fn applied(&self, mut open: Vec<PartId>, value: &Value) -> Vec<PartId> {
+        let mut applied = Vec::new();
+        while let Some(at) = open.pop() {
+            if !self.leads_to_mark[at] || applied.contains(&at) {
+                continue;
+            }
+            applied.push(at);
+            let part = &self.parts[at];
+            open.extend(part.together());
+            for union in [&part.any_of, &part.one_of] {
+                // In a union with tags, the same field can be a person in one member and a company in another one.
+                let is_tagged = union.iter().any(|member| self.tag(*member, value) == Some(true));
+                let fits =
+                    |member: &&PartId| !is_tagged || self.tag(**member, value) != Some(false);
+                open.extend(union.iter().filter(fits));
+            }
+            // A field that is declared as an array can contain a single value.
+            if !matches!(value, Value::Array(_)) && part.prefix.is_empty() {
+                open.extend(part.items);
+            }
+        }
+        applied
+    }
+
+    /// Whether `value` has the tags of a member of a union: its fields with `const` or `enum`. `None` without tags.
+    fn tag(&self, member: PartId, value: &Value) -> Option<bool> {
+        let (fields, mut fits) = (value.as_object()?, None);
+        let referred = |at: PartId| std::iter::successors(Some(at), |at| self.parts[*at].reference);
+        for (name, property) in referred(member).flat_map(|at| &self.parts[at].properties) {
+            let Some(found) = fields.get(name) else { continue };
+            for choices in referred(*property).flat_map(|at| &self.parts[at].choices) {
+                if !choices.values.iter().any(|choice| order::compare(choice, found).is_eq()) {
+                    return Some(false);
+                }
+                fits = Some(true);
+            }
+        }
+        fits
     }
 }
 
-fn add_marked(schema: &Object, prefix: &str, paths: &mut Vec<String>) {
-    let Some(Value::Object(properties)) = schema.get("properties") else { return };
-    for (name, property) in properties.iter() {
-        let Value::Object(property) = property else { continue };
-        if name.is_empty() || name.contains('.') || name.starts_with('$') {
-            continue;
-        }
-        let path = format!("{prefix}{name}");
-        let items = property.get("items").and_then(Value::as_object);
-        if is_marked(property) {
-            paths.push(path.clone());
-        }
-        if items.is_some_and(is_marked) {
-            paths.push(path.clone());
-        }
-        for inner in std::iter::once(property).chain(items) {
-            add_marked(inner, &format!("{path}."), paths);
+/// For each part, whether it is marked or the walk can reach a marked part from it.
+fn leading_to_marks(parts: &[Part<'_>]) -> Vec<bool> {
+    let mut users = vec![Vec::new(); parts.len()];
+    for (at, part) in parts.iter().enumerate() {
+        let fields = part.properties.iter().map(|(_, field)| *field);
+        let fields = fields.chain(part.patterned.iter().map(|(_, field)| *field));
+        let lists = part.prefix.iter().chain(&part.any_of).chain(&part.one_of).copied();
+        let others = part.together().chain(part.additional).chain(part.items).chain(part.names);
+        fields.chain(lists).chain(others).for_each(|used| users[used].push(at));
+    }
+    let mut leads = vec![false; parts.len()];
+    let mut open: Vec<PartId> = (0..parts.len()).filter(|at| parts[*at].is_subject).collect();
+    while let Some(at) = open.pop() {
+        if !std::mem::replace(&mut leads[at], true) {
+            open.extend(&users[at]);
         }
     }
+    leads
 }
 
-fn is_marked(schema: &Object) -> bool {
-    schema.get(MARK) == Some(&Value::Bool(true))
+/// Refuses marks that can never match, because documents would not be found then. `parts` are those of `source`, with
+/// their references.
+pub(super) fn check_marks(source: &Object, parts: &[Part<'_>]) -> Result<()> {
+    let marked: Vec<PartId> = (0..parts.len()).filter(|at| parts[*at].is_subject).collect();
+    if count_marks(source) != marked.len() {
+        return Err(Error::invalid(format!(
+            "{MARK:?} is in an object that is not a schema; put it next to the \"type\" of a field"
+        )));
+    }
+    let mut known = vec![None; parts.len()];
+    for at in marked {
+        let mut places = std::iter::successors(parts[at].place, |place| parts[place.0].place);
+        let is_unused = places.any(|place| place.1 == "not");
+        if at == 0 || is_unused || !can_identify(parts, at, &mut known) {
+            return Err(Error::invalid(format!(
+                "{MARK:?} at \"#{}\" can match no value; mark a field that contains a text, an integer or an array \
+                 of them, outside of \"not\"",
+                Pointer(parts, at)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the part accepts a type that can contain an identifier. The limit on references in a row limits the recursion.
+fn can_identify(parts: &[Part<'_>], at: PartId, known: &mut [Option<bool>]) -> bool {
+    if let Some(can) = known[at] {
+        return can;
+    }
+    let part = &parts[at];
+    let mut can = part.kinds.meets(Kinds::STRING.or(Kinds::INTEGER).or(Kinds::ARRAY))
+        && part.together().all(|other| can_identify(parts, other, known));
+    for union in [&part.any_of, &part.one_of] {
+        can &= union.is_empty() || union.iter().any(|other| can_identify(parts, *other, known));
+    }
+    known[at] = Some(can);
+    can
 }
 
 /// The number of marks at any place.
-fn count_marks(value: &Value) -> usize {
-    match value {
-        Value::Array(values) => values.iter().map(count_marks).sum(),
-        Value::Object(object) => {
-            usize::from(is_marked(object))
-                + object.iter().map(|(_, value)| count_marks(value)).sum::<usize>()
-        }
-        _ => 0,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::doc;
-
-    fn paths(schema: crate::document::Document) -> Result<Vec<String>> {
-        subject_paths(&schema.try_to_object().unwrap())
-    }
-
-    #[test]
-    fn marked_fields_are_found_in_objects_and_arrays() {
-        let schema = doc! { "properties": {
-            "customer": { "type": "string", "x-subject": true },
-            "total": { "type": "number" },
-            "delivery": { "properties": { "to": { "x-subject": true }, "from": { "x-subject": false } } },
-            "members": { "type": "array", "items": { "x-subject": true } },
-            "guests": { "items": { "properties": { "id": { "x-subject": true } } } }
-        } };
-        let mut found = paths(schema).unwrap();
-        found.sort();
-        assert_eq!(found, ["customer", "delivery.to", "guests.id", "members"]);
-    }
-
-    #[test]
-    fn a_mark_that_no_query_can_reach_is_refused() {
-        for schema in [
-            doc! { "x-subject": true },
-            doc! { "properties": { "a.b": { "x-subject": true } } },
-            doc! { "properties": { "a": { "items": { "items": { "x-subject": true } } } } },
-            doc! { "anyOf": [{ "properties": { "a": { "x-subject": true } } }] },
-        ] {
-            assert!(paths(schema.clone()).is_err(), "{schema:?}");
+fn count_marks(object: &Object) -> usize {
+    fn within(value: &Value) -> usize {
+        match value {
+            Value::Array(values) => values.iter().map(within).sum(),
+            Value::Object(object) => count_marks(object),
+            _ => 0,
         }
     }
+    let own = usize::from(object.get(MARK) == Some(&Value::Bool(true)));
+    own + object.iter().map(|(_, value)| within(value)).sum::<usize>()
 }

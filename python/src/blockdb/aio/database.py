@@ -29,6 +29,7 @@ class Database:
     collections = awaited(blockdb.Database.collections)
     drop_collection = awaited(blockdb.Database.drop_collection)
     erase_subject = awaited(blockdb.Database.erase_subject)
+    export_subject = awaited(blockdb.Database.export_subject)
     run = awaited(blockdb.Database.run)
     verify = awaited(blockdb.Database.verify)
     verify_published = awaited(blockdb.Database.verify_published)

@@ -24,6 +24,8 @@ from blockdb.results.erasure import (
     ErasureEntry,
     ExpiryReport,
     HoldInfo,
+    SubjectExport,
+    SubjectRecord,
     SubjectReport,
 )
 from blockdb.results.reading import read, time
@@ -109,6 +111,8 @@ __all__ = [
     "ScheduledBackups",
     "SchemaInfo",
     "SettingsInfo",
+    "SubjectExport",
+    "SubjectRecord",
     "SubjectReport",
     "TlogExport",
     "Tombstone",

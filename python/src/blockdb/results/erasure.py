@@ -11,6 +11,8 @@ from blockdb.results.generated import (
     ErasureEntry,
     ExpiryReport,
     HoldInfo,
+    SubjectExport,
+    SubjectRecord,
     SubjectReportFields,
 )
 
@@ -21,6 +23,8 @@ __all__ = [
     "ErasureEntry",
     "ExpiryReport",
     "HoldInfo",
+    "SubjectExport",
+    "SubjectRecord",
     "SubjectReport",
 ]
 

@@ -135,8 +135,32 @@ public final class Database: Sendable {
     /// Erases the records of all collections that are about one person, and returns a report. The schemas of the
     /// collections mark the fields that identify a person with `"x-subject": true`. `reason` stays in the logs for
     /// ever, so it must not contain personal data. If the call is interrupted, repeat it with the same reason.
-    public func eraseSubject(_ subject: String, reason: String) async throws -> SubjectReport {
-        try report(await perform("erase_subject", ["subject": .string(subject), "reason": .string(reason)]))
+    /// The call also succeeds if nothing matches, so check `outcome`. `dryRun` only counts. The other arguments are
+    /// those of `exportSubject`.
+    public func eraseSubject(
+        _ subject: String, reason: String, tenant: String? = nil, on: [String] = [], allRevisions: Bool = false,
+        dryRun: Bool = false
+    ) async throws -> SubjectReport {
+        var arguments: Document = [
+            "subject": .string(subject), "reason": .string(reason), "on": .array(on.map(Value.string)),
+            "all_revisions": .bool(allRevisions), "dry_run": .bool(dryRun),
+        ]
+        arguments["tenant"] = tenant.map(Value.string)
+        return try report(await perform("erase_subject", arguments))
+    }
+
+    /// Returns the records of all collections that are about one person. `tenant` and `on` limit the search to a
+    /// tenant, and to collections or prefixes such as `shop.*`. `allRevisions` adds the revisions of the same keys that
+    /// do not name the person. If the result has a cursor, repeat the call with it to get more records.
+    public func exportSubject(
+        _ subject: String, tenant: String? = nil, on: [String] = [], allRevisions: Bool = false, cursor: String? = nil
+    ) async throws -> SubjectExport {
+        var arguments: Document = [
+            "subject": .string(subject), "on": .array(on.map(Value.string)), "all_revisions": .bool(allRevisions),
+        ]
+        arguments["tenant"] = tenant.map(Value.string)
+        arguments["cursor"] = cursor.map(Value.string)
+        return try report(await perform("export_subject", arguments))
     }
 
     /// Runs `body` in a transaction and commits it. After a `conflict` or `deadlock`, `body` runs again, until

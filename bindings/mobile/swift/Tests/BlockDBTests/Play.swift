@@ -126,7 +126,15 @@ final class Play {
         case "drop_collection":
             return .value(try told(try await db.dropCollection(a.text("name")!, purge: a.flag("purge") ?? false)))
         case "erase_subject":
-            return .value(try told(try await db.eraseSubject(a.text("subject")!, reason: a.text("reason")!)))
+            let report = try await db.eraseSubject(
+                a.text("subject")!, reason: a.text("reason")!, tenant: a.text("tenant"), on: a.texts("on"),
+                allRevisions: a.flag("all_revisions") ?? false, dryRun: a.flag("dry_run") ?? false)
+            return .value(try told(report))
+        case "export_subject":
+            let page = try await db.exportSubject(
+                a.text("subject")!, tenant: a.text("tenant"), on: a.texts("on"),
+                allRevisions: a.flag("all_revisions") ?? false, cursor: a.text("cursor"))
+            return .value(try told(page))
         case "run":
             let done = try await db.run(a.list("operations").map { $0.fields })
             guard case .array(let results)? = done["results"] else { throw Unreadable(line: "no results") }

@@ -71,9 +71,30 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      * Erases the records of all collections that are about one person, and returns a report. The schemas of the
      * collections mark the fields that identify a person with `"x-subject": true`. [reason] stays in the logs for ever,
      * so it must not contain personal data. If the call is interrupted, repeat it with the same reason.
+     * The call also succeeds if nothing matches, so check `outcome`. [dryRun] only counts. The other arguments are
+     * those of [exportSubject].
      */
-    suspend fun eraseSubject(subject: String, reason: String): SubjectReport =
-        away { blocking.eraseSubject(subject, reason) }
+    suspend fun eraseSubject(
+        subject: String,
+        reason: String,
+        tenant: String? = null,
+        on: List<String> = emptyList(),
+        allRevisions: Boolean = false,
+        dryRun: Boolean = false,
+    ): SubjectReport = away { blocking.eraseSubject(subject, reason, tenant, on, allRevisions, dryRun) }
+
+    /**
+     * Returns the records of all collections that are about one person. [tenant] and [on] limit the search to a tenant,
+     * and to collections or prefixes such as `shop.*`. [allRevisions] adds the revisions of the same keys that do not
+     * name the person. If the result has a cursor, repeat the call with it to get more records.
+     */
+    suspend fun exportSubject(
+        subject: String,
+        tenant: String? = null,
+        on: List<String> = emptyList(),
+        allRevisions: Boolean = false,
+        cursor: String? = null,
+    ): SubjectExport = away { blocking.exportSubject(subject, tenant, on, allRevisions, cursor) }
 
     /**
      * Runs [body] in a transaction and commits it. After a `conflict` or `deadlock`, [body] runs again, until

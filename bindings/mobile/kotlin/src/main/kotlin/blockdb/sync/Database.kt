@@ -9,6 +9,7 @@ import blockdb.PublishedReport
 import blockdb.Recovery
 import blockdb.RepairReport
 import blockdb.RestoreReport
+import blockdb.SubjectExport
 import blockdb.SubjectReport
 import blockdb.Tombstone
 import blockdb.VerifyReport
@@ -92,8 +93,44 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         report(perform("drop_collection", "collection" to name, "purge" to purge))
 
     /** See [blockdb.Database.eraseSubject]. */
-    fun eraseSubject(subject: String, reason: String): SubjectReport =
-        report(perform("erase_subject", "subject" to subject, "reason" to reason))
+    fun eraseSubject(
+        subject: String,
+        reason: String,
+        tenant: String? = null,
+        on: List<String> = emptyList(),
+        allRevisions: Boolean = false,
+        dryRun: Boolean = false,
+    ): SubjectReport =
+        report(
+            perform(
+                "erase_subject",
+                "subject" to subject,
+                "reason" to reason,
+                "tenant" to tenant,
+                "on" to on,
+                "all_revisions" to allRevisions,
+                "dry_run" to dryRun,
+            )
+        )
+
+    /** See [blockdb.Database.exportSubject]. */
+    fun exportSubject(
+        subject: String,
+        tenant: String? = null,
+        on: List<String> = emptyList(),
+        allRevisions: Boolean = false,
+        cursor: String? = null,
+    ): SubjectExport =
+        report(
+            perform(
+                "export_subject",
+                "subject" to subject,
+                "tenant" to tenant,
+                "on" to on,
+                "all_revisions" to allRevisions,
+                "cursor" to cursor,
+            )
+        )
 
     /** See [blockdb.Database.begin]. */
     fun begin(readOnly: Boolean = false, timeoutMs: Long = 30_000, lockTimeoutMs: Long = 30_000): Transaction =

@@ -1,0 +1,162 @@
+//! `erase --subject` and `export --subject`: the records about one person.
+
+use blockdb::collection::schema::SubjectMarks;
+use blockdb::{
+    Code, CollectionInfo, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
+    SubjectReport,
+};
+use clap::Args;
+use serde_json::json;
+
+use crate::args::Cli;
+use crate::exit::Outcome;
+use crate::output::{Output, note};
+
+const NO_MATCH: &str = "no record has this value in a field that is marked with \"x-subject\"; check the value, and \
+                        the collections that were not searched";
+
+/// The options that limit the search to some collections.
+#[derive(Args, Debug)]
+pub struct SubjectScope {
+    /// With --subject: search only the collections of this tenant
+    #[arg(long, value_name = "NAME", requires = "subject", conflicts_with = "name")]
+    tenant: Option<String>,
+    /// With --subject: search only this collection, or those with a prefix such as 'shop.*'
+    #[arg(long, value_name = "PATTERN", requires = "subject", conflicts_with = "name")]
+    on: Vec<String>,
+}
+
+impl SubjectScope {
+    pub fn options(&self, all_revisions: bool) -> SubjectOptions {
+        let (tenant, on) = (self.tenant.clone(), self.on.clone());
+        SubjectOptions { tenant, on, all_revisions, ..SubjectOptions::default() }
+    }
+}
+
+/// Erases the records about a person, or counts them in a dry run. Fails after the report if nothing is erased.
+pub fn erase(
+    cli: &Cli,
+    (subject, reason): (&str, &str),
+    options: &SubjectOptions,
+    output: &mut Output,
+) -> Outcome {
+    let report = match options.dry_run {
+        true => cli.open_to_read()?.erase_subject_with(subject, reason, options)?,
+        false => cli.write(|db| Ok(db.erase_subject_with(subject, reason, options)?))?,
+    };
+    print(&report, output)?;
+    note_revisions(&report, cli, output);
+    let (erasable, retained) = (report.erasable(), report.retained());
+    let postponed = format!(
+        "a retention rule or a legal hold protects {retained} records; they are erased automatically when it ends"
+    );
+    match report.outcome {
+        SubjectOutcome::NotFound => return Err(Error::new(Code::NotFound, NO_MATCH).into()),
+        _ if options.dry_run => {
+            return Err(Error::invalid(format!(
+                "this would erase {erasable} records now and {retained} later, which cannot be undone; nothing was \
+                 changed. Repeat the command with --reason and --yes"
+            ))
+            .into());
+        }
+        SubjectOutcome::Retained => return Err(Error::new(Code::Retained, postponed).into()),
+        SubjectOutcome::PartlyRetained => note(output.format(), &postponed),
+        SubjectOutcome::Repeated => note(
+            output.format(),
+            "no record matches now; the report lists earlier erasures with the same reason",
+        ),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn print(report: &SubjectReport, output: &mut Output) -> Outcome {
+    if output.is_json() {
+        output.object(report)?;
+    } else {
+        report.to_string().lines().try_for_each(|line| output.line(line))?;
+    }
+    // Notes on stderr follow the report.
+    Ok(output.flush()?)
+}
+
+/// Explains how to erase the revisions that do not name the person.
+fn note_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
+    let program = &cli.program;
+    for found in report.collections.iter().filter(|found| found.other_revisions > 0) {
+        let (name, count) = (&found.collection, found.other_revisions);
+        let advice = match report.is_dry_run {
+            true => format!("add --all-revisions --on {name} for this collection"),
+            false => format!("run {program} erase {name} KEY --all-revisions --reason TEXT --yes"),
+        };
+        let sentence = format!(
+            "revisions in {name} that do not name the person stay ({count}); {program} history {name} KEY shows \
+             them. If they are about the same person, {advice}"
+        );
+        note(output.format(), &sentence);
+    }
+}
+
+/// Writes the records about a person, one JSON object per line.
+pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Output) -> Outcome {
+    let db = cli.open_to_read()?;
+    let mut page = db.export_subject(subject, &options)?;
+    let format = output.format();
+    if !page.on.is_empty() {
+        note(format, &format!("searched only: {}", page.on.join(", ")));
+    }
+    if !page.not_searched.is_empty() {
+        note(format, &format!("not searched: {}", page.not_searched.join(", ")));
+    }
+    if page.other_revisions > 0 {
+        let count = page.other_revisions;
+        note(
+            format,
+            &format!(
+                "{count} other revisions of the same keys do not name the person; --all-revisions adds them"
+            ),
+        );
+    }
+    if page.other_case > 0 {
+        let count = page.other_case;
+        note(
+            format,
+            &format!("{count} records with the identifier in another letter case were left out"),
+        );
+    }
+    if page.records.is_empty() && page.cursor.is_none() {
+        return Err(Error::new(Code::NotFound, NO_MATCH).into());
+    }
+    loop {
+        page.records.iter().try_for_each(|record| output.line(&line_of(record)))?;
+        let Some(cursor) = page.cursor else { return Ok(()) };
+        let next = SubjectOptions { cursor: Some(cursor), ..options.clone() };
+        page = db.export_subject(subject, &next)?;
+    }
+}
+
+/// A record in the form of `export`.
+fn line_of(record: &SubjectRecord) -> String {
+    let SubjectRecord { collection, key, seq, revision, timestamp, document_json } = record;
+    let (collection, key, timestamp) = (json!(collection), json!(key), json!(timestamp));
+    format!(
+        r#"{{"collection":{collection},"key":{key},"seq":{seq},"revision":{revision},"timestamp":{timestamp},"document":{document_json}}}"#
+    )
+}
+
+/// Prints a note if the keys of a collection identify people, and an erasure cannot remove them.
+pub fn note_lasting_keys(info: &CollectionInfo, output: &Output) -> Outcome {
+    let (Some(field), Some(schema)) = (&info.settings.key_field, &info.schema) else {
+        return Ok(());
+    };
+    let source = Document::from_json(&schema.source.to_string())?.try_to_object()?;
+    let is_marked = SubjectMarks::of(&source).is_some_and(|marks| marks.covers(field));
+    if is_marked && !info.settings.personal_keys {
+        let sentence = format!(
+            "the key field {field:?} identifies a person, and keys stay in the log when their records are erased; to \
+             erase keys too, create the collection with --personal-keys"
+        );
+        note(output.format(), &sentence);
+    }
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! The collections that an operation on many collections may use.
+
+use super::guard::Guard;
+use super::pattern::Pattern;
+use super::permission::{Needs, Permission};
+use super::registry::Table;
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+
+/// Returns the patterns of the collections that belong to `tenant`, match one of `on`, and in which the caller has
+/// `permission`. `None` and an empty `on` do not limit them, and neither does a caller without a guard. `database` must be
+/// group 0 if a tenant is named.
+///
+/// Errors: `permission_denied` if the caller has the permission in none of these collections; `not_found` for an unknown
+/// tenant; `invalid_argument` if `on` is outside of the tenant.
+pub fn permitted_patterns(
+    database: &Database,
+    guard: Option<&Guard>,
+    (operation, permission): (&str, Permission),
+    tenant: Option<&str>,
+    on: &[String],
+) -> Result<Vec<Pattern>> {
+    let mut patterns = on.iter().map(|text| Pattern::parse(text)).collect::<Result<Vec<_>>>()?;
+    if patterns.is_empty() {
+        patterns.push(Pattern::all());
+    }
+    let mut unusable = None;
+    if let Some(name) = tenant {
+        let state = database.shard.snapshot();
+        let table = Table::read(&state.collections[&state.system])?;
+        let found = table.tenants.get(name).map(|tenant| tenant.on.clone());
+        patterns = common(&patterns, found.as_slice());
+        unusable = patterns.is_empty().then(|| match found {
+            Some(own) => Error::invalid(format!(
+                "the collections {} do not belong to tenant {name:?}, which has {own}",
+                on.join(", ")
+            )),
+            None => Error::new(Code::NotFound, format!("there is no tenant {name:?}")),
+        });
+    }
+    if let Some(guard) = guard {
+        let principal = guard.now()?;
+        let rights = principal.rights.iter().filter(|right| right.may.has(permission));
+        patterns = common(&patterns, &rights.map(|right| right.on.clone()).collect::<Vec<_>>());
+        if patterns.is_empty() {
+            // Only a caller with the permission in all collections learns whether another tenant exists.
+            guard.check(operation, Needs::One(permission), None)?;
+        }
+    }
+    unusable.map_or(Ok(patterns), Err)
+}
+
+/// The patterns of the names that match a pattern of both lists.
+fn common(first: &[Pattern], second: &[Pattern]) -> Vec<Pattern> {
+    let mut both = Vec::new();
+    for pattern in first.iter().flat_map(|one| second.iter().filter_map(|other| one.and(other))) {
+        if !both.contains(&pattern) {
+            both.push(pattern);
+        }
+    }
+    both
+}

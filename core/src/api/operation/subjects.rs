@@ -1,0 +1,167 @@
+//! The records about one person: exporting and erasing them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Operation, on_database};
+use crate::access::{Guard, Pattern, Permission, permitted_patterns};
+use crate::database::Database;
+use crate::database::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
+use crate::error::{Code, Result};
+
+/// Erases everything about one person.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EraseSubject {
+    /// The value that identifies the person in the fields marked with `x-subject`. An e-mail address matches in any letter
+    /// case.
+    pub subject: String,
+    /// Why the records are erased. It stays in the log for ever, so it must not contain personal data. Repeat an
+    /// interrupted call with the same reason: the report then contains all erasures.
+    pub reason: String,
+    /// Search only the collections of this tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Search only these collections: names, or prefixes such as `shop.*`. The default is all in which the caller may erase.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on: Vec<String>,
+    /// Erase all revisions of a key if one of them names the person.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_revisions: bool,
+    /// Only count the records, and change nothing. The reason can be empty then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+impl EraseSubject {
+    /// The same operation, whose `on` contains the tenant and the rights of the caller.
+    pub(crate) fn limited(&self, database: &Database, guard: Option<&Guard>) -> Result<Self> {
+        let needs = (Self::FACTS.name, Permission::Erase);
+        let on = permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+        Ok(EraseSubject { tenant: None, on: texts_of(on), ..self.clone() })
+    }
+}
+
+impl Answer for SubjectReport {
+    fn hide(&mut self, guard: &Guard, _: Option<&str>) {
+        for found in &mut self.collections {
+            if !guard.may_see_documents(&found.collection) {
+                found.other_revision_keys.clear();
+            }
+        }
+    }
+}
+
+impl Operation for EraseSubject {
+    type Answer = SubjectReport;
+
+    const FACTS: Facts = on_database(
+        "erase_subject",
+        "Erases the records of all collections that are about one person, and returns a report.",
+    )
+    .needs_anywhere(Permission::Erase)
+    .writes_once()
+    .http("POST /erase-subject")
+    .fails(&[Code::NotFound])
+    .command("erase");
+
+    fn collection(&self) -> Option<&str> {
+        None
+    }
+
+    fn object(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+
+    fn facts(&self) -> Facts {
+        Facts { writes: !self.dry_run, ..Self::FACTS }
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<SubjectReport> {
+        let patterns = self.limited(on.database, on.guard)?.on;
+        let query = query_of(&self.subject, &patterns, self.all_revisions)?;
+        match self.dry_run {
+            true => on.database.count_subject(&query, &self.reason),
+            false => on.database.erase_subject(&query, &self.reason, on.actor),
+        }
+    }
+}
+
+/// Returns the records about one person.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExportSubject {
+    /// The value that identifies the person in the fields marked with `x-subject`. An e-mail address matches in any letter
+    /// case.
+    pub subject: String,
+    /// Search only the collections of this tenant.
+    #[serde(default)]
+    pub tenant: Option<String>,
+    /// Search only these collections: names, or prefixes such as `shop.*`. The default is all that the caller may read.
+    #[serde(default)]
+    pub on: Vec<String>,
+    /// Return all revisions of a key if one of them names the person.
+    #[serde(default)]
+    pub all_revisions: bool,
+    /// The cursor of the previous page.
+    #[serde(default)]
+    pub cursor: Option<String>,
+}
+
+impl ExportSubject {
+    /// The same operation, whose `on` contains the tenant and the rights of the caller. Records the read in the audit log
+    /// if reads of these collections are audited.
+    pub(crate) fn limited(&self, database: &Database, guard: Option<&Guard>) -> Result<Self> {
+        let needs = (Self::FACTS.name, Permission::Read);
+        let on = permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+        if let Some(guard) = guard {
+            for pattern in &on {
+                let text = pattern.to_string();
+                guard.note_reads_below(Self::FACTS.name, pattern.prefix().unwrap_or(&text))?;
+            }
+        }
+        Ok(ExportSubject { tenant: None, on: texts_of(on), ..self.clone() })
+    }
+}
+
+impl Answer for SubjectExport {}
+
+impl Operation for ExportSubject {
+    type Answer = SubjectExport;
+
+    const FACTS: Facts = on_database(
+        "export_subject",
+        "Returns the records of all collections that are about one person.",
+    )
+    .needs_anywhere(Permission::Read)
+    // Not `GET`, because servers and proxies log the query of a request.
+    .http("POST /export-subject")
+    .fails(&[Code::NotFound])
+    .command("export");
+
+    fn collection(&self) -> Option<&str> {
+        None
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<SubjectExport> {
+        let patterns = self.limited(on.database, on.guard)?.on;
+        let query = query_of(&self.subject, &patterns, self.all_revisions)?;
+        on.database.export_subject(&query, self.cursor.as_deref())
+    }
+}
+
+/// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
+fn texts_of(patterns: Vec<Pattern>) -> Vec<String> {
+    match patterns.iter().any(Pattern::is_all) {
+        true => Vec::new(),
+        false => patterns.into_iter().map(String::from).collect(),
+    }
+}
+
+fn query_of<'a>(
+    subject: &'a str,
+    on: &'a [String],
+    all_revisions: bool,
+) -> Result<SubjectQuery<'a>> {
+    Ok(SubjectQuery { subject: Subject::new(subject)?, on, all_revisions })
+}
