@@ -16,12 +16,13 @@
 //! | `tamper` | Any single flipped byte in any file of a closed database is reported with the name of the file. So are exchanged, cut and earlier parts of encrypted files. |
 //! | `kill` (in `cli/tests`) | `kill -9` of the real command loses no acknowledged write. |
 //! | `processes` (in `cli/tests`) | If the process that serves a shared folder is killed, the others lose nothing and do nothing twice. |
+//! | `lives` (in `cli/tests`) | Through years of writes, rules, erasures, restores, wrong clocks and kills, an honest operator causes no alarm, each defence notices a second history, no protected record is gone, and no erased one is back. |
 //! | `receipts` | Receipts and checkpoints of a real engine stay valid after crashes, faults and maintenance. No two signed statements contradict each other. A client that remembers a checkpoint detects rollbacks and forks. |
 //! | `history` | An attacker without the signing key can rewrite or roll back a database so that it is consistent in itself. Every client that holds a verifier key, a checkpoint or a receipt rejects it. |
 //! | `proofs` | For all pairs of tree sizes up to 1,024, the engine and [`auditor`], a verifier that shares no code with it, give the same verdict on inclusion and consistency proofs. Both reject every altered proof. |
 //! | `vectors` | The engine and [`auditor`] both give the verdict recorded in each case of `tests/vectors`, and the generator reproduces the files. |
 //! | `foreign` | Third-party crates accept the database's checkpoints, proofs, tile folders and COSE receipts, and reject each after a bit flip in any field. `cargo xtask foreign` also runs packages of Python, Node and Go. |
-//! | `golden` | Databases written by released formats stay readable. They can be encrypted, and records can be erased from them. |
+//! | `golden` | Databases written by released formats stay readable. They can be encrypted, and records can be erased from them. In `cli/tests`, it also continues the folders of a witness, a monitor and a cluster. |
 //! | `queries` | Generated queries give the same results as SQLite. |
 //! | `indexes` | Indexes and schemas are created and removed atomically, even if a crash interrupts the operation. |
 //! | `places` | A position in one log is rejected by every other log, also after a restore. Reading continues after the record it names. |

@@ -33,6 +33,7 @@ const CHECK: Duration = Duration::from_secs(1);
 
 /// One run of a test.
 pub struct Campaign {
+    package: &'static str,
     suite: &'static str,
     test: &'static str,
     /// The number of cases to run.
@@ -115,6 +116,7 @@ impl Campaign {
         let (clock, running) = (RealClock::new(), Arc::default());
         Running::watch(&running, clock);
         Campaign {
+            package: "blockdb-tests",
             suite,
             test,
             cases: variable("BLOCKDB_IMAGES").unwrap_or(cases),
@@ -130,6 +132,11 @@ impl Campaign {
             failures: Mutex::default(),
             failures_max: variable("BLOCKDB_FAILURES").unwrap_or(FAILURES_MAX_DEFAULT),
         }
+    }
+
+    /// Names the package of a suite that is not in `tests`.
+    pub fn in_package(self, package: &'static str) -> Self {
+        Campaign { package, ..self }
     }
 
     /// Runs `round` with the first seed, and with further seeds until the soak time is over. Then prints the number of
@@ -202,8 +209,8 @@ impl Campaign {
             }
         }
         format!(
-            "{command} cargo test -p blockdb-tests --release --test {} {} -- --nocapture",
-            self.suite, self.test
+            "{command} cargo test -p {} --release --test {} {} -- --nocapture",
+            self.package, self.suite, self.test
         )
     }
 

@@ -25,6 +25,13 @@ pub fn files_with(disk: &SimDisk, text: &str) -> Vec<PathBuf> {
     disk.files().into_iter().filter(contains).collect()
 }
 
+/// Returns the bytes of a file, followed by its uncompressed frames.
+pub fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
+    let bytes = disk.read_file(path);
+    let frames = unpacked(&bytes).concat();
+    [bytes, frames].concat()
+}
+
 /// Returns a copy of `folder` as the engine reads it with a master key. Only the log stays encrypted.
 ///
 /// # Panics
@@ -37,8 +44,8 @@ pub fn decrypted(disk: &SimDisk, folder: &str, master: u8) -> SimDisk {
 
 /// Returns the uncompressed frames of the blocks or the table in a file.
 fn unpacked(bytes: &[u8]) -> Vec<Vec<u8>> {
-    let magic = bytes.windows(4).enumerate().filter(|(_, four)| *four == b"BLCK");
-    let blocks = magic.filter_map(|(at, _)| frames_of_block(bytes.get(at.checked_sub(4)?..)?));
+    let magic = memchr::memchr_iter(b'B', bytes).filter(|at| bytes[*at..].starts_with(b"BLCK"));
+    let blocks = magic.filter_map(|at| frames_of_block(bytes.get(at.checked_sub(4)?..)?));
     blocks.flatten().chain(frames_of_table(bytes).unwrap_or_default()).collect()
 }
 

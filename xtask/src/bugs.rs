@@ -25,6 +25,8 @@ const BUGS: &str = include_str!("../../core/bugs.txt");
 const VARIABLE: &str = "BLOCKDB_BUG";
 /// The value of [`VARIABLE`] for a build, and for a program without a defect.
 const ANY: &str = "any";
+/// The suite in `cli/tests`. All others are in `tests` or `core/schedules`.
+const SUITE_OF_COMMAND: &str = "lives";
 /// Timeout of a suite. In CI, no suite takes a tenth of this.
 const SUITE_TIME_MAX: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -118,14 +120,23 @@ fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
 
 /// Builds the suites with all defects.
 fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, Suite>> {
-    let tests = names.iter().flat_map(|name| ["--test", *name]);
-    let step = Step::cargo("suites", ["test", "--no-run", "--message-format", "json"])
-        .args(["-p", "blockdb-schedules"].map(str::to_owned))
-        .args(SUITES.map(str::to_owned))
-        .args(tests.map(str::to_owned))
-        .arg("--target-dir")
-        .arg(workspace::word(&workspace::target().join("bugs")));
-    let messages = compile(step)?;
+    let mut messages = Vec::new();
+    // The command is built apart, because some of its tests have the names of suites.
+    for is_of_command in [false, true] {
+        let own = names.iter().filter(|name| (**name == SUITE_OF_COMMAND) == is_of_command);
+        let tests: Vec<&str> = own.flat_map(|name| ["--test", *name]).collect();
+        if tests.is_empty() {
+            continue;
+        }
+        let package = if is_of_command { "blockdb-cli" } else { "blockdb-schedules" };
+        let step = Step::cargo("suites", ["test", "--no-run", "--message-format", "json"])
+            .args(["-p", package].map(str::to_owned))
+            .args(SUITES.map(str::to_owned))
+            .args(tests.into_iter().map(str::to_owned))
+            .arg("--target-dir")
+            .arg(workspace::word(&workspace::target().join("bugs")));
+        messages.extend(compile(step)?);
+    }
     let suite = |name: &'static str| {
         let filter = (name == "schedules").then_some(checks::SCHEDULES);
         Ok((name, Suite { program: program_of(name, &messages)?, filter }))
@@ -255,7 +266,7 @@ mod tests {
     #[test]
     fn every_defect_has_a_name_a_suite_and_a_sentence() {
         let bugs = parse(BUGS).unwrap();
-        assert_eq!(bugs.len(), 47);
+        assert_eq!(bugs.len(), 55);
         for bug in bugs {
             assert!(bug.name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{}", bug.name);
             assert!(!bug.suite.is_empty() && bug.what.split(' ').count() > 3, "{}", bug.name);

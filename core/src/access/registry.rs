@@ -16,6 +16,7 @@ use super::tenant::Tenant;
 use super::token::{self, TokenId};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::ledger::Slot;
 use crate::shard::Shard;
 use crate::shard::read::KeyRange;
@@ -140,7 +141,10 @@ impl Table {
                 table.tenants.insert(name, Arc::new(tenant));
             }
         }
-        for (_, token) in stored::<StoredToken>(system, TOKEN)? {
+        for (_, mut token) in stored::<StoredToken>(system, TOKEN)? {
+            if bug!("revocation_forgotten") {
+                token.revoked_at = None;
+            }
             let roles: Vec<(&str, &[Pattern])> =
                 token.roles.iter().map(|role| (role.as_str(), &token.on[..])).collect();
             let principal = Principal {
@@ -177,6 +181,7 @@ impl Table {
             for grant in self.grants(role) {
                 for pattern in *patterns {
                     let on = limit.as_ref().and_then(|limit| grant.on.and(pattern)?.and(limit));
+                    let on = if bug!("role_applies_everywhere") { limit.clone() } else { on };
                     let may = grant.may.iter().copied().collect();
                     rights.extend(on.map(|on| Right { may, on }));
                 }

@@ -321,6 +321,12 @@ impl Db {
         Ok(Db { engine: Arc::new(Embedded::new(database)), trust: Arc::new(trust) })
     }
 
+    /// Returns a handle whose verified calls use `trust`, for tests whose client has a disk of its own.
+    #[doc(hidden)]
+    pub fn trusting(&self, trust: Arc<Trust>) -> Db {
+        Db { engine: self.engine.clone(), trust }
+    }
+
     /// Whether the database is in this process, and not on a server or in another process that shares its folder. Then reads
     /// of single records do not wait.
     #[doc(hidden)]

@@ -24,6 +24,7 @@ use crate::database::copy::{Copy, take_folder};
 use crate::database::keep::Keep;
 use crate::database::states;
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::ledger::LedgerPosition;
 use crate::proof::Positions;
 use crate::shard::incarnation::Cut;
@@ -120,7 +121,7 @@ impl Database {
             }
         }
         states::add(&*env.host.vfs, dir, env.database_id, &next, keep)?;
-        if let Some(encryption) = encryption {
+        if let Some(encryption) = encryption.filter(|_| !bug!("backup_stays_plain")) {
             // An earlier backup may have begun the folder before the database was encrypted.
             encryption.encrypt_files(dir, &mut |_| env.check_not_stopping())?;
             encryption.finish(dir)?;
@@ -208,7 +209,7 @@ impl Database {
             for leaf in erasures.leaves.iter().filter(|leaf| is_due(leaf.seq)) {
                 due.add(&core.erasure_at(leaf.seq)?.positions);
             }
-            if !due.is_empty() {
+            if !due.is_empty() && !bug!("backup_keeps_erased") {
                 *end = copy.erase(*id, *end, &due)?;
                 *removed_seq = end.end_seq;
                 is_changed = true;

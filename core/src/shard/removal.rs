@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::{Slot, StoredLeaf};
@@ -300,7 +301,7 @@ fn remove_documents(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Res
 fn clean_tables(shard: &Shard, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
     let core = &view.core;
     let indexes = core.indexes.load_full();
-    if indexes.is_empty() && !core.has_personal_keys {
+    if indexes.is_empty() && !core.has_personal_keys || bug!("index_keeps_erased") {
         return Ok(true);
     }
     // A flush or a build step that began before the erasure can still add entries.

@@ -11,6 +11,7 @@ use crate::collection::descriptor::Hold;
 use crate::collection::query::Filter;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
@@ -107,6 +108,9 @@ impl<'v> Retention<'v> {
 
     /// Whether this record may be erased. If its document is damaged, a hold may cover it, so it is kept.
     pub(super) fn permits(&self, leaf: &StoredLeaf) -> Result<bool> {
+        if bug!("expiry_ignores_holds") {
+            return Ok(self.check_age(leaf).is_ok());
+        }
         match self.check_leaf(leaf) {
             Err(error) if matches!(error.code(), Code::Retained | Code::Corrupt) => Ok(false),
             checked => checked.map(|()| true),
@@ -250,7 +254,7 @@ impl<'v> Retention<'v> {
             let hold = &active.hold.name;
             return Err(retained(format!("collection {name:?} has the legal hold {hold:?}")));
         }
-        if self.min_us == 0 {
+        if self.min_us == 0 || bug!("drop_ignores_minimum") {
             return Ok(());
         }
         // Times never decrease, so the newest record is kept longest.

@@ -1,0 +1,130 @@
+//! The command `blockdb monitor --once`, as a process with real folders. Half of the monitors keep a copy of the data.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+
+use blockdb::Options;
+use blockdb::disk::real::RealVfs;
+use blockdb::disk::simulated::SimDisk;
+use blockdb::host::Host;
+use blockdb::proof::LogName;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{Defence, Refusals, Shown};
+use crate::checks;
+use crate::life::NAMES;
+use crate::model::{Fate, Model};
+use crate::outcome::{Outcome, require};
+
+pub struct Monitor {
+    folder: TempDir,
+    has_copy: bool,
+    /// Whether the last round has raised alarms, which the owner has examined since.
+    has_alarms: bool,
+}
+
+impl Monitor {
+    pub fn new(has_copy: bool) -> Outcome<Self> {
+        Ok(Monitor { folder: tempfile::tempdir()?, has_copy, has_alarms: false })
+    }
+
+    /// A monitor with the same memory and no copy. It sees all logs of a cheater's server, and can accept the other ones.
+    fn twin(&self) -> Outcome<Monitor> {
+        let twin = Monitor::new(false)?;
+        fs::create_dir(twin.folder.path().join("memory"))?;
+        for entry in fs::read_dir(self.folder.path().join("memory"))? {
+            let entry = entry?;
+            fs::copy(entry.path(), twin.folder.path().join("memory").join(entry.file_name()))?;
+        }
+        Ok(twin)
+    }
+
+    fn round(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
+        let (folder, url) = (self.folder.path(), shown.site.url().expect("it is a server"));
+        fs::write(folder.join("auditor.key"), shown.keys)?;
+        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        command.current_dir(folder).args(["monitor", &url, "--once", "--patience", "0"]);
+        command.args(["--verifier-key", "auditor.key", "--folder", "memory"]);
+        command.args(self.has_copy.then_some(["--copy", "copy"]).into_iter().flatten());
+        command.args(self.has_alarms.then_some("--acknowledge"));
+        // The operator has announced which collections are gone.
+        for name in NAMES.iter().filter(|name| !shown.names.iter().any(|live| live == *name)) {
+            command.args(["--ignore", name]);
+        }
+        let output = command.output()?;
+        let log = String::from_utf8_lossy(&output.stderr);
+        require!(matches!(output.status.code(), Some(0 | 3 | 4)), "the monitor fails: {log}");
+
+        let state: Value = serde_json::from_slice(&fs::read(folder.join("memory/monitor.json"))?)?;
+        let mut refusals = Refusals::new();
+        for alarm in state["alarms"].as_array().into_iter().flatten() {
+            let subject = alarm["subject"].as_str().unwrap_or_default();
+            let name = LogName::of(subject).name.rsplit('/').next().unwrap_or_default();
+            require!(
+                shown.names.iter().any(|live| live == name),
+                "a false alarm of the monitor: {log}"
+            );
+            *refusals.entry(name.to_owned()).or_default() += &format!("{} ", alarm["detail"]);
+        }
+        self.has_alarms = !refusals.is_empty();
+        require!(
+            self.has_alarms != output.status.success(),
+            "a wrong status of the monitor: {log}"
+        );
+        Ok(refusals)
+    }
+
+    /// The copy has no erased document, and a database that is restored from it is clean and has all other records.
+    fn check_copy(&self, shown: &Shown<'_>, model: &Model) -> Outcome {
+        let (copy, machine) = (self.folder.path().join("copy"), &shown.site.machines()[0]);
+        let disk = SimDisk::load_from(&RealVfs::new(), &copy)?;
+        let found = checks::documents_in(&disk, "/");
+        // The monitor cannot read a dropped collection, so it only learns of its purge.
+        let is_live = |number: u64| {
+            model.logs.values().flat_map(|log| &log.entries).any(|it| it.number == number)
+        };
+        let is_gone = |number: &u64| {
+            model.purged.contains(number) || model.erased.contains(number) && is_live(*number)
+        };
+        let left: BTreeSet<_> = found.iter().filter(|(number, _)| is_gone(number)).collect();
+        require!(left.is_empty(), "the monitor's copy contains erased documents: {left:?}");
+
+        let options =
+            Options::new().host(Host::simulated(Arc::new(disk), machine.clock.clone(), 1));
+        options.restore(&copy, "/again", &[])?;
+        let db = options.read_only(true).open(Path::new("/again"))?;
+        checks::no_alarm(&db)?;
+        for (name, log) in &model.logs {
+            let found = checks::by_number(db.collection(name).changes(None, None)?)?;
+            // The restore runs a round of expiry.
+            let mut kept = log.live().filter(|entry| log.max_days == 0 && entry.fate == Fate::Kept);
+            let lost = kept.find(|entry| !found.contains_key(&entry.number));
+            require!(lost.is_none(), "the monitor's copy of {name} lacks {lost:?}");
+        }
+        Ok(())
+    }
+}
+
+impl Defence for Monitor {
+    fn name(&self) -> &'static str {
+        "the monitor"
+    }
+
+    fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
+        let Some(model) = shown.model else { return self.twin()?.round(shown) };
+        let copy = self.folder.path().join("copy");
+        // A copy cannot continue after a loss. The manual says to begin a new one.
+        if shown.follows_loss && copy.exists() {
+            fs::remove_dir_all(copy)?;
+        }
+        let refusals = self.round(shown)?;
+        if self.has_copy && refusals.is_empty() {
+            self.check_copy(shown, model)?;
+        }
+        Ok(refusals)
+    }
+}

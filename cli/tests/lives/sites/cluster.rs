@@ -1,0 +1,218 @@
+//! Three nodes with real Raft on a simulated network. All of them run at the end of each step. The suite `cluster` covers
+//! faults of the network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use blockdb::cluster::consensus::{self, Node, Start, Timing, Waiting};
+use blockdb::cluster::returning::Returning;
+use blockdb::cluster::{Announced, Member, Membership, NodeId, founding};
+use blockdb::host::Clock;
+use blockdb::{Code, Db};
+use blockdb_tests::simulation::mixed;
+
+use super::network::{Network, Types};
+use super::runtime::Runtime;
+use super::{Change, Ending, FOLDER, Machine, Site};
+use crate::checks;
+use crate::outcome::{Failure, Outcome};
+
+const NODES: usize = 3;
+/// Within this time after a start, a node leads and the others have its entries.
+const AGREED_MS: u64 = 60_000;
+const LOOK_MS: u64 = 5;
+
+pub struct Cluster {
+    machines: Vec<Machine>,
+    running: BTreeMap<usize, Running>,
+    leading: usize,
+    network: Network,
+    /// The last field, so that it is dropped after the databases.
+    runtime: Runtime,
+}
+
+struct Running {
+    db: Db,
+    node: Node<Types>,
+    /// Whether the node has completed its opening.
+    is_ready: bool,
+}
+
+fn id_of(at: usize) -> NodeId {
+    at as NodeId + 1
+}
+
+impl Cluster {
+    pub fn found(first: &Machine) -> Outcome<Cluster> {
+        let mut first = first.clone();
+        first.options().open(FOLDER)?.close()?;
+        let mut nodes = BTreeMap::new();
+        for id in (0..NODES).map(id_of) {
+            nodes.insert(id, Member::new(id.to_string(), "")?);
+        }
+        let voters = nodes.keys().copied().collect();
+        let members = Membership::new(vec![voters], nodes).expect("three voters");
+        let mut machines = Vec::new();
+        for id in (0..NODES).map(id_of) {
+            let mut machine =
+                first.other(&first.disk, first.clock.wall_us(), mixed(first.seed, id));
+            founding::found(FOLDER.as_ref(), &machine.options(), id, [7; 16], &members)?;
+            machines.push(machine);
+        }
+        let (network, runtime) = (Network::new(first.seed), Runtime::new(first.seed));
+        let mut cluster =
+            Cluster { machines, running: BTreeMap::new(), leading: 0, network, runtime };
+        (0..NODES).try_for_each(|at| cluster.start(at))?;
+        cluster.agree()?;
+        Ok(cluster)
+    }
+
+    fn start(&mut self, at: usize) -> Outcome {
+        let (id, waiting) = (id_of(at), self.runtime.handle());
+        let db = self.machines[at].options().as_member().open(FOLDER)?;
+        let log = founding::open_log(db.database())?;
+        let start = Start {
+            number: id,
+            config: consensus::config(&Timing::default())?,
+            network: self.network.of(id),
+            announced: Announced::default(),
+            log: log.clone(),
+            log_bytes_max: 64 << 20,
+            behind_bytes_max: 64 << 20,
+            waiting: waiting.clone(),
+            patience: Duration::from_secs(10),
+        };
+        let node = waiting.wait(consensus::start::<Types, _, _>(&db.database().shard, start))?;
+        let returning = waiting.wait(Returning::begin(node.clone(), log.clone()))?;
+        let mut weather = self.network.weather();
+        weather.nodes.insert(id, node.clone());
+        weather.started.insert(id, (log, returning.probation().clone()));
+        drop(weather);
+        let (asking, reporting) = (self.network.clone(), self.network.clone());
+        waiting.run_later(async move {
+            let ask = |other| {
+                let network = asking.clone();
+                async move { network.recall(id, other).await }
+            };
+            let report = |lost| {
+                reporting.weather().to_copy.insert(id, lost);
+            };
+            returning.run(ask, report).await;
+        });
+        self.running.insert(at, Running { db, node, is_ready: false });
+        Ok(())
+    }
+
+    fn stop(&mut self, at: usize, ending: Ending) -> Outcome {
+        self.network.weather().nodes.remove(&id_of(at));
+        self.network.weather().started.remove(&id_of(at));
+        let running = self.running.remove(&at).expect("all nodes run");
+        let machine = &mut self.machines[at];
+        let is_cut = machine.cut(ending);
+        let stopped = self.runtime.handle().wait(running.node.shutdown());
+        // A process that was cut from its disk cannot end in order.
+        if !is_cut {
+            stopped.map_err(|error| Failure(format!("node {at} does not stop: {error}")))?;
+            running.db.close()?;
+            machine.cut(Ending::Kill);
+        }
+        Ok(())
+    }
+
+    /// Lets Raft run until a node leads, and all have applied the same entries.
+    fn agree(&mut self) -> Outcome {
+        for round in 0..AGREED_MS / LOOK_MS {
+            self.complete_openings()?;
+            let shards = self.running.values().map(|running| &running.db.database().shard);
+            let applied: BTreeSet<u64> = shards.clone().map(|it| it.snapshot().applied).collect();
+            let leaders: Vec<usize> =
+                (0..).zip(shards).filter(|(_, it)| it.leads()).map(|(at, _)| at).collect();
+            let are_ready = self.running.values().all(|running| running.is_ready);
+            if let ([leader], 1, true) = (&leaders[..], applied.len(), are_ready) {
+                self.leading = *leader;
+                self.compare_clocks();
+                self.running.values().for_each(|running| running.db.database().note_current());
+                return Ok(());
+            }
+            // Elections take much longer than the delivery of entries.
+            self.runtime.pass(if round < 10 { LOOK_MS } else { 10 * LOOK_MS });
+        }
+        Err(Failure(format!("the nodes do not agree: {:?}", self.network.weather().to_copy)))
+    }
+
+    /// Completes the opening of each node that has applied the entries of its last run, as a server does.
+    fn complete_openings(&mut self) -> Outcome {
+        for running in self.running.values_mut().filter(|running| !running.is_ready) {
+            let database = running.db.database();
+            let (_, member) = database.shard.restart_member().expect("it is a node");
+            if database.shard.snapshot().applied >= member.seen {
+                database.finish_opening()?;
+                running.is_ready = true;
+                // A server verifies its first sample at this moment.
+                checks::no_alarm(&running.db)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each node the clocks of all, as a server does every few seconds.
+    fn compare_clocks(&self) {
+        let times: Vec<i64> = self.machines.iter().map(|machine| machine.clock.wall_us()).collect();
+        for running in self.running.values() {
+            running.db.database().shard.note_clocks(&times, NODES);
+        }
+    }
+}
+
+impl Site for Cluster {
+    fn db(&self) -> Db {
+        self.engine()
+    }
+
+    fn engine(&self) -> Db {
+        self.running[&self.leading].db.clone()
+    }
+
+    fn machines(&self) -> Vec<Machine> {
+        self.machines.clone()
+    }
+
+    fn leading(&self) -> usize {
+        self.leading
+    }
+
+    fn restart(&mut self, at: usize, ending: Ending, change: Change<'_>) -> Outcome {
+        self.stop(at, ending)?;
+        change(&mut self.machines[at])?;
+        self.start(at)?;
+        self.agree()
+    }
+
+    fn work(&mut self) -> Outcome {
+        self.agree()?;
+        self.engine().database().shard.run_expiry()?;
+        self.runtime.pass(100);
+        for running in self.running.values() {
+            match running.db.run_background() {
+                // Only the leader can end blocks and sign them.
+                Err(error) if error.code() == Code::NotLeader => {}
+                worked => worked?,
+            }
+        }
+        self.agree()
+    }
+
+    fn check_alarms(&mut self) -> Outcome {
+        self.agree()?;
+        let mut followers = self.running.iter().filter(|(at, _)| **at != self.leading);
+        followers.try_for_each(|(_, running)| checks::no_alarm(&running.db))
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for at in self.running.keys().copied().collect::<Vec<_>>() {
+            self.stop(at, Ending::Kill).expect("a kill cannot fail");
+        }
+    }
+}

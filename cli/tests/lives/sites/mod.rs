@@ -1,0 +1,146 @@
+//! The ways in which a database runs, on simulated disks and clocks.
+
+mod cluster;
+#[allow(dead_code, reason = "the suite `cluster` uses all of it")]
+#[path = "../../../../tests/tests/cluster/network.rs"]
+mod network;
+#[path = "../../../../tests/tests/cluster/runtime.rs"]
+mod runtime;
+mod single;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use blockdb::disk::encryption::EncryptedVfs;
+use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::host::Host;
+use blockdb::host::simulated::{SimClock, SimRandom};
+use blockdb::{Db, MasterKey, Options};
+use blockdb_tests::simulation::{mixed, tiny};
+
+use crate::outcome::Outcome;
+
+/// The folder of the database on each machine.
+pub const FOLDER: &str = "/db";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    Embedded,
+    Server,
+    Cluster,
+}
+
+/// A running database.
+pub trait Site {
+    /// The handle of a client.
+    fn db(&self) -> Db;
+    /// The handle of the process that takes the writes, for operations that need the folder.
+    fn engine(&self) -> Db;
+    /// The address of a server.
+    fn url(&self) -> Option<String> {
+        None
+    }
+    fn machines(&self) -> Vec<Machine>;
+    /// The position in [`Site::machines`] of the one that takes the writes.
+    fn leading(&self) -> usize;
+    /// Ends the process on one machine, runs `change`, and starts it again.
+    fn restart(&mut self, at: usize, ending: Ending, change: Change<'_>) -> Outcome;
+    /// Runs the background work that is due, and a round of expiry.
+    fn work(&mut self) -> Outcome;
+    /// Checks that the processes raise no alarm about their data.
+    fn check_alarms(&mut self) -> Outcome;
+}
+
+pub type Change<'a> = &'a mut dyn FnMut(&mut Machine) -> Outcome;
+
+/// Runs the database in [`FOLDER`] of a machine, or a new one. The nodes of a cluster get copies of it.
+pub fn start(way: Way, machine: Machine) -> Outcome<Box<dyn Site>> {
+    Ok(match way {
+        Way::Embedded | Way::Server => Box::new(single::Single::start(machine, way)?),
+        Way::Cluster => Box::new(cluster::Cluster::found(&machine)?),
+    })
+}
+
+/// How a process ends.
+#[derive(Clone)]
+pub enum Ending {
+    Close,
+    Kill,
+    PowerLoss(CrashMode, u64),
+    /// It was killed earlier, when its disk had this content.
+    KilledAt(SimDisk),
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Ending::Close => f.write_str("closed, and opened again"),
+            Ending::Kill => f.write_str("killed"),
+            Ending::PowerLoss(mode, _) => write!(f, "power lost ({mode:?})"),
+            Ending::KilledAt(_) => f.write_str("killed in the middle of this"),
+        }
+    }
+}
+
+/// A machine. Clones share its disk and its clock.
+#[derive(Clone)]
+pub struct Machine {
+    pub disk: SimDisk,
+    pub clock: SimClock,
+    /// The numbers of the keys in its file of master keys, the newest last.
+    pub masters: Vec<u8>,
+    /// The seed of salts and ids. It differs for each process.
+    pub seed: u64,
+}
+
+/// A file of master keys with these numbers.
+pub fn master_key(numbers: &[u8]) -> MasterKey {
+    let lines: Vec<String> = numbers.iter().map(|number| STANDARD.encode([*number; 32])).collect();
+    MasterKey::new(&lines.join("\n"))
+}
+
+impl Machine {
+    /// The options of the next process.
+    pub fn options(&mut self) -> Options {
+        self.seed = mixed(self.seed, 1);
+        let host = Host::simulated(Arc::new(self.disk.clone()), self.clock.clone(), self.seed);
+        let options = Options::new().host(host).tuning(tiny());
+        match self.masters.is_empty() {
+            true => options,
+            false => options.master_key(master_key(&self.masters)),
+        }
+    }
+
+    /// Another machine with a copy of `disk`, and a clock of its own that shows `wall_us`.
+    pub fn other(&self, disk: &SimDisk, wall_us: i64, seed: u64) -> Machine {
+        let (disk, clock) = (disk.process_crash_image(), SimClock::new(wall_us));
+        Machine { disk, clock, masters: self.masters.clone(), seed }
+    }
+
+    /// A disk with a folder as the engine reads it.
+    pub fn decrypted(&self, folder: &str) -> Outcome<SimDisk> {
+        let disk = self.disk.process_crash_image();
+        if self.masters.is_empty() {
+            return Ok(disk);
+        }
+        let random = Arc::new(SimRandom::new(0));
+        let vfs = EncryptedVfs::new(Arc::new(disk), random, master_key(&self.masters));
+        Ok(SimDisk::load_from(&vfs, Path::new(folder))?)
+    }
+
+    /// Ends the process unless it closes by itself. It cannot change the disk afterwards. Returns whether it was ended.
+    fn cut(&mut self, ending: Ending) -> bool {
+        let left = match ending {
+            Ending::Close => return false,
+            Ending::Kill => self.disk.process_crash_image(),
+            Ending::PowerLoss(mode, seed) => self.disk.crash_image(mode, seed),
+            Ending::KilledAt(disk) => disk,
+        };
+        let gone = std::mem::replace(&mut self.disk, left);
+        gone.crash_at(gone.ops());
+        true
+    }
+}

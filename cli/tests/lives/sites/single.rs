@@ -1,0 +1,109 @@
+//! A database on one machine: embedded, or behind a server in this process with a client on the loopback address.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::LazyLock;
+
+use blockdb::{ConnectOptions, Db};
+use blockdb_server::{Config, Server};
+use tokio::runtime::{Builder, Runtime};
+
+use super::{Change, Ending, FOLDER, Machine, Site, Way};
+use crate::outcome::{Outcome, require};
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads can start")
+});
+
+pub struct Single {
+    machine: Machine,
+    way: Way,
+    engine: Db,
+    /// The server and its client.
+    served: Option<(Server, Db)>,
+}
+
+impl Single {
+    pub fn start(mut machine: Machine, way: Way) -> Outcome<Single> {
+        let engine = machine.options().open(FOLDER)?;
+        let mut single = Single { machine, way, engine, served: None };
+        if way == Way::Server {
+            let mut config = Config::default();
+            config.server.listen = "127.0.0.1:0".to_owned();
+            config.server.shutdown_ms = 50;
+            let server = RUNTIME.block_on(Server::start(single.engine.clone(), config))?;
+            let client = ConnectOptions::new().connect(&format!("http://{}", server.address()))?;
+            single.served = Some((server, client));
+        }
+        Ok(single)
+    }
+
+    fn close(&mut self) -> blockdb::Result<()> {
+        let Some((server, client)) = self.served.take() else { return self.engine.close() };
+        let closed = client.close();
+        drop(client);
+        RUNTIME.block_on(server.stop()).and(closed)
+    }
+}
+
+impl Drop for Single {
+    fn drop(&mut self) {
+        // Nothing reads this disk again, so the process is killed, which is faster. Closing fails then.
+        self.machine.disk.crash_at(self.machine.disk.ops());
+        let _ = self.close();
+    }
+}
+
+impl Site for Single {
+    fn db(&self) -> Db {
+        self.served.as_ref().map_or(&self.engine, |(_, client)| client).clone()
+    }
+
+    fn engine(&self) -> Db {
+        self.engine.clone()
+    }
+
+    fn url(&self) -> Option<String> {
+        self.served.as_ref().map(|(server, _)| format!("http://{}", server.address()))
+    }
+
+    fn machines(&self) -> Vec<Machine> {
+        vec![self.machine.clone()]
+    }
+
+    fn leading(&self) -> usize {
+        0
+    }
+
+    fn restart(&mut self, _: usize, ending: Ending, change: Change<'_>) -> Outcome {
+        let is_cut = self.machine.cut(ending);
+        let closed = self.close();
+        if !is_cut {
+            closed?;
+        }
+        change(&mut self.machine)?;
+        // The end of this value makes its disk unusable.
+        let next =
+            Machine { disk: self.machine.disk.process_crash_image(), ..self.machine.clone() };
+        *self = Single::start(next, self.way)?;
+        Ok(())
+    }
+
+    fn work(&mut self) -> Outcome {
+        self.engine.database().shard.run_expiry()?;
+        Ok(self.engine.run_background()?)
+    }
+
+    fn check_alarms(&mut self) -> Outcome {
+        let Some((server, _)) = &self.served else { return Ok(()) };
+        let mut stream = TcpStream::connect(server.address())?;
+        stream.write_all(
+            b"GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n",
+        )?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        require!(answer.contains("\"alerts\""), "the server does not report its alerts: {answer}");
+        require!(!answer.contains("integrity_failure"), "a false alarm of the server: {answer}");
+        Ok(())
+    }
+}

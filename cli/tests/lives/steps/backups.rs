@@ -1,0 +1,96 @@
+//! Backups, and restores with and without a loss.
+
+use std::path::Path;
+
+use blockdb::disk::simulated::SimDisk;
+use blockdb::Options;
+
+use super::{Step, restarts};
+use crate::checks;
+use crate::life::{Backup, Life};
+use crate::outcome::Outcome;
+use crate::sites::{self, FOLDER, Machine, Way};
+
+pub const STEPS: &[Step] = &[
+    Step::new("make a backup", 3, back_up_and_keep).when(Life::has_collection),
+    Step::new("move by backup and restore", 2, move_database).when(Life::has_collection),
+    Step::new("restore an earlier backup", 2, restore_earlier).when(|life| !life.backups.is_empty()),
+];
+
+/// The folder of the backup. Each node of a cluster has its own.
+const BACKUP: &str = "/backup";
+const KEYS: &str = "/db/global_metadata/keys";
+/// Where the operator keeps a copy of the signing keys.
+const SAFE: &str = "/safe";
+
+fn copy_files(from: &SimDisk, folder: &str, to: &SimDisk, target: &str) {
+    for path in from.files() {
+        if let Ok(name) = path.strip_prefix(folder) {
+            to.write_file(Path::new(target).join(name), from.read_file(&path));
+        }
+    }
+}
+
+/// Updates the backup, and returns a copy of it. It contains no erased document.
+pub fn back_up(life: &mut Life) -> Outcome<Backup> {
+    life.db().backup(BACKUP)?;
+    let (machine, model) = (life.machine(), life.model.clone());
+    checks::absent(&machine, BACKUP, &model.erased.union(&model.purged).copied().collect())?;
+    checks::encrypted(&machine, BACKUP)?;
+    let disk = SimDisk::load_from(&machine.disk, Path::new(BACKUP))?;
+    copy_files(&machine.disk, KEYS, &disk, SAFE);
+    Ok(Backup { disk, model })
+}
+
+fn back_up_and_keep(life: &mut Life) -> Outcome {
+    if life.way != Way::Cluster && life.dice.chance(1, 4) {
+        let (made, ending) = restarts::kill_during(life, |life| life.db().backup(BACKUP));
+        made?;
+        life.restart(0, ending, |_| Ok(()))?;
+        checks::records(life)?;
+    }
+    let backup = back_up(life)?;
+    life.note(format!("backup {}", life.backups.len()));
+    life.backups.push(backup);
+    Ok(())
+}
+
+/// Restores a backup on a new machine, whose clock is right, and puts the signing keys back.
+pub fn restore(
+    life: &mut Life,
+    backup: &Backup,
+    adapt: impl FnOnce(Options) -> Options,
+) -> Outcome<Machine> {
+    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    adapt(machine.options()).restore(BACKUP, FOLDER, &[])?;
+    copy_files(&backup.disk, SAFE, &machine.disk, KEYS);
+    Ok(machine)
+}
+
+fn continue_on(life: &mut Life, machine: Machine) -> Outcome {
+    life.site = sites::start(life.way, machine)?;
+    (life.wrong_since_us, life.may_doubt) = (None, true);
+    Ok(())
+}
+
+/// Nothing is lost, so no defence may notice it.
+fn move_database(life: &mut Life) -> Outcome {
+    let backup = back_up(life)?;
+    let machine = restore(life, &backup, |options| options)?;
+    continue_on(life, machine)
+}
+
+/// The machine is lost. The operator has kept the file of erasures, and the restore applies it.
+fn restore_earlier(life: &mut Life) -> Outcome {
+    let at = life.dice.below(life.backups.len() as u64) as usize;
+    life.note(format!("backup {at}"));
+    // The later backups belong to the lost history.
+    life.backups.truncate(at + 1);
+    let (backup, erasures) = (life.backups[at].clone(), life.db().erasures()?);
+    let machine = restore(life, &backup, |options| options.apply_erasures(Some(&erasures)))?;
+    let lost = std::mem::replace(&mut life.model, backup.model);
+    life.model.erase(&lost.erased);
+    life.model.erase(&lost.purged);
+    life.losses += 1;
+    continue_on(life, machine)
+}
