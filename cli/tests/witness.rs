@@ -6,6 +6,8 @@
     reason = "a test, which looks at files and processes itself"
 )]
 
+#[path = "witness/histories.rs"]
+mod histories;
 mod shell;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -63,7 +65,7 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
 
     shell.ok("blockdb prove events e-1 -o early.receipt");
     let ran = shell.run("blockdb check early.receipt --verifier-key auditor.key --witnesses 1");
-    assert!(ran.status == 3 && ran.stderr.contains("request another receipt"), "{ran:?}");
+    assert!(ran.status == 1 && ran.stderr.contains("request another receipt"), "{ran:?}");
 
     for number in 2..4 {
         let (process, address) = start(&shell);

@@ -181,8 +181,8 @@ export function check<D extends object = Document>(
     return [receipt, verifierKey, since, origin, key, witnesses]
   }
   return direct.ask({ handle: root, operation: 'check', with: args }, answer => {
-    const [origin, size, witnesses, bodyMatches, cose, block, since] = Array.from(
-      { length: 7 },
+    const [origin, size, witnesses, bodyMatches, cose, block, since, replaces] = Array.from(
+      { length: 8 },
       () => answer.value(),
     )
     const record = readRecord<D>(answer) as Record<D>
@@ -195,7 +195,11 @@ export function check<D extends object = Document>(
       bodyMatches,
       cose,
     }
-    const more = { ...(block !== null && { block }), ...(since !== null && { since }) }
+    const more = {
+      ...(block !== null && { block }),
+      ...(since !== null && { since }),
+      ...(replaces !== null && { replaces }),
+    }
     return { ...checked, ...more } as Checked<D>
   })
 }

@@ -34,4 +34,6 @@ export interface Checked<D extends object = Document> {
   block?: number
   /** Position of the receipt's checkpoint relative to the one in `since`. */
   since?: 'same' | 'ahead' | 'behind'
+  /** Which earlier log of this name the log replaces, and whether it continues it, in words. */
+  replaces?: string
 }

@@ -52,6 +52,11 @@ impl Attesting {
         self.db.database().shard.leads()
     }
 
+    /// The witnesses that have cosigned another history of a log, with the reasons.
+    pub fn other_histories(&self) -> Vec<String> {
+        self.witnesses.load().iter().filter_map(|witness| witness.other_history()).collect()
+    }
+
     /// What is wrong with the witnesses and the time-stamping authority.
     pub fn complaints(&self) -> Vec<String> {
         let (witnesses, now) = (self.witnesses.load(), Instant::now());

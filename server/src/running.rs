@@ -95,6 +95,13 @@ impl Running {
         groups::databases(&self.app.db, &self.replicas)
     }
 
+    /// The witnesses that have cosigned another history of a log, in all groups that this node leads.
+    pub fn other_histories(&self) -> Vec<String> {
+        let replicas = self.replicas.load();
+        let further = replicas.values().flat_map(|replica| replica.other_histories());
+        self.attesting.other_histories().into_iter().chain(further).collect()
+    }
+
     /// Stores the results of the health checks, and reports readiness over gRPC.
     pub async fn tell_health(&self, report: Report) {
         let status = match report.is_ready() && self.phase() == Phase::Serving {

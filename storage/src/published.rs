@@ -3,18 +3,24 @@
 //! A checkpoint is the object `<origin>/<size>.checkpoint`. The size has 20 digits, so that names are sorted by it. The object
 //! `<origin>/latest` is a copy of the newest one, for readers that cannot list the place. A larger checkpoint replaces it.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use blockdb::api::operation::text::unhex;
 use blockdb::api::trust::keep_evidence;
 use blockdb::host::Host;
+use blockdb::proof::history::{
+    compare_in_history, given_up_log, needs_proof, replaced_log, second_history,
+};
 use blockdb::proof::{
-    Checkpoint, ConsistencyProof, Note, VerifiedCheckpoint, VerifierKeys, compare,
+    Checkpoint, ConsistencyProof, LogName, Note, VerifiedCheckpoint, VerifierKeys,
 };
 use blockdb::{Code, Collection, Db, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 
@@ -48,6 +54,29 @@ fn escape(origin: &str) -> String {
         }
     }
     name
+}
+
+/// Reverses [`escape`].
+fn unescape(name: &str) -> Cow<'_, str> {
+    percent_decode_str(name).decode_utf8_lossy()
+}
+
+/// The published logs with the name of `origin`.
+fn logs_of_name<'a>(
+    logs: &'a Logs,
+    origin: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a Vec<String>)> {
+    let name = LogName::of(origin).name;
+    let similar =
+        logs.range(name.to_owned()..).take_while(move |(other, _)| other.starts_with(name));
+    similar.filter(move |(other, _)| LogName::of(other).name == name)
+}
+
+/// The origins that are asked for where nothing can be listed: `origin`, the first log of its name, and its neighbours.
+fn guessed_logs(origin: &str) -> BTreeSet<String> {
+    let log = LogName::of(origin);
+    let numbers = [1, log.number.max(2) - 1, log.number, log.number.saturating_add(1)];
+    numbers.map(|number| LogName { number, ..log }.to_string()).into()
 }
 
 /// Stores a signed checkpoint in `place`, and again as `latest` if it is the newest one of its log. Returns false if it was
@@ -261,51 +290,45 @@ impl Published {
         let (logs, db) = match &self.source {
             Source::Place(_) => (&self.logs, db.clone()),
             Source::Web(web) => {
-                let what =
-                    "earlier checkpoints: this address only shows the newest one of each log";
+                let what = "earlier checkpoints and logs: this address has no list, and only shows the newest checkpoint of each log";
                 report.not_checked.push(what.to_owned());
-                newest = self.newest(web, live.keys().cloned().collect())?;
+                newest = self
+                    .newest(web, live.keys().flat_map(|origin| guessed_logs(origin)).collect())?;
                 // They can be newer than the state that `db` shows.
                 (&newest, db.refreshed()?)
             }
         };
         for (origin, name) in &live {
-            match logs.get(origin) {
-                Some(objects) => {
-                    self.check_log(&db.collection(name), objects, &keys, &evidence)?;
-                    report.logs += 1;
-                    report.checkpoints += objects.len() as u64;
+            let collection = db.collection(name);
+            let before = report.checkpoints;
+            for (published, objects) in logs_of_name(logs, origin) {
+                if let Some(why) = self.left_out(published, origin, &keys)? {
+                    report.not_checked.push(why);
+                    continue;
                 }
-                None => report.not_checked.push(format!("{name}: no checkpoint was published")),
+                self.check_log(&collection, published == origin, objects, &keys, &evidence)?;
+                report.logs += 1;
+                report.checkpoints += objects.len() as u64;
+            }
+            if report.checkpoints == before {
+                report.not_checked.push(format!("{name}: no checkpoint was published"));
             }
         }
-        // An attacker could drop a collection and create another one with its name.
+        // The log of `_system` records that a collection was dropped.
         let database = live.keys().next().and_then(|origin| origin.rsplit_once('/'));
         let database = database.map(|(database, _)| format!("{database}/"));
+        let names: BTreeSet<&str> = live.keys().map(|origin| LogName::of(origin).name).collect();
         let is_gone = |origin: &&String| {
             let is_own = database.as_ref().is_some_and(|database| origin.starts_with(database));
-            is_own && !live.contains_key(*origin)
+            is_own && !names.contains(LogName::of(origin).name)
         };
-        // The last part of an origin is the name of the collection, and a number after a restore.
-        let is_asked = |origin: &&String| {
-            let log = origin.rsplit('/').next().and_then(|log| log.split('~').next());
-            name.is_none_or(|name| log == Some(&*escape(name)))
-        };
-        let mut gone = logs.keys().filter(is_gone).filter(is_asked);
         if report.logs == 0 {
-            let detail = match gone.next() {
-                None => format!("{} has no checkpoint of this database", self.source),
-                Some(origin) => format!(
-                    "{} only has checkpoints of earlier logs of this database, such as {origin}: it was restored, or \
-                     its collections were created again; to compare a single one, name its file and the collection",
-                    self.source
-                ),
-            };
+            let detail = format!("{} has no checkpoint of the logs of this database", self.source);
             return Err(Error::new(Code::NotFound, detail));
         }
         if name.is_none() {
-            report.not_checked.extend(gone.map(|origin| {
-                format!("{origin}: published, but no collection has this log: it was dropped or restored")
+            report.not_checked.extend(logs.keys().filter(is_gone).map(|origin| {
+                format!("{origin}: published, but no collection has this name: it was dropped")
             }));
         }
         self.check_not_deleted(live.keys())?;
@@ -315,7 +338,9 @@ impl Published {
     /// Fails if a checkpoint of one of these logs has a delete marker. BlockDB never deletes one.
     fn check_not_deleted<'a>(&self, origins: impl Iterator<Item = &'a String>) -> Result<()> {
         let Some(versions) = &self.versions else { return Ok(()) };
-        let mut objects = origins.filter_map(|origin| self.logs.get(origin)).flatten();
+        let mut objects = origins
+            .flat_map(|origin| logs_of_name(&self.logs, origin))
+            .flat_map(|(_, objects)| objects);
         let is_deleted = |object: &&String| versions.get(*object).is_some_and(|it| it.was_deleted);
         let Some(object) = objects.find(is_deleted) else { return Ok(()) };
         let detail = format!(
@@ -324,6 +349,21 @@ impl Published {
             self.source
         );
         Err(Error::new(Code::IntegrityViolation, detail))
+    }
+
+    /// Why the log `published` is not compared with the live log `own` of the same name. Both origins are escaped. Fails if
+    /// it has replaced the live log.
+    fn left_out(&self, published: &str, own: &str, keys: &VerifierKeys) -> Result<Option<String>> {
+        let (published, own) = (unescape(published), unescape(own));
+        let (other, log) = (LogName::of(&published), LogName::of(&own));
+        if keys.has_given_up(log) {
+            return Err(given_up_log(&own));
+        }
+        if other.number > log.number && !keys.has_given_up(other) {
+            return Err(replaced_log(&own, &published).note(format!("it is in {}", self.source)));
+        }
+        let is_accepted = other != log && keys.separates(other, log);
+        Ok(is_accepted.then(|| format!("{published}: you have accepted {own} instead")))
     }
 
     /// Finds the newest checkpoint of each of these logs.
@@ -346,24 +386,27 @@ impl Published {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Compares one log with its published checkpoints, the smallest first.
+    /// Compares one log with the published checkpoints of itself (`is_own`) or of an earlier log, the smallest first.
     fn check_log(
         &self,
         collection: &Collection,
+        is_own: bool,
         objects: &[String],
         keys: &VerifierKeys,
         evidence: &Path,
     ) -> Result<()> {
-        let own = collection.last_checkpoint()?.ok_or_else(|| {
-            let detail = format!(
-                "{}: the log of {:?} has no signed checkpoint, but {} has some: it was rolled back",
-                self.source,
-                collection.name(),
-                self.source
-            );
-            Error::new(Code::IntegrityViolation, detail)
-        })?;
-        let own = verified(&own, keys)?;
+        let signed = collection.last_checkpoint()?;
+        let own = match &signed {
+            Some(note) => verified(note, keys)?.checkpoint().clone(),
+            None if !is_own => unsigned_state(collection)?,
+            None => {
+                let (source, name) = (&self.source, collection.name());
+                let detail = format!(
+                    "the log of {name:?} has no signed checkpoint, but {source} has some: it was rolled back"
+                );
+                return Err(Error::new(Code::IntegrityViolation, detail));
+            }
+        };
         for batch in objects.chunks(BATCH) {
             for (object, note) in self.read(batch)? {
                 let contradiction = match contradiction(collection, &own, &note, keys, &object) {
@@ -371,10 +414,11 @@ impl Published {
                     Ok(Some(why)) => why,
                     Err(error) => return Err(error.note(format!("while checking {object}"))),
                 };
-                let kept = keep_evidence(Host::real().vfs, evidence, &note, own.note());
-                let kept = match kept {
-                    Ok(path) => format!("both checkpoints are kept in {}", path.display()),
-                    Err(error) => format!("the evidence could not be kept: {error}"),
+                let keep = |own: &str| keep_evidence(Host::real().vfs, evidence, &note, own);
+                let kept = match signed.as_deref().map(keep) {
+                    Some(Ok(path)) => format!("both checkpoints are kept in {}", path.display()),
+                    Some(Err(error)) => format!("the evidence could not be kept: {error}"),
+                    None => "the log is not signed, so no evidence is kept".to_owned(),
                 };
                 let detail = format!(
                     "the log of {:?} contradicts {object} in {}: {contradiction}; {kept}",
@@ -418,25 +462,24 @@ impl Published {
 /// be compared.
 fn contradiction(
     collection: &Collection,
-    own: &VerifiedCheckpoint,
+    shown: &Checkpoint,
     note: &str,
     keys: &VerifierKeys,
     object: &str,
 ) -> Result<Option<String>> {
     let published = verified(note, keys)?;
-    let (held, shown) = (published.checkpoint(), own.checkpoint());
+    let held = published.checkpoint();
     if name_of(held) != object {
         return Ok(Some(format!("it is the checkpoint {}", name_of(held))));
     }
     let (from, to) = (held.size.min(shown.size), held.size.max(shown.size));
-    // Every log extends the empty one.
-    if from == 0 && to > 0 {
-        return Ok(None);
-    }
-    let proof = match from == to {
-        true => None,
-        false => match collection.consistency(from, to) {
+    let proof = match needs_proof(held, shown) {
+        false => None,
+        true => match collection.consistency(from, to) {
             Ok(proof) => Some(ConsistencyProof { held_size: held.size, ..proof }),
+            Err(error) if denies(error.code()) && held.origin != shown.origin => {
+                return Ok(Some(second_history(held, &shown.origin).detail().to_owned()));
+            }
             Err(error) if denies(error.code()) => {
                 let (size, known) = (held.size, shown.size);
                 return Ok(Some(format!(
@@ -448,10 +491,20 @@ fn contradiction(
             Err(error) => return Err(error),
         },
     };
-    match compare(held, shown, proof.as_ref()) {
+    match compare_in_history(held, shown, proof.as_ref()) {
         Ok(_) => Ok(None),
         Err(error) => Ok(Some(error.detail().to_owned())),
     }
+}
+
+/// The state of a restored log before its signing keys are back: the root in the header of its last block. That block has
+/// the leaf of the restore or later ones, so the root covers all restored leaves.
+fn unsigned_state(collection: &Collection) -> Result<Checkpoint> {
+    let block = collection.block(collection.describe()?.blocks.saturating_sub(1))?;
+    let root = unhex(&block.merkle_root).ok_or_else(|| {
+        Error::new(Code::Unavailable, format!("invalid root of block {}", block.id))
+    })?;
+    Checkpoint::new(&collection.origin()?, block.first_seq + block.count, root)
 }
 
 fn verified(note: &str, keys: &VerifierKeys) -> Result<VerifiedCheckpoint> {

@@ -135,7 +135,14 @@ fn cosigned_message(
 
 impl Key {
     fn covers(&self, origin: &str) -> bool {
-        origin == self.name || origin.starts_with(&format!("{}/", self.name))
+        let is_number = |text: &str| {
+            text.parse::<u64>().is_ok_and(|number| number > 1 && number.to_string() == text)
+        };
+        let is_log = |log: &str| {
+            let (name, number) = log.split_once('~').unwrap_or((log, "2"));
+            !name.is_empty() && !name.contains('/') && is_number(number)
+        };
+        origin == self.name || origin.strip_prefix(&format!("{}/", self.name)).is_some_and(is_log)
     }
 
     fn is_witness(&self) -> bool {

@@ -46,6 +46,8 @@ pub struct NativeChecked {
     pub block: Option<i64>,
     /// Position relative to the caller's checkpoint: `same`, `ahead` or `behind`.
     pub since: Option<String>,
+    /// Which earlier log of this name the log replaces, and whether it continues it, in words.
+    pub replaces: Option<String>,
 }
 
 /// Checks a receipt.
@@ -73,6 +75,7 @@ pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<Native
         cose: checked.cose.to_owned(),
         block: checked.block.map(|id| id as i64),
         since: checked.since.map(str::to_owned),
+        replaces: checked.replaces.map(|began| began.to_string()),
     })
 }
 

@@ -49,6 +49,7 @@ pub fn check<'py>(
     fields.set_item("cose", checked.cose)?;
     fields.set_item("block", checked.block)?;
     fields.set_item("since", checked.since)?;
+    fields.set_item("replaces", checked.replaces.map(|began| began.to_string()))?;
     Ok(fields)
 }
 

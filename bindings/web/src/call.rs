@@ -112,7 +112,7 @@ fn encode(
         Progress::Ahead => "ahead",
         Progress::Behind => "behind",
     });
-    out.array(16)?
+    out.array(17)?
         .str(&verdict.origin)?
         .str(&verdict.collection)?
         .u64(verdict.size)?
@@ -121,6 +121,7 @@ fn encode(
         .str(cose)?
         .encode(verdict.block.as_ref().map(|header| header.id))?
         .encode(since)?
+        .encode(verdict.replaces.as_ref().map(ToString::to_string))?
         .str(&verdict.key)?
         .u64(leaf.seq)?
         .u64(leaf.revision.unwrap_or(1))?

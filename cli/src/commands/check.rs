@@ -1,11 +1,11 @@
 //! `check`: verifies a receipt offline. It uses no database and no network, only the verifier keys configured by the
 //! user.
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use blockdb::proof::{CheckOptions, Progress, Receipt, TlogProof, VerifiedCheckpoint};
+use blockdb::proof::{CheckOptions, LogName, Progress, Receipt, TlogProof, VerifiedCheckpoint};
 #[cfg(feature = "server")]
 use blockdb::proof::{Note, timestamp::is_timestamp};
 use blockdb::{Checked, Code, Error, Timestamp, Trust, check_with};
@@ -31,10 +31,10 @@ Example:
 No database and no network are used. Get the verifier key from the operator of the database over a
 channel that you trust. It is one line, or a file with one key per line. --since needs a receipt
 made with prove --since and the same checkpoint. With --state, the last checkpoint of each log is
-stored, and later receipts must be consistent with it.
+stored, and later receipts must be consistent with it, also after a restore.
 
-Exit status: 0 valid, 1 not proven (no verifier key, or no consistency proof for --since or
---state), 2 not a receipt, 3 invalid receipt.")]
+Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, or no consistency proof for
+--since or --state), 2 not a receipt, 3 invalid receipt, or a second history.")]
 pub struct Check {
     /// Receipt file in CBOR or JSON, or - for standard input
     receipt: PathBuf,
@@ -72,9 +72,7 @@ impl Check {
                 &format!("the verifier key {skipped} has an unknown type and was skipped"),
             );
         }
-        // A witness can have several keys.
-        let names: BTreeSet<&str> = trust.keys().witnesses().map(|key| key.name()).collect();
-        let known = names.len();
+        let known = trust.keys().witness_count();
         if self.witnesses > known {
             return Err(Error::invalid(format!(
                 "--witnesses requires {}, but the verifier keys contain {known}; add the keys of the witnesses to the file \
@@ -137,20 +135,20 @@ impl Check {
             let held = held.checkpoint();
             let has_proof =
                 receipt.since.as_ref().is_some_and(|proof| proof.held_size == held.size);
-            if held.origin == checked.origin && held.size != checked.size && !has_proof {
+            let (held_log, log) = (LogName::of(&held.origin), LogName::of(&checked.origin));
+            // A later log that is smaller, or that says it lacks these leaves, needs no proof to be refused.
+            let is_open = match held_log.number.cmp(&log.number) {
+                Ordering::Equal => held.size != checked.size,
+                Ordering::Less => held.size < checked.size && may_contain(&checked, held.size),
+                Ordering::Greater => held.size > checked.size,
+            };
+            let is_refused = error.code() == Code::IntegrityViolation;
+            if held_log.name == log.name && is_refused && is_open && !has_proof {
                 let path = quoted(&path.to_string_lossy());
                 return Err(lacks_proof(&checked, held.size, &path).into());
             }
         }
-        let without_witnesses = CheckOptions { witnesses_min: 0, ..options };
-        let lacks_witnesses =
-            self.witnesses > 0 && check_with(bytes, trust.keys(), without_witnesses).is_ok();
-        Err(Failure::of_receipt(match lacks_witnesses {
-            true => error.note(
-                "everything else is valid; witnesses sign new records within seconds, so request another receipt",
-            ),
-            false => error,
-        }))
+        Err(Failure::of_receipt(error))
     }
 
     /// Returns the time before which the record existed, and the name of the authority that confirms it.
@@ -211,6 +209,7 @@ impl Check {
                 },
             ),
         ];
+        claims.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
         if let Some(block) = checked.block {
             claims.push(("block", format!("the record is in block {block}")));
         }
@@ -247,8 +246,13 @@ fn remember(
 ) -> Outcome<Option<Progress>> {
     let note = TlogProof::parse(&receipt.proof)?.checkpoint;
     let mut missing = None;
-    let observed = trust.observe(&checked.origin, &note, |held, _| match &receipt.since {
+    let is_first = trust.held(&checked.origin).is_none();
+    let observed = trust.observe(&checked.origin, &note, |held, shown| match &receipt.since {
         Some(since) if since.held_size == held => Ok(since.path.clone()),
+        // The smaller checkpoint is one of an earlier log.
+        _ if is_first && held < shown && !may_contain(checked, held) => {
+            Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
+        }
         _ => {
             missing = Some(held);
             Err(Error::new(Code::Unavailable, "the receipt has no consistency proof"))
@@ -264,11 +268,15 @@ fn remember(
     }
 }
 
+/// Whether the log of the receipt can contain `size` leaves of an earlier log of its name.
+fn may_contain(checked: &Checked, size: u64) -> bool {
+    checked.replaces.as_ref().is_none_or(|began| began.may_contain(size))
+}
+
 /// The error for a valid receipt without a consistency proof from a checkpoint of `held` leaves, which `file` contains.
 /// It is not evidence of a rewritten log, because most receipts are made without such a proof.
 fn lacks_proof(checked: &Checked, held: u64, file: &str) -> Error {
-    // The log of a name that was used again ends with `~` and a number.
-    let collection = checked.collection.split('~').next().unwrap_or_default();
+    let collection = LogName::of(&checked.origin).collection();
     let (size, record) = (checked.size, &checked.record);
     let (key, revision) = (quoted(&record.key), record.revision);
     Error::new(

@@ -61,6 +61,7 @@ pub mod verify;
 pub mod watch;
 #[cfg(feature = "server")]
 pub mod witness;
+mod witnessed;
 pub mod write;
 
 use crate::args::{Cli, Command};

@@ -22,6 +22,7 @@ use std::time::Duration;
 use blockdb::disk::VfsLock;
 use blockdb::disk::replace::replace_file;
 use blockdb::host::Host;
+use blockdb::proof::{Acceptance, LogName, VerifierKeys};
 use blockdb::{Code, ConnectOptions, Error, Result, Timestamp};
 use blockdb_server::webhook::Webhook;
 use clap::Args;
@@ -55,7 +56,8 @@ all logs only grew since the last round, and that their new leaves hash to the s
 that contradicts its earlier state is an alarm at once, and both signed notes are stored in the
 folder. It is also an alarm if the server does not answer, refuses the token, shows an older state,
 or does not show a known collection any more, for longer than --patience. If a collection was
-dropped on purpose, add --ignore.
+dropped on purpose, add --ignore. After a restore, each log must continue the one before it. If the
+restore has lost records, the alarm names the line that accepts the new log.
 
 With --copy, the folder DIR receives all verified data. It is a backup like those of blockdb backup,
 so blockdb restore makes a database of it, which can be read and verified. It is encrypted if
@@ -71,6 +73,9 @@ pub struct Monitor {
     /// Trusted verifier key, or a file with one key per line; repeat it for several
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY", required = true)]
     verifier_key: Vec<OsString>,
+    /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    witnesses: usize,
     /// Folder with the memory of the monitor, created if it is missing
     #[arg(long, value_name = "DIR", default_value = "./blockdb-monitor")]
     folder: PathBuf,
@@ -117,6 +122,8 @@ impl Monitor {
             has_webhook_failed: false,
             stop: interrupt::watch()?,
         };
+        // Otherwise the failures of a collection's next log would be ignored too.
+        self.ignored_logs().for_each(|origin| drop(running.memory.state.logs.remove(origin)));
         if self.acknowledge {
             let closed = running.memory.state.acknowledge();
             running.memory.store()?;
@@ -125,9 +132,10 @@ impl Monitor {
         // Wrong files are errors of the user, and are reported before the first round.
         let options = cli.connect_options()?.impatient();
         let checkpoints = self.folder.join("checkpoints");
-        let options = options.verifier_key(&running.keys).state(&checkpoints);
+        let keys = running.keys.to_string();
+        let options = options.verifier_key(&keys).state(&checkpoints);
         options.security()?;
-        trust(Some(running.keys.as_ref()), Some(&checkpoints))?;
+        trust(Some(keys.as_ref()), Some(&checkpoints))?;
         loop {
             running.round(&options)?;
             if self.once || !running.wait(Duration::from_secs(u64::from(self.interval))) {
@@ -140,16 +148,25 @@ impl Monitor {
         }
     }
 
-    /// All trusted keys, one per line.
-    fn keys(&self) -> Result<String> {
+    /// All trusted keys, with the rules of their files and of the options.
+    fn keys(&self) -> Result<VerifierKeys> {
         let mut lines = String::new();
         for given in &self.verifier_key {
-            for key in trust(Some(given), None)?.keys().iter() {
-                let until = key.until().map(|until| format!(" until {until}")).unwrap_or_default();
-                lines += &format!("{key}{until}\n");
-            }
+            lines += &trust(Some(given), None)?.keys().to_string();
         }
-        Ok(lines)
+        let mut keys = VerifierKeys::parse(&lines)?;
+        keys.require_witnesses(self.witnesses)?;
+        // The log after one that was dropped on purpose need not continue it.
+        for log in self.ignored_logs().map(|origin| LogName::of(origin)) {
+            let next = LogName { number: log.number.saturating_add(1), ..log };
+            keys.accept(Acceptance::of(&next.to_string()))?;
+        }
+        Ok(keys)
+    }
+
+    /// The origins among the values of `--ignore`. Names of collections have no slashes.
+    fn ignored_logs(&self) -> impl Iterator<Item = &String> {
+        self.ignore.iter().filter(|ignored| ignored.contains('/'))
     }
 }
 
@@ -215,7 +232,7 @@ fn read(path: &Path) -> Result<State> {
 struct Running<'a> {
     args: &'a Monitor,
     webhook: Option<Webhook>,
-    keys: String,
+    keys: VerifierKeys,
     memory: Memory,
     is_json: bool,
     /// Rounds that were given up.
@@ -278,6 +295,7 @@ impl Running<'_> {
         let task = Task {
             url: self.args.url.clone(),
             options: options.clone(),
+            keys: self.keys.clone(),
             sizes: sizes.collect(),
             ignored: self.args.ignore.clone(),
             copy: self.args.copy.clone(),
@@ -320,6 +338,14 @@ impl Running<'_> {
                     }
                     round.note_failure(&self.memory.state, &collection, error);
                 }
+                Ok(Found::NewerKey { id }) => self.log(
+                    "warning",
+                    &format!(
+                        "the server also signs with the key {id:08x}, which is not in your verifier keys: it has begun a \
+                         key rotation; confirm the new key with its operator, and add it before the old one stops signing"
+                    ),
+                ),
+                Ok(Found::Signed) => pace.note_log(now_us),
                 Ok(Found::Copied(report)) if report.blocks > 0 => {
                     let (blocks, records) = (report.blocks, report.records);
                     self.log(

@@ -23,9 +23,10 @@ Example:
 The output has one key per line, the newest pair first. Each pair has a key for checkpoints and one
 for COSE receipts. A revoked key is followed by until SIZE. Give the lines to your auditors over a
 channel that they trust, and again after each rotation. Third-party tools identify a log by a single
-name: with --collection, the checkpoint keys are printed under the origin of this collection.")]
+name: with --collection, the checkpoint keys are printed under the origin of this collection,
+and with --collection '*' under the origin of each log.")]
 pub struct VerifierKey {
-    /// Print the keys for checkpoints of this collection, under its origin
+    /// Print the keys for checkpoints of this collection, under its origin; * means all logs
     #[arg(long, value_name = "NAME", conflicts_with = "pem")]
     collection: Option<String>,
     /// Print the keys for COSE receipts in PEM format, as used by COSE tools
@@ -51,10 +52,7 @@ impl VerifierKey {
         let db = cli.open_to_read()?;
         let keys = match &self.collection {
             None => all(&db)?,
-            Some(name) => {
-                let origin = db.collection(name).origin()?;
-                VerifierKeys::parse(&db.verifier_key()?)?.logs(&origin)
-            }
+            Some(name) => of_logs(&db, name)?,
         };
         if !self.pem {
             return print(output, &keys);
@@ -90,6 +88,24 @@ pub fn trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust
 /// Returns all verifier keys of a database.
 pub fn all(db: &Db) -> Result<Vec<Line>> {
     Ok(VerifierKeys::parse(&db.verifier_key()?)?.iter().cloned().collect())
+}
+
+/// Returns the keys for checkpoints of the collection `name` under its origin. `*` means all collections, also the reserved
+/// ones, whose checkpoints a server sends to its witnesses too.
+fn of_logs(db: &Db, name: &str) -> Result<Vec<Line>> {
+    let keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    let names = match name {
+        "*" => {
+            let all = [db.collections("")?, db.collections("_")?].concat();
+            all.into_iter().map(|info| info.name).collect()
+        }
+        name => vec![name.to_owned()],
+    };
+    let mut lines = Vec::new();
+    for name in names {
+        lines.extend(keys.logs(&db.collection(&name).origin()?));
+    }
+    Ok(lines)
 }
 
 /// Prints one key per line.

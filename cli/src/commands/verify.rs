@@ -14,6 +14,7 @@ use crate::commands::prove::read_checkpoint;
 use crate::commands::published::{self, Compared, Published, is_place};
 use crate::commands::receipt;
 use crate::commands::verifier_key::trust;
+use crate::commands::witnessed;
 use crate::exit::Outcome;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
@@ -38,7 +39,7 @@ checked are listed. After a crash, records that are only in the log are hashed t
 Without --verifier-key, verify trusts the keys stored in the database. An attacker who can replace
 the whole folder can also replace these keys. After a key rotation, an earlier verifier key is
 enough, and the report names the new key. An interrupted run (Ctrl-C) prints the block from which to
-continue. Exit status: 0 clean, 3 faults, 1 interrupted.")]
+continue. Exit status: 0 clean, 3 faults, 1 interrupted or too few witnesses.")]
 pub struct Verify {
     /// Name of a collection; all by default
     name: Option<String>,
@@ -56,6 +57,9 @@ pub struct Verify {
     /// Trusted verifier keys: one key, or a file with one key per line
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
     verifier_key: Option<OsString>,
+    /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
+    #[arg(long, value_name = "N", requires = "verifier_key")]
+    witnesses: Option<usize>,
 }
 
 impl Verify {
@@ -72,7 +76,12 @@ impl Verify {
             progress.set_position(done);
         });
         progress.finish_and_clear();
-        let report = report?;
+        let mut report = report?;
+        let keys = options.verifier_keys.as_ref();
+        if keys.is_some_and(|keys| keys.witness_count() > 0 && keys.witnesses_min() == 0) {
+            let what = "whether the witnesses in the verifier keys have signed these logs; add --witnesses 1";
+            report.not_checked.push(what.to_owned());
+        }
         let compared = match published.filter(|_| report.interrupted.is_none()) {
             Some(published) => published.check(&db, &options).map(Some),
             None => Ok(None),
@@ -91,7 +100,12 @@ impl Verify {
                 Err(violation(&report, first).note(error.detail()).into())
             }
             (None, Some(at), _) => Err(Error::new(Code::Unavailable, again(cli, at)).into()),
-            (None, None, compared) => Ok(compared.map(drop)?),
+            (None, None, compared) => {
+                compared?;
+                Ok(keys.map_or(Ok(()), |keys| {
+                    witnessed::require_all(&db, keys, &report, cli.url().is_some())
+                })?)
+            }
         }
     }
 
@@ -99,10 +113,14 @@ impl Verify {
         let keys = self.verifier_key.as_deref().map(|keys| trust(Some(keys), None));
         let against = self.against.as_deref().filter(|file| !is_place(file));
         let against = against.map(read_checkpoint).transpose()?;
+        let mut verifier_keys = keys.transpose()?.map(|trust| trust.keys().clone());
+        if let Some((keys, count)) = verifier_keys.as_mut().zip(self.witnesses) {
+            keys.require_witnesses(count)?;
+        }
         Ok(VerifyOptions {
             collection: self.name.clone(),
             threads: 0,
-            verifier_keys: keys.transpose()?.map(|trust| trust.keys().clone()),
+            verifier_keys,
             against,
             expect: self.expect.as_deref().map(receipt::read).transpose()?.map(|(bytes, _)| bytes),
             from_block: self.from,

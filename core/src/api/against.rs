@@ -2,9 +2,8 @@
 
 use serde::Serialize;
 
-use crate::api::trust::numbered;
 use crate::error::{Code, Error, Result};
-use crate::proof::Checkpoint;
+use crate::proof::{Checkpoint, LogName, VerifierKeys};
 
 /// The result of [`Collection::verify_against`](crate::Collection::verify_against). The log contains everything that the
 /// checkpoint has signed.
@@ -19,28 +18,32 @@ pub struct AgainstReport {
 }
 
 impl AgainstReport {
-    /// The report about the verified checkpoint `given`, if it belongs to the same log as the newest one, `own`. The caller
+    /// The report about the verified checkpoint `given`, if it belongs to the history of the newest one, `own`. The caller
     /// must still compare their roots.
     ///
     /// Errors: `invalid_argument` for another collection; `integrity_violation` if `given` belongs to a later log of the
-    /// collection; `unverified` if it belongs to an earlier one.
-    pub(super) fn new(given: &Checkpoint, own: &Checkpoint) -> Result<AgainstReport> {
-        if given.origin == own.origin {
-            let (origin, size) = (own.origin.clone(), given.size);
-            return Ok(AgainstReport { origin, size, log_size: own.size.max(size) });
+    /// collection; `unverified` if `keys` accept that the two logs are different histories.
+    pub(super) fn new(
+        given: &Checkpoint,
+        own: &Checkpoint,
+        keys: &VerifierKeys,
+    ) -> Result<AgainstReport> {
+        let (given_log, own_log) = (LogName::of(&given.origin), LogName::of(&own.origin));
+        let found = format!("the checkpoint is of {given_log}, but the log is {own_log}");
+        if given_log.name != own_log.name {
+            return Err(Error::invalid(format!("{found}; use a checkpoint of this collection")));
         }
-        let (given_name, given_number) = numbered(&given.origin);
-        let (own_name, own_number) = numbered(&own.origin);
-        let found = format!("the checkpoint is of {}, but the log is {}", given.origin, own.origin);
-        Err(if given_name != own_name {
-            Error::invalid(format!("{found}; use a checkpoint of this collection"))
-        } else if given_number > own_number {
+        if given_log != own_log && keys.separates(given_log, own_log) {
+            let detail =
+                format!("{found}, which you have accepted instead; use a checkpoint of it");
+            return Err(Error::new(Code::Unverified, detail));
+        }
+        if given_log.number > own_log.number {
             let detail = format!("{found}, which is older: the database was rolled back");
-            Error::new(Code::IntegrityViolation, detail)
-        } else {
-            let why = "the database was restored, or the collection was dropped and created again";
-            Error::new(Code::Unverified, format!("{found}: {why}; use a later checkpoint"))
-        })
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
+        let (origin, size) = (own.origin.clone(), given.size);
+        Ok(AgainstReport { origin, size, log_size: own.size.max(size) })
     }
 }
 
@@ -57,12 +60,14 @@ mod tests {
     #[test]
     fn a_checkpoint_of_another_log_is_refused_and_one_of_a_later_log_shows_a_rollback() {
         let own = checkpoint("a/d/c~5", 3);
-        let code =
-            |origin: &str| AgainstReport::new(&checkpoint(origin, 2), &own).unwrap_err().code();
+        let mut keys = VerifierKeys::new();
+        keys.add_rule("accept a/d/c~3").unwrap();
+        let report = |origin: &str| AgainstReport::new(&checkpoint(origin, 2), &own, &keys);
+        let code = |origin: &str| report(origin).unwrap_err().code();
         assert_eq!(code("a/d/other~5"), Code::InvalidArgument);
         assert_eq!(code("a/d/c~6"), Code::IntegrityViolation);
         assert_eq!(code("a/d/c"), Code::Unverified);
-        assert_eq!(AgainstReport::new(&checkpoint("a/d/c~5", 2), &own).unwrap().log_size, 3);
+        assert_eq!((report("a/d/c~5").unwrap().log_size, report("a/d/c~3").unwrap().size), (3, 2));
     }
 
     #[test]

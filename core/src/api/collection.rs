@@ -24,6 +24,7 @@ use crate::api::results::{BulkResult, InsertMany, Scan};
 use crate::api::trust::{Observed, Trust};
 use crate::api::watch::Watch;
 use crate::api::witness::{Cosigned, Witness};
+use crate::api::witnessed;
 use crate::collection::query::Aggregate;
 use crate::database::export_tlog::TlogExport;
 use crate::database::model::IndexOptions;
@@ -336,7 +337,11 @@ impl Collection {
     /// ```
     pub fn get_verified(&self, key: &str) -> Result<Record> {
         self.trust.require_key()?;
-        self.engine.get_verified(&self.name, key, &self.trust)
+        let record = self.engine.get_verified(&self.name, key, &self.trust)?;
+        if self.trust.keys().witnesses_min() > 0 {
+            suspension::blocking(|| witnessed::require_leaf(self, &self.trust, record.seq))?;
+        }
+        Ok(record)
     }
 
     /// Signs the log as [`Collection::checkpoint`] does, and verifies the checkpoint with the keys in this
@@ -354,7 +359,12 @@ impl Collection {
     fn observe(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         self.trust.require_log(&origin, &self.name)?;
-        self.trust.observe(&origin, note, |held_size, shown_size| {
+        self.compare(&origin, note)
+    }
+
+    /// Like [`Collection::observe`], also for a checkpoint of an earlier log of this collection.
+    fn compare(&self, origin: &str, note: &str) -> Result<Observed> {
+        self.trust.observe(origin, note, |held_size, shown_size| {
             let (from_size, to_size) = (held_size.min(shown_size), held_size.max(shown_size));
             self.consistency(from_size, to_size).map(|proof| proof.path)
         })
@@ -363,7 +373,7 @@ impl Collection {
     /// Checks that the log contains everything that `note` has signed: a checkpoint of this log from another place, such as
     /// a published one. The log must also continue the checkpoint that this client remembers.
     ///
-    /// Errors: `unverified` if no verifier key is configured, or if `note` is of an earlier log, before a restore;
+    /// Errors: `unverified` if no verifier key is configured, or if the keys accept a break after the log of `note`;
     /// `invalid_argument` if it is of another collection; `integrity_violation` if its signature is invalid, or if the log
     /// was rolled back or rewritten. With a state file, both signed notes are then kept next to it.
     ///
@@ -382,8 +392,8 @@ impl Collection {
         self.trust.require_key()?;
         let given = VerifiedCheckpoint::verify(note, self.trust.keys())?;
         let own = self.checkpoint_verified()?.checkpoint;
-        let report = AgainstReport::new(given.checkpoint(), own.checkpoint())?;
-        suspension::blocking(|| self.observe(note))?;
+        let report = AgainstReport::new(given.checkpoint(), own.checkpoint(), self.trust.keys())?;
+        suspension::blocking(|| self.compare(&given.checkpoint().origin, note))?;
         Ok(report)
     }
 
@@ -395,7 +405,17 @@ impl Collection {
     /// erased, but it cannot hide its leaf, which [`Collection::leaves_verified`] returns.
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Result<Records> {
         self.trust.require_key()?;
-        self.engine.scan_verified(&self.name, after, until, &self.trust)
+        let keys = self.trust.keys();
+        if keys.witnesses_min() == 0 {
+            return self.engine.scan_verified(&self.name, after, until, &self.trust);
+        }
+        suspension::blocking(|| {
+            let newest = self.checkpoint_verified()?.checkpoint;
+            let last = witnessed::last_of_scan(self, keys, newest.checkpoint(), until)?;
+            let records = self.engine.scan_verified(&self.name, after, Some(last), &self.trust)?;
+            // The scan could have read a later log than the one that the witnesses have signed.
+            self.trust.require_log(&newest.checkpoint().origin, &self.name).map(|()| records)
+        })
     }
 
     /// Returns the leaves of a server's log from `first_seq` up to `end_seq` (exclusive), each of them verified. They include

@@ -152,7 +152,9 @@ impl Db {
     /// Drops a collection: hides it, frees its name, and records its final size and root in `_system`. With
     /// `purge`, its documents and tables are deleted immediately. Its leaves and tiles are always kept.
     pub fn drop_collection(&self, name: &str, purge: bool) -> Result<Tombstone> {
-        self.perform(&DropCollection { collection: name.to_owned(), purge }).map(Tombstone::from)
+        let dropped = self.perform(&DropCollection { collection: name.to_owned(), purge })?;
+        self.trust.note_dropped(name);
+        Ok(dropped.into())
     }
 
     /// Returns all changes up to the present of the collections whose names begin with `prefix`, in commit

@@ -43,6 +43,7 @@ pub mod trust;
 mod update;
 pub mod watch;
 pub mod witness;
+pub mod witnessed;
 
 pub use against::AgainstReport;
 pub use collection::Collection;

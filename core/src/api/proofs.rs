@@ -11,7 +11,9 @@ use crate::database::Database;
 use crate::database::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Error, Result};
-use crate::proof::{self, CheckOptions, CoseStanding, Progress, Receipt, Verdict, VerifierKeys};
+use crate::proof::{
+    self, CheckOptions, CoseStanding, Progress, Receipt, Replacement, Verdict, VerifierKeys,
+};
 
 /// The facts that a receipt has proven. A receipt cannot prove that a record is the newest revision of its
 /// key.
@@ -38,6 +40,8 @@ pub struct Checked {
     /// Relation of the receipt's checkpoint to the one that the caller already had: `same`, `ahead` or
     /// `behind`.
     pub since: Option<&'static str>,
+    /// Which log this one replaces, and whether it continues it. `None` for the first log of a name.
+    pub replaces: Option<Replacement>,
 }
 
 impl Checked {
@@ -76,6 +80,7 @@ impl Checked {
                 Progress::Ahead => "ahead",
                 Progress::Behind => "behind",
             }),
+            replaces: verdict.replaces,
         })
     }
 
@@ -94,6 +99,8 @@ impl Checked {
             block: Option<u64>,
             #[serde(skip_serializing_if = "Option::is_none")]
             since: Option<&'a str>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            replaces: Option<String>,
             record: serde_json::Value,
         }
         let record = serde_json::from_str(&self.record.to_json());
@@ -111,6 +118,7 @@ impl Checked {
             cose: self.cose,
             block: self.block,
             since: self.since,
+            replaces: self.replaces.as_ref().map(ToString::to_string),
             record,
         };
         serde_json::to_string(&shown).expect("strings and numbers always serialize")
@@ -122,7 +130,7 @@ fn proof_error(detail: String) -> Error {
 }
 
 /// Verifies a receipt offline with the keys that the caller trusts. `integrity_violation` names the part that
-/// is invalid. `unverified` means that no key was given.
+/// is invalid. `unverified` means that no key was given, or that signatures of witnesses are missing.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();

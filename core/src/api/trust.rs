@@ -9,7 +9,8 @@
 //!
 //! A [`Trust`] relies only on the keys in its own configuration, and not on statements of a server. For each
 //! log it holds the largest checkpoint that it has verified. A later checkpoint must be proven consistent
-//! with the held one. So a client notices if a log that it has seen before was rolled back or rewritten.
+//! with the held one. So a client notices if a log that it has seen before was rolled back or rewritten. A later
+//! log with the same name must continue it too (`history.rs`).
 //!
 //! This module handles only notes, keys and one file. Databases and connections supply the notes and the
 //! consistency proofs between them. Invariants:
@@ -24,6 +25,7 @@
 mod config;
 mod contents;
 mod file;
+mod history;
 mod names;
 mod state;
 
@@ -37,20 +39,19 @@ use std::sync::Arc;
 
 use self::contents::{Contents, Kept, check_foreign, check_room};
 use self::file::StateFile;
-use self::names::Newest;
+use self::names::Names;
 use self::state::Stored;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
 use crate::limits::TRUST_RECENT_BYTES_MAX;
-use crate::proof::check::collection_of;
+use crate::proof::history::{compare_in_history, needs_proof, second_history, succession};
 use crate::proof::{ConsistencyProof, Hash, Progress, VerifiedCheckpoint, VerifierKeys, compare};
 
 pub use config::verifier_keys_from_file;
 pub use file::keep_evidence;
 #[cfg(feature = "client")]
 pub(crate) use file::read_bounded;
-pub(crate) use names::split as numbered;
 
 /// How often the held checkpoint may change while one note is compared with it. It changes only if another
 /// handle stores a larger one, so more changes than this are not expected.
@@ -83,7 +84,7 @@ const NO_KEY: &str = "no verifier key is configured, so nothing can be proven: s
 pub struct Trust {
     keys: VerifierKeys,
     memory: RwLock<HashMap<String, Remembered>>,
-    newest: Newest,
+    names: Names,
     file: Option<StateFile>,
     /// The lock for replacing the file. It guards the contents of the file as this handle last read or wrote
     /// them.
@@ -95,7 +96,7 @@ pub struct Trust {
 pub struct Observed {
     /// The verified checkpoint.
     pub checkpoint: Arc<VerifiedCheckpoint>,
-    /// Its relation to the largest checkpoint held; `None` if it is the first one of its log.
+    /// Its relation to the largest checkpoint held; `None` if it is the first one of its history.
     /// [`Progress::Behind`] means an older state of the same log: the server lags behind, or the answer is an
     /// old one.
     pub progress: Option<Progress>,
@@ -132,14 +133,14 @@ impl Trust {
     /// version.
     pub fn new(keys: VerifierKeys, state: Option<(Arc<dyn Vfs>, PathBuf)>) -> Result<Trust> {
         let file = state.map(|(vfs, path)| StateFile::new(vfs, path)).transpose()?;
-        let (memory, newest, turn) = Default::default();
-        let trust = Trust { keys, memory, newest, file, turn };
+        let (memory, names, turn) = Default::default();
+        let trust = Trust { keys, memory, names, file, turn };
         if let Some(file) = trust.file.as_ref().filter(|_| !trust.keys.is_empty()) {
             let contents = trust.read(file, &Contents::new())?;
             let mut memory = trust.memory.write();
             for (origin, kept) in &contents {
                 if let Kept::Ours(held) = kept {
-                    trust.newest.note(origin);
+                    trust.names.note(origin);
                     let remembered = Remembered { held: Arc::clone(held), recent: None };
                     memory.insert(origin.clone(), remembered);
                 }
@@ -165,31 +166,10 @@ impl Trust {
         self.memory.read().get(origin).map(|remembered| Arc::clone(&remembered.held))
     }
 
-    /// Returns the newest log seen with the same collection name, if it is newer than `origin`. Then `origin`
-    /// is the log of a dropped collection.
-    pub fn successor(&self, origin: &str) -> Option<String> {
-        self.newest.after(origin)
-    }
-
-    /// Refuses a log that does not belong to the collection `name`, or that is older than another log seen
-    /// with this name. Each log has its own origin, even if its collection has the name of a dropped one.
-    pub fn require_log(&self, origin: &str, name: &str) -> Result<()> {
-        if collection_of(origin).split('~').next() != Some(name) {
-            return Err(violation(format!(
-                "log {origin:?} does not belong to collection {name:?}"
-            )));
-        }
-        match self.successor(origin) {
-            None => Ok(()),
-            Some(later) => Err(violation(format!(
-                "{origin} has been replaced: {later} was seen since, so this is an older copy"
-            ))),
-        }
-    }
-
     /// Verifies a checkpoint of the log `origin` against the trusted keys and the held checkpoint. The first
     /// checkpoint of a log is stored and then held. A larger one than the held one must be proven to extend
-    /// it, and is then stored and held. A smaller one must be proven to be contained in the held one.
+    /// it, and is then stored and held. A smaller one must be proven to be contained in the held one. All logs
+    /// of one name are compared like one log, unless the verifier keys accept a break between them.
     ///
     /// `proof(held_size, shown_size)` returns the consistency proof between the smaller and the larger of the
     /// two sizes. Neither of them is 0. It is called only if a proof is needed, and more than once only if
@@ -249,7 +229,7 @@ impl Trust {
         }
     }
 
-    /// Compares two verified checkpoints of one log, with a consistency proof if one is needed.
+    /// Compares two verified checkpoints of one history, with a consistency proof if one is needed.
     fn compare(
         &self,
         held: &VerifiedCheckpoint,
@@ -257,25 +237,25 @@ impl Trust {
         proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<Progress> {
         let (from, to) = (held.checkpoint(), shown.checkpoint());
-        let judged = if from.size == to.size {
-            compare(from, to, None)
-        } else if from.size == 0 || to.size == 0 {
-            // Every log extends the empty log, and there are no proofs for size 0.
-            return Ok(if to.size == 0 { Progress::Behind } else { Progress::Ahead });
+        let judged = if !needs_proof(from, to) {
+            compare_in_history(from, to, None)
         } else {
             match proof(from.size, to.size) {
                 Ok(path) => {
                     let proof = ConsistencyProof { held_size: from.size, path };
-                    compare(from, to, Some(&proof))
+                    compare_in_history(from, to, Some(&proof))
                 }
-                Err(error) if denies_a_path(error.code()) => Err(violation(format!(
-                    "no consistency proof connects the {} leaves shown with the {} leaves held of {}, so \
-                     there was a rollback or a fork: {}",
-                    to.size,
-                    from.size,
-                    from.origin,
-                    error.detail()
-                ))),
+                Err(error) if denies_a_path(error.code()) => Err(match succession(from, to) {
+                    Some((earlier, later)) => second_history(earlier, &later.origin),
+                    None => violation(format!(
+                        "no consistency proof connects the {} leaves shown with the {} leaves held of {}, so \
+                         there was a rollback or a fork: {}",
+                        to.size,
+                        from.size,
+                        from.origin,
+                        error.detail()
+                    )),
+                }),
                 Err(error) => return Err(error),
             }
         };
@@ -355,6 +335,15 @@ impl Trust {
             }
         }
         let progress = newest.as_ref().and_then(|newest| standing(newest, compared));
+        let mut related = None;
+        if progress.is_none_or(|progress| progress == Progress::Ahead)
+            && let Some(relative) = self.relative(origin, newest.is_none(), contents)
+        {
+            related = standing(&relative, compared);
+            if related.is_none() {
+                return Ok(Step::Compare(relative));
+            }
+        }
         let (next, recent) = match (newest, progress) {
             (Some(newest), Some(progress)) if !replaces(shown, &newest, progress) => {
                 (newest, recognizable(shown, progress))
@@ -370,9 +359,9 @@ impl Trust {
             file.replace(merged.values().map(Kept::note))?;
         }
         *contents = merged;
-        self.newest.note(origin);
+        self.names.note(origin);
         self.memory.write().insert(origin.clone(), Remembered { held: next, recent });
-        Ok(Step::Done(Observed { checkpoint: Arc::clone(shown), progress }))
+        Ok(Step::Done(Observed { checkpoint: Arc::clone(shown), progress: progress.or(related) }))
     }
 
     /// Returns the new contents of the file: for each log the larger of the stored and the held checkpoint,

@@ -12,12 +12,13 @@ use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Result};
 use crate::proof::witness::{cosignature_in, size_in};
-use crate::proof::{AddCheckpoint, Checkpoint, KeyKind, Note, NoteSignature, VerifierKey};
+use crate::proof::{
+    Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
+};
 
 /// Requests for one checkpoint. The second one usually succeeds, because the witness has sent the size that it knows. More
 /// are needed only if others send checkpoints of the same log meanwhile.
 const REQUESTS_MAX: u32 = 4;
-const OTHER_HISTORY: &str = "has cosigned another history of this log; run `blockdb verify`";
 /// Characters of a witness's answer that an error repeats.
 const SHOWN_CHARS_MAX: usize = 200;
 
@@ -254,6 +255,10 @@ impl Exchange {
             let status = reply.status;
             Error::new(code, format!("the witness {name} {why}: status {status}, {answer:?}"))
         };
+        let other_history = || {
+            let why = "has cosigned another history of this log";
+            refused(Code::IntegrityViolation, why).note(self.advice())
+        };
         match reply.status {
             200 => cosignature_in(&reply.body, &self.text, &self.witness).map(Some),
             409 => {
@@ -261,7 +266,7 @@ impl Exchange {
                 // Before version 1.0 of tlog-witness, this was the answer if two roots of one size differ.
                 let is_other_size = matches!(size, Ok(size) if size != self.old_size);
                 if self.old_size == self.checkpoint.size && !is_other_size {
-                    return Err(refused(Code::IntegrityViolation, OTHER_HISTORY));
+                    return Err(other_history());
                 }
                 self.old_size = self.checked_size(size?)?;
                 match self.requests < REQUESTS_MAX {
@@ -269,11 +274,11 @@ impl Exchange {
                     false => Err(refused(Code::Unavailable, "reports another size each time")),
                 }
             }
-            403 | 404 => Err(refused(
-                Code::PermissionDenied,
-                "does not accept this log; give its operator the verifier key of the database",
+            403 | 404 => Err(refused(Code::PermissionDenied, "does not accept this log").note(
+                "give its operator the lines of `blockdb verifier-key`; other software than BlockDB needs a key for each \
+                 log, also for each new one, which `blockdb verifier-key --collection '*'` prints",
             )),
-            422 => Err(refused(Code::IntegrityViolation, OTHER_HISTORY)),
+            422 => Err(other_history()),
             429 | 500.. => Err(refused(Code::Unavailable, "cannot answer now")),
             _ => Err(refused(Code::Unsupported, "refuses the request")),
         }
@@ -302,8 +307,24 @@ impl Exchange {
                     "the witness {name} has cosigned {size} leaves of {origin}, but the log has only \
                      {newest}: it was rolled back"
                 ),
-            ),
+            )
+            .note(self.advice()),
         })
+    }
+
+    /// What an operator can do if the witness has cosigned another history.
+    fn advice(&self) -> String {
+        let origin = &self.checkpoint.origin;
+        let older = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
+                     make a backup of this one and restore it, which begins logs that the witness's owner can accept";
+        match LogName::of(origin).number {
+            1 => older.to_owned(),
+            _ => format!(
+                "if a restore has lost records, or the collection was created again, the witness's owner can add the \
+                 line `{}` to its file of logs; otherwise {older}",
+                Acceptance::of(origin)
+            ),
+        }
     }
 }
 

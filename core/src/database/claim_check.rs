@@ -11,8 +11,9 @@ use crate::database::verify::{ErasedBy, Fault, VerifyOptions, add_error};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::Slot;
+use crate::proof::history::second_history;
 use crate::proof::{
-    CheckOptions, Checkpoint, Note, Receipt, TlogProof, check_receipt, decode_leaf,
+    CheckOptions, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt, decode_leaf,
 };
 use crate::shard::state::View;
 
@@ -178,6 +179,27 @@ impl Database {
         Ok(false)
     }
 
+    /// The fault for a valid checkpoint or receipt of the dropped collection `view`, if another collection has its name now.
+    /// The dropped log is intact, but readers of that name get another history.
+    pub(super) fn replaced_fault(
+        &self,
+        held: &Held,
+        keys: &KnownKeys,
+        view: &View,
+    ) -> Option<Fault> {
+        let (_, checkpoint) = held.checkpoints.first()?;
+        let state = self.shard.snapshot();
+        let live = state.by_name(&view.descriptor.name).ok();
+        let live = live.filter(|live| live.core.id != view.core.id)?;
+        let origin = keys.origin(live)?;
+        let (earlier, later) = (LogName::of(&checkpoint.origin), LogName::of(&origin));
+        let is_accepted = keys.deciding.as_ref().is_some_and(|keys| keys.separates(earlier, later));
+        // No file is damaged, so the fault names the caller's argument.
+        let argument = if held.receipt.is_some() { EXPECT } else { AGAINST };
+        (!is_accepted)
+            .then(|| Fault::new(argument, second_history(checkpoint, &origin).detail().to_owned()))
+    }
+
     /// The fault for a valid checkpoint or receipt whose log is missing in this database. Returns
     /// `invalid_argument` if it more likely belongs to another database.
     pub(super) fn unknown_log(&self, origin: &str, held: &Held, keys: &KnownKeys) -> Result<Fault> {
@@ -209,7 +231,11 @@ fn checked(receipt: &Receipt, keys: &KnownKeys) -> Result<u64> {
         let detail = "the database has no key to verify it";
         return Err(Error::new(Code::Unverified, detail));
     };
-    check_receipt(receipt, deciding, CheckOptions::default())?;
+    match check_receipt(receipt, deciding, CheckOptions::default()) {
+        // Only witnesses are missing. The signature of the log is enough to compare its leaf.
+        Err(error) if error.code() == Code::Unverified => {}
+        checked => drop(checked?),
+    }
     Ok(decode_leaf(&receipt.leaf)?.seq)
 }
 

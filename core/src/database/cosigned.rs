@@ -79,6 +79,16 @@ impl Database {
         Ok(found)
     }
 
+    /// Returns the last checkpoint of the collection `name` that witnesses have cosigned.
+    pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+        self.check_open()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        match self.shard.signing.note_of(&self.shard, &view)? {
+            Some(newest) => self.cosigned_like(&view, &newest),
+            None => Ok(None),
+        }
+    }
+
     /// Returns the newest checkpoint `note` with the cosignatures of witnesses, if there are any.
     pub(super) fn with_cosignatures(
         &self,

@@ -25,7 +25,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::ledger::{Ledger, LedgerOptions, Slot, StoredLeaf};
 use crate::proof::Hash;
-use crate::proof::{Leaf, LeafKind};
+use crate::proof::{Leaf, LeafKind, hash_leaf};
 use crate::shard::restart::{Copied, RestartPoint};
 use crate::shard::signed::Signed;
 
@@ -113,6 +113,13 @@ impl Mirror {
             Some(growing) => growing.next_seq,
             None => self.restart.collections.get(&id).map_or(0, |end| end.end_seq),
         }
+    }
+
+    /// Whether `leaf` shows that the folder has another history of its log: it is at the position of the folder's last leaf,
+    /// which is the header of a block and so covers all earlier ones, but it differs.
+    pub fn is_contradicted_by(&self, leaf: &Leaf) -> bool {
+        let end = self.restart.collections.get(&CollectionId(leaf.collection));
+        end.is_some_and(|end| leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head)
     }
 
     /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `opening` is the salt and the body;

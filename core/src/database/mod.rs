@@ -44,6 +44,7 @@ pub mod proofs;
 pub mod range;
 pub mod recovery;
 pub mod repair;
+mod replacement;
 pub mod restore;
 pub mod schedule;
 mod signature_check;

@@ -12,9 +12,10 @@ use crate::error::{Code, Error, Result};
 use crate::host::{Background, supervision};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::header::HEADER_SALT;
+use crate::proof::history::second_history;
 use crate::proof::{
-    self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, Note,
-    Opening, Receipt, TlogProof, VerifierKey,
+    self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, LogName,
+    Note, Opening, Receipt, TlogProof, VerifierKey,
 };
 use crate::shard::acts::Act;
 use crate::shard::environment::Durability;
@@ -245,7 +246,7 @@ impl Database {
     pub fn prove(&self, name: &str, key: &str, options: &ProveOptions) -> Result<Receipt> {
         let held = options.since.as_deref().map(held_size).transpose()?;
         let proven = self.prove_record(name, key, options.revision)?;
-        let proven = self.below_cosigned(proven)?;
+        let proven = self.with_replacement(self.below_cosigned(proven)?)?;
         self.receipt(&proven, held, options)
     }
 
@@ -282,7 +283,8 @@ impl Database {
         held: &Checkpoint,
     ) -> Result<proof::ConsistencyProof> {
         let origin = self.origin(view)?;
-        if held.origin != origin {
+        let (held_log, own_log) = (LogName::of(&held.origin), LogName::of(&origin));
+        if held_log.name != own_log.name {
             let detail =
                 format!("the checkpoint in `since` is of {:?}, not of {origin:?}", held.origin);
             return Err(Error::invalid(detail));
@@ -292,7 +294,19 @@ impl Database {
                 "the checkpoint in `since` has no leaves; a consistency proof needs at least one",
             ));
         }
+        if held_log.number > own_log.number {
+            let detail = format!(
+                "the checkpoint in `since` is of {held_log}, which has replaced {origin}: this is an older copy"
+            );
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
         let end = view.core.ledger.tiles().size();
+        if held_log != own_log {
+            let tiles = view.core.ledger.tiles();
+            if held.size > end || proof::root_at(&tiles, held.size)? != held.root {
+                return Err(second_history(held, &origin));
+            }
+        }
         if held.size > end {
             let detail = format!(
                 "the checkpoint in `since` has {} leaves of {origin}, but the log has only {end}: \

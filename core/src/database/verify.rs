@@ -91,6 +91,9 @@ impl Database {
         let Some(views) = self.views_to_verify(&run, origin.as_deref(), &mut report)? else {
             return Ok(report);
         };
+        report.faults.extend(
+            views.iter().filter_map(|view| self.replaced_fault(&run.held, &run.keys, view)),
+        );
         self.verify_key_records(&run.keys, &mut report)?;
         self.verify_views(&run, &views, &mut report, progress)?;
         let whole = options.collection.is_none() && origin.is_none();
@@ -161,6 +164,12 @@ impl Database {
             if let Some(origin) = origin
                 && is_asked(view, origin)? == Some(false)
             {
+                // The log of a dropped collection with this name is verified instead.
+                for earlier in own().filter(|earlier| earlier.descriptor.name == *name) {
+                    if is_asked(earlier, origin)? == Some(true) {
+                        return Ok(Some(vec![earlier.clone()]));
+                    }
+                }
                 let detail = format!(
                     "the checkpoint or receipt is of the log {origin:?}, which collection {name:?} of this database \
                      never had; check that this is the right database"

@@ -13,14 +13,16 @@
 //! contains only what was proven. It never states that a record is the newest revision of its key
 //! or the only one, because the tree cannot prove that.
 
-use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, VerifiedCheckpoint, compare};
+use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, VerifiedCheckpoint};
 use super::cose::CoseReceipt;
 use super::header::{BlockHeader, HEADER_SALT};
+use super::history::{LogName, compare_in_history, second_history, succession};
 use super::keyed::document_of;
 use super::keys::VerifierKeys;
 use super::leaf::{Leaf, LeafKind, LeafRef, decode_leaf};
 use super::merkle::consistency_length;
 use super::receipt::{BlockProof, Receipt};
+use super::replacement::Replacement;
 use super::tlog_proof::TlogProof;
 use super::{Cosigner, Hash, hash_leaf, violation};
 use crate::error::{Code, Error, Result};
@@ -35,7 +37,8 @@ pub struct CheckOptions<'a> {
     pub origin: Option<&'a str>,
     /// The expected key.
     pub key: Option<&'a str>,
-    /// The number of configured witnesses that must have cosigned the checkpoint.
+    /// The number of configured witnesses that must have cosigned the checkpoint. The verifier keys can
+    /// require more.
     pub witnesses_min: usize,
     /// A checkpoint that was already verified with these keys. If the receipt contains the same
     /// note, its signatures are not verified again.
@@ -72,6 +75,8 @@ pub struct Verdict {
     pub block: Option<BlockHeader>,
     /// The relation of the checkpoint to the one in [`CheckOptions::since`].
     pub since: Option<Progress>,
+    /// How the log began, if it is not the first one of its name.
+    pub replaces: Option<Replacement>,
 }
 
 /// The result of checking the COSE receipt inside a receipt.
@@ -88,7 +93,7 @@ pub enum CoseStanding {
 /// Checks a receipt, CBOR or JSON, with the keys that the caller trusts.
 ///
 /// Errors: `integrity_violation` names the part that failed; `unverified` means that `keys` is
-/// empty; `unsupported` means that the receipt has a newer version.
+/// empty, or that only signatures of witnesses are missing; `unsupported` means that the receipt has a newer version.
 ///
 /// ```
 /// use blockdb::proof::{CheckOptions, VerifierKeys, check};
@@ -136,7 +141,7 @@ fn judge(receipt: &Receipt, keys: &VerifierKeys, options: CheckOptions<'_>) -> R
         }
     };
     let checkpoint = verified.checkpoint();
-    check_checkpoint(verified, options).map_err(|error| in_part("checkpoint", error))?;
+    check_origin(checkpoint, options).map_err(|error| in_part("checkpoint", error))?;
     let leaf =
         check_leaf(&receipt.leaf, &proof, options).map_err(|error| in_part("leaf", error))?;
     proof.verify(&hash_leaf(&receipt.leaf), checkpoint).map_err(|error| in_part("proof", error))?;
@@ -147,8 +152,11 @@ fn judge(receipt: &Receipt, keys: &VerifierKeys, options: CheckOptions<'_>) -> R
     let cose = check_cose(receipt, checkpoint, keys).map_err(|error| in_part("cose", error))?;
     let block = receipt.block.as_ref().map(|block| check_block(block, &leaf, &proof, checkpoint));
     let block = block.transpose().map_err(|error| in_part("block", error))?;
-    let since =
-        check_since(options, receipt, checkpoint, keys).map_err(|error| in_part("since", error))?;
+    let replaces = Replacement::of(&proof.checkpoint, checkpoint);
+    let replaces = replaces.map_err(|error| in_part("checkpoint", error))?;
+    let since = check_since(options, receipt, checkpoint, replaces.as_ref(), keys);
+    let since = since.map_err(|error| in_part("since", error))?;
+    check_witnesses(verified, options.witnesses_min.max(keys.witnesses_min()))?;
     Ok(Verdict {
         origin: checkpoint.origin.clone(),
         collection: collection_of(&checkpoint.origin).to_owned(),
@@ -162,6 +170,7 @@ fn judge(receipt: &Receipt, keys: &VerifierKeys, options: CheckOptions<'_>) -> R
         cose,
         block,
         since,
+        replaces,
     })
 }
 
@@ -179,19 +188,29 @@ fn read_proof(text: &str) -> Result<TlogProof> {
     Ok(proof)
 }
 
-fn check_checkpoint(verified: &VerifiedCheckpoint, options: CheckOptions<'_>) -> Result<()> {
-    let origin = &verified.checkpoint().origin;
-    if let Some(expected) = options.origin.filter(|expected| expected != origin) {
-        return Err(violation(format!("expected the log {expected:?}, found {origin:?}")));
+fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -> Result<()> {
+    let origin = &checkpoint.origin;
+    match options.origin.filter(|expected| expected != origin) {
+        Some(expected) => {
+            Err(violation(format!("expected the log {expected:?}, found {origin:?}")))
+        }
+        None => Ok(()),
     }
+}
+
+/// Missing signatures are not evidence against the log, because witnesses sign a new record some seconds later. This is
+/// checked last, so that it hides no invalid part.
+fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) -> Result<()> {
     let found = verified.witnesses().len();
-    if found < options.witnesses_min {
-        let required = options.witnesses_min;
-        return Err(violation(format!(
-            "{found} of the configured witnesses cosigned it, but {required} are required"
-        )));
+    if found >= required {
+        return Ok(());
     }
-    Ok(())
+    let detail = format!(
+        "checkpoint: {found} of the configured witnesses cosigned it, but {required} are required; everything else is \
+         valid; witnesses sign new records within seconds, so request another receipt; if that lacks them too, they are \
+         not asked or they refuse this history"
+    );
+    Err(Error::new(Code::Unverified, detail))
 }
 
 /// Decodes the leaf. The sequence number in the leaf must equal the index in the proof.
@@ -301,6 +320,7 @@ fn check_since(
     options: CheckOptions<'_>,
     receipt: &Receipt,
     checkpoint: &Checkpoint,
+    replaces: Option<&Replacement>,
     keys: &VerifierKeys,
 ) -> Result<Option<Progress>> {
     if let Some(since) = &receipt.since {
@@ -310,12 +330,25 @@ fn check_since(
     let held = VerifiedCheckpoint::verify(held, keys)
         .map_err(|error| in_part("the checkpoint you hold", error))?;
     let held = held.checkpoint();
+    if let Some((earlier, later)) = succession(held, checkpoint) {
+        if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
+            let (origin, other) = (&checkpoint.origin, &held.origin);
+            let detail = format!(
+                "you have accepted that {origin} and {other} are different histories, so your checkpoint proves \
+                 nothing about this receipt; use one of {origin}"
+            );
+            return Err(Error::new(Code::Unverified, detail));
+        }
+        if earlier == held && replaces.is_some_and(|began| !began.may_contain(held.size)) {
+            return Err(second_history(held, &checkpoint.origin));
+        }
+    }
     // Two checkpoints of one size are compared by their roots. The receipt may contain a proof for
     // an earlier checkpoint, which is not needed then.
     let is_needed = |since: &&ConsistencyProof| {
         held.size != checkpoint.size || since.held_size == checkpoint.size
     };
-    compare(held, checkpoint, receipt.since.as_ref().filter(is_needed)).map(Some)
+    compare_in_history(held, checkpoint, receipt.since.as_ref().filter(is_needed)).map(Some)
 }
 
 /// Checks that the path has the length that its two sizes require.

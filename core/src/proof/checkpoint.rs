@@ -166,7 +166,10 @@ impl VerifiedCheckpoint {
                     "the key that signed {} leaves of {origin} was revoked after {until}",
                     checkpoint.size
                 ),
-                None => format!("no configured key has signed the checkpoint of {origin}"),
+                None => format!(
+                    "no configured key has signed the checkpoint of {origin}; if the operator has rotated the \
+                     signing key, confirm the new verifier key with them and add it"
+                ),
             }));
         }
         Ok(VerifiedCheckpoint { checkpoint, note: note.to_owned(), log_key_ids, witnesses })
@@ -186,6 +189,14 @@ impl VerifiedCheckpoint {
     /// the name.
     pub fn log_key_ids(&self) -> &[u32] {
         &self.log_key_ids
+    }
+
+    /// The id of a key that has signed before all configured ones. During a rotation the new key signs first, so the
+    /// caller needs that key before the old one stops signing.
+    pub fn newer_key_id(&self) -> Option<u32> {
+        let note = Note::parse(&self.note).ok()?;
+        let first = note.signatures().iter().find(|line| line.name == self.checkpoint.origin)?;
+        Some(first.key_id).filter(|id| !self.log_key_ids.contains(id))
     }
 
     /// The configured witnesses with valid cosignatures.

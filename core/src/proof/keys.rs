@@ -3,8 +3,8 @@
 //!
 //! A database has one key for checkpoints and one for COSE receipts, named `<name>/<database>`.
 //! Each of its collections is a separate log. Its origin is the key name, a slash and the
-//! collection name. A key *covers* the origin that equals its name and every origin below it. A
-//! signature line uses the origin as its name, and a key id computed with that name, so that tools
+//! collection name. A key *covers* the origin that equals its name and the origins one level below
+//! it. A signature line uses the origin as its name, and a key id computed with that name, so that tools
 //! that expect `name = origin` can verify it.
 //!
 //! Only keys in the caller's [`VerifierKeys`] are trusted, never keys sent by a server. Secrets are
@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use super::cosignature::{self, ML_DSA_44_KEY_BYTES};
+use super::history::LogName;
 use super::note::{Note, NoteSignature, check_name};
 use super::text::{from_base64, to_base64};
 use super::violation;
@@ -239,10 +240,24 @@ impl VerifierKey {
         VerifierKey { until: Some(size), ..self }
     }
 
-    /// Whether the key may sign for `origin`: the origin equals its name or is below it.
+    /// Whether the key may sign for `origin`: the origin equals its name, or adds one log to it. Other spellings, such as
+    /// `eu/orders` or `orders~01`, would let the owner of the key sign a second history that passes for `orders`.
     pub fn covers(&self, origin: &str) -> bool {
-        let rest = origin.strip_prefix(&self.name);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        let Some(rest) = origin.strip_prefix(&self.name) else { return false };
+        let Some(log) = rest.strip_prefix('/') else { return rest.is_empty() };
+        let collection = LogName::of(log).name;
+        !collection.is_empty() && !collection.contains(['/', '~']) && !self.is_of_one_log()
+    }
+
+    /// Whether the name has the form `<name>/<database>/<collection>`. A database is named by a UUID.
+    fn is_of_one_log(&self) -> bool {
+        let is_uuid = |part: &str| {
+            let groups = part.split('-');
+            groups.clone().map(str::len).eq([8, 4, 4, 4, 12])
+                && groups.flat_map(str::bytes).all(|byte| byte.is_ascii_hexdigit())
+        };
+        let mut parts = self.name.rsplit('/');
+        parts.next().is_some_and(|last| !is_uuid(last)) && parts.next().is_some_and(is_uuid)
     }
 
     /// The key with an origin that it covers as its name. Its id is the one in that log's

@@ -21,6 +21,7 @@ use crate::log::Position;
 use crate::proof::{Erasures, Hash};
 use crate::shard::cosigned::Cosigned;
 use crate::shard::environment::Environment;
+use crate::shard::incarnation::Beginning;
 use crate::shard::index::Index;
 use crate::shard::operations::Operations;
 use crate::shard::pending::Pending;
@@ -182,6 +183,8 @@ pub struct Core {
     /// When a block was last sealed for a proof, in monotonic microseconds. The lock is held while a proof waits for its
     /// checkpoint, so that several proofs share one.
     pub proof_turn: Mutex<u64>,
+    /// How the log with this incarnation began, once a receipt has needed it.
+    pub beginning: Mutex<Option<(u64, Beginning)>>,
     /// Whether the folder of the indexes is known to exist.
     pub index_folder_made: AtomicBool,
 }
@@ -245,6 +248,7 @@ impl Core {
             has_unsynced_note: AtomicBool::new(false),
             cosigned: Cosigned::default(),
             proof_turn: Mutex::default(),
+            beginning: Mutex::default(),
             index_folder_made: AtomicBool::new(false),
         }
     }

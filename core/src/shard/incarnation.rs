@@ -47,6 +47,21 @@ pub struct CommonEnd {
     pub ends: BTreeMap<CollectionId, u64>,
 }
 
+/// How a log began that is not the first one of its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beginning {
+    /// By a restore.
+    Restored {
+        /// The position of the leaf that the restore has added.
+        seq: u64,
+    },
+    /// As a new collection.
+    Created {
+        /// The incarnation of the dropped collection with this name, if the database knows one.
+        earlier: Option<u64>,
+    },
+}
+
 /// Returns which of the records `erased` have a later revision. This follows from the leaves without the keys.
 fn replaced_records(view: &View, erased: &Positions) -> Result<HashSet<u64>> {
     let mut replaced = HashSet::new();

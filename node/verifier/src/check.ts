@@ -30,6 +30,7 @@ type Verdict<D> = [
   cose: Checked['cose'],
   block: number | null,
   since: Checked['since'] | null,
+  replaces: string | null,
   key: string,
   seq: number,
   revision: number,
@@ -105,7 +106,7 @@ function ask(options: Uint8Array, receipt: Uint8Array): unknown {
 
 function checked<D extends object>(verdict: Verdict<D>): Checked<D> {
   const [origin, collection, size, witnesses, bodyMatches, cose, block, since, ...rest] = verdict
-  const [key, seq, revision, micros, schema, transaction, actor, document] = rest
+  const [replaces, key, seq, revision, micros, schema, transaction, actor, document] = rest
   const record: Record<D> = {
     collection,
     key,
@@ -127,5 +128,6 @@ function checked<D extends object>(verdict: Verdict<D>): Checked<D> {
     cose,
     ...(block !== null && { block }),
     ...(since !== null && { since }),
+    ...(replaces !== null && { replaces }),
   }
 }

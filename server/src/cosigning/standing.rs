@@ -71,6 +71,8 @@ struct Failure {
     refused: Option<(Signed, Instant)>,
     /// Whether an operator must act.
     is_final: bool,
+    /// Whether the witness has cosigned another history of the log.
+    is_other_history: bool,
 }
 
 /// A request to a witness about the log of a collection. The witness gets no other one about it until this is dropped.
@@ -198,6 +200,7 @@ impl Asked {
             since: log.failure.as_ref().map_or(now, |failure| failure.since),
             refused: (!is_silent).then(|| (signed, now + AGAIN)),
             is_final: !error.retryable(),
+            is_other_history: error.code() == Code::IntegrityViolation,
         });
     }
 
@@ -206,18 +209,31 @@ impl Asked {
         self.state().logs.retain(|id, log| log.is_asked || is_live(*id));
     }
 
+    /// A message for operators if the witness has cosigned another history of a log.
+    pub fn other_history(&self) -> Option<String> {
+        self.refusal(|failure| failure.is_other_history)
+    }
+
+    /// Names the first failure for which `is_meant` returns true, and counts the others.
+    fn refusal(&self, is_meant: impl Fn(&Failure) -> bool) -> Option<String> {
+        let state = self.state();
+        let failures = state.logs.values().filter_map(|log| log.failure.as_ref());
+        let mut refusals = failures.filter(|failure| is_meant(failure));
+        let Failure { collection, why, .. } = refusals.next()?;
+        let more = match refusals.count() {
+            0 => String::new(),
+            more => format!("; and {more} more collections"),
+        };
+        Some(format!("{} refuses {collection:?}: {why}{more}", self.name()))
+    }
+
     /// A message for operators if the witness refuses a log, or has not cosigned a checkpoint for long.
     pub fn complaint(&self, now: Instant) -> Option<String> {
+        if let Some(refusal) = self.refusal(|failure| failure.is_final) {
+            return Some(refusal);
+        }
         let (state, name) = (self.state(), self.name());
         let failures = || state.logs.values().filter_map(|log| log.failure.as_ref());
-        let mut refusals = failures().filter(|failure| failure.is_final);
-        if let Some(Failure { collection, why, .. }) = refusals.next() {
-            let more = match refusals.count() {
-                0 => String::new(),
-                more => format!("; and {more} more collections"),
-            };
-            return Some(format!("{name} refuses {collection:?}: {why}{more}"));
-        }
         let Failure { collection, why, since, .. } = failures().min_by_key(|one| one.since)?;
         let silence = now.duration_since(*since);
         let seconds = silence.as_secs();

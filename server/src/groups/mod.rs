@@ -45,6 +45,13 @@ pub struct Replica {
     attesting: Arc<Attesting>,
 }
 
+impl Replica {
+    /// The witnesses that have cosigned another history of a log of this group.
+    pub(crate) fn other_histories(&self) -> Vec<String> {
+        self.attesting.other_histories()
+    }
+}
+
 /// The running replicas of a node by group, without that of group 0. Clones share them.
 pub type Replicas = Arc<ArcSwap<ByGroup>>;
 type ByGroup = BTreeMap<u32, Arc<Replica>>;

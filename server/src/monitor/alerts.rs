@@ -73,6 +73,8 @@ pub enum Alert {
     Certificate,
     /// A witness or the time-stamping authority refuses a log, or does not answer.
     Witness,
+    /// A witness has cosigned another history of a log.
+    OtherHistory,
     /// Copies of checkpoints cannot be stored.
     Publish,
     /// The next backup is late.
@@ -115,6 +117,7 @@ impl Alert {
         Alert::Insecure,
         Alert::Certificate,
         Alert::Witness,
+        Alert::OtherHistory,
         Alert::Publish,
         Alert::Backup,
         Alert::NoLeader,
@@ -140,6 +143,7 @@ impl Alert {
             Alert::Insecure => "insecure",
             Alert::Certificate => "certificate",
             Alert::Witness => "witness",
+            Alert::OtherHistory => "other_history",
             Alert::Publish => "publish",
             Alert::Backup => "backup",
             Alert::NoLeader => "no_leader",
@@ -154,6 +158,7 @@ impl Alert {
         match self {
             Alert::NodeFailure
             | Alert::IntegrityFailure
+            | Alert::OtherHistory
             | Alert::DiskSpace
             | Alert::ErrorRate
             | Alert::Insecure
@@ -192,6 +197,8 @@ pub struct Figures {
     certificate: Option<String>,
     /// Problems with witnesses.
     witnesses: Vec<String>,
+    /// The witnesses that have cosigned another history.
+    other_histories: Vec<String>,
     /// Why copies of checkpoints are missing.
     unpublished: Option<String>,
     /// Why the next backup is late.
@@ -238,6 +245,7 @@ impl Figures {
             is_insecure: running.config.load().insecure,
             certificate: running.tls.warning(now_s.unsigned_abs(), days_min),
             witnesses: running.attesting.complaints(),
+            other_histories: running.other_histories(),
             unpublished: running.attesting.published.complaint(Instant::now()),
             backup: running
                 .app
@@ -329,6 +337,9 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
         ),
         Alert::Certificate => figures.certificate.clone(),
         Alert::Witness => when(!figures.witnesses.is_empty(), figures.witnesses.join("; ")),
+        Alert::OtherHistory => {
+            when(!figures.other_histories.is_empty(), figures.other_histories.join("; "))
+        }
         Alert::Publish => figures.unpublished.clone(),
         Alert::Backup => figures.backup.clone(),
         Alert::NoLeader => when(
@@ -409,6 +420,7 @@ mod tests {
         assert_eq!(with(|f| f.is_insecure = true), [Alert::Insecure]);
         assert_eq!(with(|f| f.certificate = Some("expires".into())), [Alert::Certificate]);
         assert_eq!(with(|f| f.witnesses = vec!["w1 refuses".into()]), [Alert::Witness]);
+        assert_eq!(with(|f| f.other_histories = vec!["w1".into()]), [Alert::OtherHistory]);
         assert_eq!(with(|f| f.unpublished = Some("s3://audit".into())), [Alert::Publish]);
         assert_eq!(with(|f| f.backup = Some("late".into())), [Alert::Backup]);
         assert_eq!(with(|f| f.leaderless += Duration::from_secs(1)), [Alert::NoLeader]);

@@ -1,10 +1,12 @@
 //! The logs that a witness accepts, from a file with one log per line:
 //!
 //! ```text
-//! # A key: all logs whose origin is the name of the key, or below it. `blockdb verifier-key` prints such lines.
+//! # A key: all logs whose origin is the name of the key, or one level below it. `blockdb verifier-key` prints such lines.
 //! blockdb.local/01980000-0000-7000-8000-000000000000+b47e2f55+AQOh…
 //! # An origin and a key, for a log whose key has another name.
 //! go.sum database tree sum.golang.org+033de0ae+Ac4z…
+//! # A log that need not continue the earlier one of its name.
+//! accept blockdb.local/01980000-0000-7000-8000-000000000000/orders~2
 //! ```
 
 use blockdb::proof::{KeyKind, VerifierKey, VerifierKeys};
@@ -40,6 +42,10 @@ impl Logs {
     }
 
     fn add(&mut self, line: &str) -> Result<()> {
+        // Only a key contains a plus sign. The origin before it can begin with any word.
+        if !line.contains('+') && self.keys.add_rule(line)? {
+            return Ok(());
+        }
         let (first, last) = (line.split_whitespace().next(), line.split_whitespace().next_back());
         if let Some(Ok(key)) = first.map(VerifierKey::parse) {
             if key.kind() == KeyKind::Witness {
@@ -67,6 +73,13 @@ impl Logs {
         let mut keys = self.keys.logs(origin);
         keys.extend(named.map(|(_, key)| key.clone()));
         keys
+    }
+
+    /// The keys and accepted logs, if `origin` is a log of a database. `None` if only lines with exactly this origin name the
+    /// log: the owner of the witness has then chosen this very log, and a `~` in its origin may mean anything.
+    pub fn of_database(&self, origin: &str) -> Option<&VerifierKeys> {
+        let mut keys = self.keys.iter().filter(|key| key.kind() == KeyKind::Log);
+        keys.any(|key| key.name() != origin && key.covers(origin)).then_some(&self.keys)
     }
 }
 

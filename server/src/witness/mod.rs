@@ -12,6 +12,7 @@
 
 mod key;
 mod logs;
+mod names;
 mod service;
 mod store;
 

@@ -35,8 +35,9 @@ impl Service {
         let Ok(body) = std::str::from_utf8(body) else {
             return Ok(Err(Refusal::Malformed(Error::invalid("the request is not UTF-8"))));
         };
-        match Submission::read(body, |origin| self.logs.load().keys(origin)) {
-            Ok(submission) => self.store.cosign(&submission),
+        let logs = self.logs.load();
+        match Submission::read(body, |origin| logs.keys(origin)) {
+            Ok(submission) => self.store.cosign(&submission, &logs),
             Err(refusal) => Ok(Err(refusal)),
         }
     }

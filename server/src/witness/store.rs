@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A checkpoint is durable before its cosignature leaves the witness. So after a crash the witness never signs another
-//! tree of the same size, and none that does not continue the last one.
+//! tree of the same size, and none that does not continue the last one. That also holds for a later log of the same name
+//! (`names.rs`).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -23,11 +24,14 @@ use blockdb::disk::{Vfs, VfsLock};
 use blockdb::host::Host;
 use blockdb::host::sync::Mutex;
 use blockdb::limits::NOTE_BYTES_MAX;
-use blockdb::proof::{Checkpoint, Note, Refusal, Submission, VerifierKey, WitnessKey};
+use blockdb::proof::history::second_history;
+use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
 use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
 
 use super::key;
+use super::logs::Logs;
+use super::names::Names;
 
 /// Logs that a witness remembers. The owner of a key can create any number of logs.
 const LOGS_MAX: usize = 100_000;
@@ -43,9 +47,10 @@ pub struct Store {
     logs: PathBuf,
     key: WitnessKey,
     verifiers: [VerifierKey; 2],
-    /// Held from the comparison with the last checkpoint of a log until the new one is stored.
+    /// Held from the comparison with the last checkpoint of a name until the new one is stored.
     turns: [Mutex<()>; TURNS],
     count: AtomicUsize,
+    names: Names,
     _lock: Box<dyn VfsLock>,
 }
 
@@ -65,14 +70,27 @@ impl Store {
         let key = key::open(host, dir, name)?;
         vfs.sync_dir(dir).map_err(|error| Error::storage("sync folder", dir, error))?;
         let known = list_found(vfs, &logs)?;
-        let count = known.iter().filter(|entry| entry.name.len() == HASH_CHARS).count();
+        let (mut count, names) = (0, Names::default());
+        for entry in known.iter().filter(|entry| entry.name.len() == HASH_CHARS) {
+            count += 1;
+            let path = logs.join(&entry.name);
+            let note = read_found(vfs, &path, NOTE_BYTES_MAX + 1)?.unwrap_or_default();
+            let note = String::from_utf8_lossy(&note);
+            match note.lines().next().filter(|origin| file_name(origin) == entry.name) {
+                Some(origin) => names.note(origin),
+                None => {
+                    tracing::error!(file = %path.display(), "damaged: the origin of this checkpoint is unknown")
+                }
+            }
+        }
         Ok(Store {
             host: host.clone(),
             logs,
             verifiers: key.verifiers(),
             key,
             turns: [(); TURNS].map(Mutex::new),
-            count: count.into(),
+            count: AtomicUsize::new(count),
+            names,
             _lock: lock,
         })
     }
@@ -82,18 +100,25 @@ impl Store {
         &self.verifiers
     }
 
-    /// Cosigns a checkpoint if it continues the last one of its log. Returns the signature lines. If it does not, keeps both
+    /// Cosigns a checkpoint if it continues the last one of its history. Returns the signature lines. If it does not, keeps both
     /// signed notes as evidence. An error means that the state cannot be read or stored; then nothing is signed.
-    pub fn cosign(&self, submission: &Submission) -> Result<Result<String, Refusal>> {
+    pub fn cosign(&self, submission: &Submission, logs: &Logs) -> Result<Result<String, Refusal>> {
         let origin = &submission.checkpoint.origin;
-        let hash = digest(&SHA256, origin.as_bytes());
-        let path = self.logs.join(hex(hash.as_ref()));
-        let _turn = self.turns[usize::from(hash.as_ref()[0]) % TURNS].lock();
+        let (log, path) = (LogName::of(origin), self.logs.join(file_name(origin)));
+        let turn = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
+        let _turn = self.turns[usize::from(turn) % TURNS].lock();
         let held = self.held(&path)?;
-        if let Err(refusal) = submission.check(held.as_ref().map(|held| &held.checkpoint)) {
-            if let Some(held) = held {
-                self.accuse(&path, &held, submission, &refusal);
+        let earlier = match logs.of_database(origin).map(|keys| self.names.predecessor(log, keys)) {
+            Some(Err(error)) => {
+                tracing::error!(origin, "refused: {}", error.detail());
+                return Ok(Err(Refusal::Inconsistent(error)));
             }
+            Some(Ok(Some(earlier))) if held.is_none() => {
+                self.held(&self.logs.join(file_name(&earlier.to_string())))?
+            }
+            _ => None,
+        };
+        if let Err(refusal) = self.compare(submission, &path, held.as_ref().or(earlier.as_ref())) {
             return Ok(Err(refusal));
         }
         if held.is_none() && self.count.load(Ordering::Relaxed) >= LOGS_MAX {
@@ -110,9 +135,18 @@ impl Store {
         for line in &lines {
             note.put(line.clone())?;
         }
-        replace_file(&*self.host.vfs, &path, note.to_string().as_bytes())?;
+        let stored = replace_file(&*self.host.vfs, &path, note.to_string().as_bytes());
+        // After an error the file may exist too, and the next request would find it.
+        if stored.is_ok() || !matches!(self.held(&path), Ok(None)) {
+            self.names.note(origin);
+        }
+        stored?;
         if held.is_none() {
             self.count.fetch_add(1, Ordering::Relaxed);
+            if log.number > 1 {
+                let continues = earlier.map(|earlier| earlier.checkpoint.origin);
+                tracing::info!(origin, continues, "cosigned the first checkpoint of a later log");
+            }
         }
         Ok(Ok(lines.map(|line| format!("{line}\n")).concat()))
     }
@@ -144,30 +178,61 @@ impl Store {
         Ok(Some(Held { note, checkpoint }))
     }
 
-    /// Keeps both notes if the log contradicts its earlier checkpoint. An outdated request is not evidence.
-    fn accuse(&self, path: &Path, held: &Held, submission: &Submission, refusal: &Refusal) {
-        let next = &submission.checkpoint;
+    /// Checks that the checkpoint continues `last`, the last one of its log or of the log before it. Keeps both notes if they
+    /// contradict each other. An outdated request is not evidence.
+    fn compare(
+        &self,
+        submission: &Submission,
+        path: &Path,
+        last: Option<&Held>,
+    ) -> Result<(), Refusal> {
+        let checked = submission.check(last.map(|last| &last.checkpoint));
+        let (Err(refusal), Some(last)) = (&checked, last) else { return checked };
+        let (held, next) = (&last.checkpoint, &submission.checkpoint);
         // Two roots for one size are a fork, whatever else the request contains.
-        let is_fork = next.size == held.checkpoint.size && next.root != held.checkpoint.root;
+        let is_fork = next.size == held.size && next.root != held.root;
         let is_contradiction = matches!(refusal, Refusal::Inconsistent(_) | Refusal::Shrunk(_))
-            && submission.old_size == held.checkpoint.size;
-        if !is_fork && !is_contradiction {
-            return;
+            && submission.old_size == held.size;
+        let is_smaller = next.size < held.size;
+        if held.origin != next.origin && (is_fork || is_contradiction || is_smaller) {
+            let error = second_history(held, &next.origin);
+            self.accuse(path, last, submission, error.detail());
+            return Err(Refusal::Inconsistent(error));
         }
-        // Anyone can send a genuine checkpoint with a wrong path. Such pairs must not take the places of forks.
-        let file = if is_fork { path.with_extension("fork") } else { path.to_owned() };
-        let (origin, shown) = (&held.checkpoint.origin, submission.note.to_string());
-        let kept = keep_evidence(self.host.vfs.clone(), &file, &held.note, &shown);
-        match kept {
+        if is_fork || is_contradiction {
+            // Anyone can send a genuine checkpoint with a wrong path. Such pairs must not take the places of forks.
+            let file = if is_fork { path.with_extension("fork") } else { path.to_owned() };
+            self.accuse(&file, last, submission, "the log does not continue its last checkpoint");
+        } else if is_smaller {
+            let (origin, note) = (&next.origin, submission.note.to_string());
+            tracing::warn!(
+                origin,
+                cosigned = held.size,
+                size = next.size,
+                note,
+                "refused: a signed checkpoint is smaller than the cosigned one; the log was rolled back, or the request is late"
+            );
+        }
+        checked
+    }
+
+    /// Keeps both notes next to `file`, and logs the refusal.
+    fn accuse(&self, file: &Path, held: &Held, submission: &Submission, why: &str) {
+        let (origin, shown) = (&submission.checkpoint.origin, submission.note.to_string());
+        match keep_evidence(self.host.vfs.clone(), file, &held.note, &shown) {
             Ok(evidence) => {
-                let evidence = evidence.display();
-                tracing::error!(origin, %evidence, "refused: the log does not continue its last checkpoint");
+                tracing::error!(origin, evidence = %evidence.display(), "refused: {why}")
             }
             Err(error) => {
-                tracing::error!(origin, %error, "refused: the log does not continue its last checkpoint, and the evidence cannot be stored");
+                tracing::error!(origin, %error, "refused, and the evidence cannot be stored: {why}");
             }
         }
     }
+}
+
+/// The name of the file with the last checkpoint of a log.
+fn file_name(origin: &str) -> String {
+    hex(digest(&SHA256, origin.as_bytes()).as_ref())
 }
 
 /// Returns the public keys of the witness in the folder `dir`, which may be running. A new witness is called `name`.

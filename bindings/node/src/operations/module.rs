@@ -115,7 +115,8 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
         .flag(checked.body_matches)
         .text(checked.cose)
         .optional(checked.block)
-        .optional(checked.since);
+        .optional(checked.since)
+        .optional(checked.replaces.as_ref().map(ToString::to_string));
     items.record(Some(&checked.record));
     Ok(items.into())
 }

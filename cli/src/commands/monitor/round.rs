@@ -8,8 +8,12 @@ use std::sync::mpsc::Sender;
 use blockdb::api::leaves::VerifiedLeaf;
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
 use blockdb::database::mirror::Mirror;
-use blockdb::proof::Progress;
-use blockdb::{BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Options, Result};
+use blockdb::proof::{Progress, VerifierKeys};
+use blockdb::{
+    BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,
+};
+
+use crate::commands::witnessed::Patience;
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;
@@ -23,6 +27,10 @@ const COPY: &str = "the copy";
 /// A message of a round.
 #[derive(Debug)]
 pub enum Found {
+    /// The server has answered the request of a checkpoint.
+    Signed,
+    /// The server also signs with a newer key than the trusted ones. `id` is its id in one of the logs.
+    NewerKey { id: u32 },
     /// The server has sent leaves with this number of bytes, and they are right.
     Progress { bytes: u64 },
     /// The first `size` leaves of a log are verified. `is_newest` if its checkpoint has no more.
@@ -41,6 +49,8 @@ pub struct Task {
     pub url: String,
     /// With the verifier keys and the state file.
     pub options: ConnectOptions,
+    /// The keys in `options`.
+    pub keys: VerifierKeys,
     /// The number of verified leaves of each log, by origin.
     pub sizes: BTreeMap<String, u64>,
     /// Names of collections that are not verified.
@@ -54,6 +64,8 @@ struct Running<'a> {
     task: &'a Task,
     db: Db,
     copy: Option<Mirror>,
+    /// Why the copy was closed without a change.
+    outdated_copy: Option<Error>,
     found: &'a Sender<Found>,
 }
 
@@ -62,7 +74,7 @@ impl Task {
     pub fn run(&self, found: &Sender<Found>) {
         let listed = self.options.connect(&self.url).and_then(|db| Ok((db.collections("")?, db)));
         let ended = listed.and_then(|(listed, db)| {
-            let mut running = Running { task: self, db, copy: None, found };
+            let mut running = Running { task: self, db, copy: None, outdated_copy: None, found };
             running.verify_all(&listed)
         });
         // The monitor may have given up this round.
@@ -78,14 +90,30 @@ impl Running<'_> {
 
     fn verify_all(&mut self, listed: &[CollectionInfo]) -> Result<()> {
         let mut copied = self.open_copy();
+        // All checkpoints come first, so that the witnesses sign them at the same time.
+        let mut signed = Vec::new();
         for info in listed.iter().filter(|info| !self.task.ignored.contains(&info.name)) {
-            let verified = self.verify(info);
+            signed.push((info, self.db.collection(&info.name).checkpoint_verified()));
+            self.report(Found::Signed)?;
+        }
+        let mut newest = signed.iter().filter_map(|(_, observed)| observed.as_ref().ok());
+        if let Some(id) = newest.find_map(|observed| observed.checkpoint.newer_key_id()) {
+            self.report(Found::NewerKey { id })?;
+        }
+        let patience = Patience::begin(true);
+        for (info, observed) in signed {
+            let verified = observed.and_then(|observed| {
+                let collection = self.db.collection(&info.name);
+                patience.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())?;
+                self.verify_leaves(info, &observed)
+            });
             let collection = info.name.clone();
             self.report(verified.unwrap_or_else(|error| Found::Failed { collection, error }))?;
         }
         if copied.is_ok() {
             copied = self.finish_copy();
         }
+        let copied = self.outdated_copy.take().map_or(copied, Err);
         match copied {
             Ok(Some(report)) => self.report(Found::Copied(report)),
             Ok(None) => Ok(()),
@@ -93,10 +121,26 @@ impl Running<'_> {
         }
     }
 
-    /// Verifies the new leaves of a log, and copies those that the copy lacks. Returns the last message about it.
+    /// [`Running::verify_leaves`] up to a new checkpoint.
     fn verify(&mut self, info: &CollectionInfo) -> Result<Found> {
+        let observed = self.db.collection(&info.name).checkpoint_verified()?;
+        self.verify_leaves(info, &observed)
+    }
+
+    /// Closes the copy without a change, because it has leaves that the log `origin` does not have. The logs are still
+    /// verified.
+    fn close_outdated_copy(&mut self, origin: &str) {
+        let detail = format!(
+            "it has leaves that are not in the log {origin}, which has replaced the copied one; keep the folder, which \
+             has the lost records, and begin a new copy: name another folder with --copy"
+        );
+        self.copy = None;
+        self.outdated_copy = Some(Error::new(Code::PreconditionFailed, detail));
+    }
+
+    /// Verifies the new leaves of a log, and copies those that the copy lacks. Returns the last message about it.
+    fn verify_leaves(&mut self, info: &CollectionInfo, observed: &Observed) -> Result<Found> {
         let collection = self.db.collection(&info.name);
-        let observed = collection.checkpoint_verified()?;
         let checkpoint = observed.checkpoint.checkpoint();
         let (origin, newest) = (&checkpoint.origin, checkpoint.size);
         let copied = match &self.copy {
@@ -109,16 +153,20 @@ impl Running<'_> {
             // The file with the checkpoints was lost, so the verified leaves could belong to another history.
             Some(_) => 0,
             // Reserved collections are only copied.
-            None if info.name.starts_with('_') => copied.unwrap_or(0),
+            None if info.name.starts_with('_') => copied.unwrap_or(0).min(newest),
             None => 0,
         };
-        if newest < known.max(stored.unwrap_or(0)) || observed.progress == Some(Progress::Behind) {
+        if newest < stored.unwrap_or(0) || observed.progress == Some(Progress::Behind) {
             let detail = format!(
                 "the server shows an older checkpoint, of {newest} leaves; it has shown a newer one before"
             );
             return Err(Error::new(Code::Unavailable, detail));
         }
-        let mut size = copied.map_or(known, |copied| copied.min(known));
+        if copied.is_some_and(|copied| copied > newest) {
+            self.close_outdated_copy(origin);
+        }
+        // The last leaf of the copy is read again. It shows whether the copy has the same history.
+        let mut size = copied.map_or(known, |copied| copied.saturating_sub(1).min(known));
         loop {
             let end_seq = newest.min(size + SLICE_LEAVES);
             for leaves in collection.leaves_verified(size, end_seq)? {
@@ -128,6 +176,13 @@ impl Running<'_> {
                 };
                 let bytes: u64 = leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum();
                 for verified in leaves {
+                    if self
+                        .copy
+                        .as_ref()
+                        .is_some_and(|copy| copy.is_contradicted_by(&verified.leaf))
+                    {
+                        self.close_outdated_copy(origin);
+                    }
                     if let Some(copy) = &mut self.copy {
                         copy.put(&verified.leaf, verified.opening)?;
                     }

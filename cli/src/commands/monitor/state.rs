@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blockdb::proof::LogName;
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -81,8 +82,13 @@ impl Default for State {
 }
 
 impl State {
-    /// Stores that the first `size` leaves of a log are verified.
+    /// Stores that the first `size` leaves of a log are verified. Other logs of its name are not expected any more: the
+    /// round has proven that this one continues them, or the user has accepted it.
     pub fn note_verified(&mut self, origin: &str, collection: &str, size: u64) {
+        if !self.logs.contains_key(origin) {
+            let name = LogName::of(origin).name;
+            self.logs.retain(|other, _| LogName::of(other).name != name);
+        }
         let log = Log { collection: collection.to_owned(), size };
         self.logs.insert(origin.to_owned(), log);
     }

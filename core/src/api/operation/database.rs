@@ -51,11 +51,7 @@ pub struct Verify {
 
 /// Returns keys as the lines of a key file.
 pub fn lines_of(keys: &VerifierKeys) -> String {
-    let lines = keys.iter().map(|key| match key.until() {
-        Some(size) => format!("{key} until {size}"),
-        None => key.to_string(),
-    });
-    lines.collect::<Vec<_>>().join("\n")
+    keys.to_string().trim_end().to_owned()
 }
 
 impl Answer for VerifyReport {}

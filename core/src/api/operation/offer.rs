@@ -9,7 +9,7 @@ use super::{
 use crate::api::calls::stop_flag;
 use crate::api::db::Db;
 use crate::api::engine::Engine;
-use crate::document::Document;
+use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
 
 /// An operation as servers offer it.
@@ -87,7 +87,15 @@ impl Db {
     /// ```
     #[doc(hidden)]
     pub fn perform_named(&self, path: &str, arguments: &Document) -> Result<String> {
-        find(path)?.perform(self, arguments, &Control { stop: stop_flag(), ..Control::default() })
+        let (offer, control) = (find(path)?, Control { stop: stop_flag(), ..Control::default() });
+        let answer = offer.perform(self, arguments, &control)?;
+        // As in `Db::drop_collection`.
+        if offer.facts.name == collections::DropCollection::FACTS.name
+            && let Some(Value::String(name)) = arguments.get("collection")?
+        {
+            self.trust.note_dropped(&name);
+        }
+        Ok(answer)
     }
 }
 

@@ -77,8 +77,8 @@ textual!(
     json_schema!({ "type": "string", "format": "date-time" })
 );
 
-/// Reads a hash in hexadecimal.
-fn unhex(text: &str) -> Option<Hash> {
+/// Reads a hash of 64 hexadecimal digits.
+pub fn unhex(text: &str) -> Option<Hash> {
     let mut hash = Hash::default();
     if text.len() != 2 * hash.len() || !text.is_ascii() {
         return None;

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::offer::PERFORM;
+use super::proofs::Signed;
 use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::Permission;
 use crate::error::{Code, Error, Result};
@@ -15,6 +16,7 @@ const ROUTE: &str = "POST /collections/{collection}/cosignatures";
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<AddCosignatures>(),
+    Offer::generic::<LastCosigned>(),
     // The process of the caller sends the requests, so that no client can make a server connect to other machines.
     Offer::typed(
         on_collection("ask_witnesses", "Asks witnesses to cosign a checkpoint, and stores it.")
@@ -79,5 +81,34 @@ impl Operation for AddCosignatures {
             _ => error,
         })?;
         Ok(Added { witnesses })
+    }
+}
+
+/// Returns the last checkpoint that witnesses have cosigned.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LastCosigned {
+    /// The name of the collection.
+    pub collection: String,
+}
+
+impl Operation for LastCosigned {
+    type Answer = Signed;
+
+    // It counts as a write, because in a cluster only the leader has the newest cosignatures.
+    const FACTS: Facts =
+        on_collection("last_cosigned", "Returns the last checkpoint that witnesses have cosigned.")
+            .needs(Permission::Prove)
+            .writes_once()
+            .http("GET /collections/{collection}/cosignatures")
+            .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<Signed> {
+        let note = on.database.last_cosigned(&self.collection)?;
+        Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
 }

@@ -1,56 +1,49 @@
-//! Records the newest log that was seen for each collection name. If the name of a dropped collection is used
-//! again, the origin of the new log ends with `~` and a number. A client that has seen the new log knows that
-//! the old one has ended. If a database presents the old log as the current one, it was rolled back.
+//! The logs that a client has seen under each name. A client that has seen a later log knows that the earlier one has
+//! ended. If a database presents the earlier log as the current one, it was rolled back.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use crate::host::sync::RwLock;
+use crate::proof::LogName;
 
-/// The highest log number for each name.
+/// The logs of each name.
 #[derive(Default)]
-pub(super) struct Newest(RwLock<HashMap<String, u64>>);
+pub(super) struct Names(RwLock<HashMap<String, Logs>>);
 
-impl Newest {
+#[derive(Default)]
+struct Logs {
+    numbers: BTreeSet<u64>,
+    /// The highest number of a log that this client has dropped itself, or 0.
+    dropped: u64,
+}
+
+impl Names {
     /// Records that a log was seen.
     pub fn note(&self, origin: &str) {
-        let (name, number) = split(origin);
-        let mut newest = self.0.write();
-        match newest.get_mut(name) {
-            Some(known) => *known = number.max(*known),
-            None => drop(newest.insert(name.to_owned(), number)),
+        let LogName { name, number } = LogName::of(origin);
+        self.0.write().entry(name.to_owned()).or_default().numbers.insert(number);
+    }
+
+    /// Records that this client has dropped `collection`, and so ended the logs of it that were seen.
+    pub fn note_dropped(&self, collection: &str) {
+        for (name, logs) in self.0.write().iter_mut() {
+            if LogName::of(name).collection() == collection {
+                logs.dropped = logs.numbers.last().copied().unwrap_or(0);
+            }
         }
     }
 
-    /// Returns the newest log seen with the name of `origin`, if it is newer than `origin`.
-    pub fn after(&self, origin: &str) -> Option<String> {
-        let (name, number) = split(origin);
-        let newest = self.0.read().get(name).copied()?;
-        (newest > number).then(|| format!("{name}~{newest}"))
+    /// Whether this client has dropped the earlier of two logs of one name, but not the later one.
+    pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
+        let dropped = self.0.read().get(one.name).map_or(0, |logs| logs.dropped);
+        (one.number <= dropped) != (other.number <= dropped)
     }
-}
 
-/// Splits an origin into its name and the number of its log. The origin of the first log has no number, which
-/// means 1.
-pub(crate) fn split(origin: &str) -> (&str, u64) {
-    let numbered = origin.rsplit_once('~');
-    let numbered = numbered.and_then(|(name, number)| Some((name, number.parse().ok()?)));
-    numbered.unwrap_or((origin, 1))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_log_is_outdated_once_a_later_log_with_its_name_was_seen() {
-        let newest = Newest::default();
-        for origin in ["a/d/c", "a/d/c~3", "a/d/c~2", "x~y/d/c"] {
-            newest.note(origin);
-        }
-        assert_eq!(newest.after("a/d/c").as_deref(), Some("a/d/c~3"));
-        assert_eq!(newest.after("a/d/c~2").as_deref(), Some("a/d/c~3"));
-        for origin in ["a/d/c~3", "a/d/c~4", "a/d/other", "x~y/d/c"] {
-            assert_eq!(newest.after(origin), None, "{origin}");
-        }
+    /// The other logs that were seen with the name of `log`, the newest first.
+    pub fn others<'a>(&self, log: LogName<'a>) -> Vec<LogName<'a>> {
+        let names = self.0.read();
+        let numbers = names.get(log.name).into_iter().flat_map(|logs| logs.numbers.iter().rev());
+        let others = numbers.filter(|number| **number != log.number);
+        others.map(|number| LogName { number: *number, ..log }).collect()
     }
 }

@@ -1,8 +1,11 @@
 //! The file of verifier keys that a caller trusts, and the choice of the keys for a log.
 
+use std::fmt;
+
 use super::{KeyKind, ML_DSA_44_TYPE, VerifierKey, split_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
+use crate::proof::history::{Acceptance, LogName};
 use crate::proof::text::decimal;
 
 /// The keys that a caller trusts: keys of databases and logs, keys for COSE receipts, and keys of
@@ -24,6 +27,10 @@ pub struct VerifierKeys {
     keys: Vec<VerifierKey>,
     /// Names and signature types of keys with an unknown type.
     skipped: Vec<String>,
+    /// The logs that need not continue the earlier ones of their names.
+    accepted: Vec<Acceptance>,
+    /// The number of witnesses that must have signed everything that is proven with these keys.
+    witnesses_min: usize,
 }
 
 impl VerifierKeys {
@@ -34,7 +41,8 @@ impl VerifierKeys {
 
     /// Parses the text of a file or a single line. Each line contains one key, usually the newest
     /// first. Empty lines and lines that begin with `#` are skipped. ` until SIZE` after a key
-    /// means that it was revoked: it is not trusted for checkpoints of more leaves.
+    /// means that it was revoked: it is not trusted for checkpoints of more leaves. The lines
+    /// `accept ORIGIN` and `witnesses N` are rules, see [`VerifierKeys::add_rule`].
     pub fn parse(text: &str) -> Result<Self> {
         let mut keys = VerifierKeys::new();
         for (number, line) in text.lines().enumerate() {
@@ -43,14 +51,16 @@ impl VerifierKeys {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
+            let in_line =
+                |error: Error| Error::invalid(format!("line {}: {}", number + 1, error.detail()));
+            if keys.add_rule(line).map_err(in_line)? {
+                continue;
+            }
             if let Some(unknown) = unknown_kind(line) {
                 keys.skipped.push(unknown);
                 continue;
             }
-            let key = parse_line(line).map_err(|error| {
-                Error::invalid(format!("line {}: {}", number + 1, error.detail()))
-            })?;
-            keys.push(key)?;
+            keys.push(parse_line(line).map_err(in_line)?)?;
         }
         if keys.is_empty() {
             let skipped = match &keys.skipped[..] {
@@ -60,7 +70,70 @@ impl VerifierKeys {
             let detail = format!("no verifier key found: write one per line{skipped}");
             return Err(Error::invalid(detail));
         }
+        keys.require_witnesses(keys.witnesses_min)?;
         Ok(keys)
+    }
+
+    /// Adds a line that is a rule. Returns false for all other lines.
+    /// - `accept ORIGIN`: this log need not continue the earlier ones of its name ([`Acceptance`]).
+    /// - `witnesses N`: nothing is proven without the signatures of N witnesses.
+    pub fn add_rule(&mut self, line: &str) -> Result<bool> {
+        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+            ["accept", ref words @ ..] => self.accept(Acceptance::parse(words)?)?,
+            ["witnesses", ref words @ ..] => {
+                let count = words.join(" ").parse::<usize>().map_err(|_| {
+                    Error::invalid("invalid words after `witnesses`; write how many must sign")
+                })?;
+                self.witnesses_min = self.witnesses_min.max(count);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Accepts a log that does not continue the earlier ones of its name.
+    pub fn accept(&mut self, acceptance: Acceptance) -> Result<()> {
+        if self.accepted.len() >= VERIFIER_KEYS_MAX {
+            let (limit, max) = ("the number of accepted logs", VERIFIER_KEYS_MAX as u64);
+            return Err(Error::too_large(limit, max + 1, max));
+        }
+        self.accepted.push(acceptance);
+        Ok(())
+    }
+
+    /// Whether the owner of these keys has accepted that two logs of one name are different histories.
+    pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
+        self.accepted.iter().any(|acceptance| acceptance.separates(one, other))
+    }
+
+    /// Whether the owner of these keys has accepted an earlier log instead of `log`.
+    pub fn has_given_up(&self, log: LogName<'_>) -> bool {
+        self.accepted.iter().any(|acceptance| acceptance.gives_up(log))
+    }
+
+    /// Requires the signatures of at least `count` witnesses. Returns `invalid_argument` if fewer have a key here.
+    pub fn require_witnesses(&mut self, count: usize) -> Result<()> {
+        let known = self.witness_count();
+        if count > known {
+            return Err(Error::invalid(format!(
+                "{count} witnesses are required, but the verifier keys contain {known}; add the keys of the witnesses"
+            )));
+        }
+        self.witnesses_min = self.witnesses_min.max(count);
+        Ok(())
+    }
+
+    /// The number of witnesses that must have signed.
+    pub fn witnesses_min(&self) -> usize {
+        self.witnesses_min
+    }
+
+    /// The number of witnesses with a key. A witness can have several keys.
+    pub fn witness_count(&self) -> usize {
+        let mut names: Vec<&str> = self.witnesses().map(VerifierKey::name).collect();
+        names.sort_unstable();
+        names.dedup();
+        names.len()
     }
 
     /// Names and types of keys that were skipped because this version does not support their
@@ -127,6 +200,23 @@ impl VerifierKeys {
             }
         }
         deciding
+    }
+}
+
+impl fmt::Display for VerifierKeys {
+    /// Writes the lines that [`VerifierKeys::parse`] reads, without keys of unknown types.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for key in &self.keys {
+            match key.until {
+                Some(until) => writeln!(f, "{key} until {until}")?,
+                None => writeln!(f, "{key}")?,
+            }
+        }
+        self.accepted.iter().try_for_each(|acceptance| writeln!(f, "{acceptance}"))?;
+        match self.witnesses_min {
+            0 => Ok(()),
+            count => writeln!(f, "witnesses {count}"),
+        }
     }
 }
 

@@ -111,12 +111,14 @@ fn a_public_key_under_which_anyone_can_sign_is_refused() {
 }
 
 #[test]
-fn a_key_covers_the_origins_at_and_below_its_name() {
+fn a_key_covers_its_name_and_the_origins_one_level_below_it() {
     let key = log("blockdb.example/shop", 1).verifier();
     for (origin, covered) in [
         ("blockdb.example/shop", true),
         ("blockdb.example/shop/orders", true),
-        ("blockdb.example/shop/orders/2", true),
+        ("blockdb.example/shop/orders~2", true),
+        ("blockdb.example/shop/orders/2", false),
+        ("blockdb.example/shop/orders~1", false),
         ("blockdb.example/shopping", false),
         ("blockdb.example/shop2/orders", false),
         ("blockdb.example", false),

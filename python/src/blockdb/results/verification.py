@@ -56,6 +56,8 @@ class Checked:
     block: int | None
     since: Literal["same", "ahead", "behind"] | None
     """Position of the receipt's checkpoint relative to the caller's checkpoint."""
+    replaces: str | None = None
+    """Which earlier log of this name the log replaces, and whether it continues it, in words."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,10 @@ fn submission(history: u8, old_size: u64, size: u64) -> Submission {
 }
 
 fn status(store: &Store, submission: &Submission) -> u16 {
-    store.cosign(submission).unwrap().map_or_else(|refusal| refusal.status(), |_| 200)
+    store
+        .cosign(submission, &Logs::default())
+        .unwrap()
+        .map_or_else(|refusal| refusal.status(), |_| 200)
 }
 
 /// The files with evidence.
@@ -96,7 +99,7 @@ fn after_a_power_loss_no_other_tree_of_a_signed_size_is_signed() {
         let mut signed = 0;
         if let Ok(store) = Store::open(&host, Path::new("/witness"), Some("witness.example")) {
             for (old_size, size) in [(0, 2), (2, 3)] {
-                if let Ok(Ok(_)) = store.cosign(&submission(1, old_size, size)) {
+                if let Ok(Ok(_)) = store.cosign(&submission(1, old_size, size), &Logs::default()) {
                     signed = size;
                 }
             }
@@ -106,7 +109,9 @@ fn after_a_power_loss_no_other_tree_of_a_signed_size_is_signed() {
             // Another choice of lost writes for each operation.
             let store = open(&disk.crash_image(mode, op));
             // The witness knows at least the last checkpoint whose signature has left it.
-            let Ok(Err(Refusal::OtherSize(size))) = store.cosign(&submission(2, 1, 3)) else {
+            let Ok(Err(Refusal::OtherSize(size))) =
+                store.cosign(&submission(2, 1, 3), &Logs::default())
+            else {
                 panic!("operation {op}: another history was not refused");
             };
             assert!(size >= signed, "operation {op}: {size} after {signed}");
@@ -125,7 +130,7 @@ fn a_damaged_checkpoint_is_an_error_and_not_a_new_log() {
     let file = disk.files().into_iter().find(|file| file.starts_with("/witness/logs")).unwrap();
     // The size of the checkpoint.
     disk.flip(&file, ORIGIN.len() as u64 + 1, 1);
-    let error = store.cosign(&submission(2, 0, 3)).unwrap_err();
+    let error = store.cosign(&submission(2, 0, 3), &Logs::default()).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
 }
 

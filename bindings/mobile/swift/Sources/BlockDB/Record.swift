@@ -99,6 +99,8 @@ public struct Checked: Hashable, Sendable {
     public let block: Int64?
     /// Position of the receipt's checkpoint relative to yours: `same`, `ahead` or `behind`.
     public let since: String?
+    /// Which earlier log of this name the log replaces, and whether it continues it, in words.
+    public let replaces: String?
 
     init(_ native: NativeChecked) {
         origin = native.origin
@@ -110,5 +112,6 @@ public struct Checked: Hashable, Sendable {
         cose = native.cose
         block = native.block
         since = native.since
+        replaces = native.replaces
     }
 }

@@ -15,6 +15,7 @@ import blockdb.ffi.NativeChecked
  * @property cose result for the COSE receipt: `absent`, `path_holds` or `signed`
  * @property block id of the block, if the receipt proves it
  * @property since position of the receipt's checkpoint relative to yours: `same`, `ahead` or `behind`
+ * @property replaces which earlier log of this name the log replaces, and whether it continues it, in words
  */
 @ConsistentCopyVisibility
 data class Checked internal constructor(
@@ -27,6 +28,7 @@ data class Checked internal constructor(
     val cose: String,
     val block: Long?,
     val since: String?,
+    val replaces: String?,
 ) {
     internal constructor(native: NativeChecked) : this(
         native.origin,
@@ -38,5 +40,6 @@ data class Checked internal constructor(
         native.cose,
         native.block,
         native.since,
+        native.replaces,
     )
 }

@@ -1,0 +1,74 @@
+//! Relates a log to the other logs of its name that a client has seen ([`crate::proof::history`]).
+//!
+//! Invariant: the newest held log of a name contains the held checkpoints of all earlier ones, unless the owner of the keys
+//! has accepted a break between them. So a new checkpoint needs only one more comparison, with that log.
+
+use std::sync::Arc;
+
+use super::contents::{Contents, Kept};
+use super::{Trust, violation};
+use crate::error::Result;
+use crate::host::bugs::bug;
+use crate::proof::history::{given_up_log, replaced_log};
+use crate::proof::{LogName, VerifiedCheckpoint};
+
+impl Trust {
+    /// Returns the newest log seen with the same collection name, if it is newer than `origin`. Then `origin`
+    /// is the log of a dropped collection, or of a database before a restore.
+    pub fn successor(&self, origin: &str) -> Option<String> {
+        let log = LogName::of(origin);
+        let mut others = self.names.others(log).into_iter();
+        let newest = others.find(|other| !self.keys.has_given_up(*other))?;
+        (newest.number > log.number).then(|| newest.to_string())
+    }
+
+    /// Refuses a log that does not belong to the collection `name`, or that is older than another log seen
+    /// with this name. Each log has its own origin, even if its collection has the name of a dropped one.
+    pub fn require_log(&self, origin: &str, name: &str) -> Result<()> {
+        let log = LogName::of(origin);
+        if log.collection() != name {
+            let detail = format!("log {origin:?} does not belong to collection {name:?}");
+            return Err(violation(detail));
+        }
+        if self.keys.has_given_up(log) {
+            return Err(given_up_log(origin));
+        }
+        self.successor(origin).map_or(Ok(()), |later| Err(replaced_log(origin, &later)))
+    }
+
+    /// Accepts the next log of a collection that the owner of this handle has dropped.
+    pub(crate) fn note_dropped(&self, collection: &str) {
+        self.names.note_dropped(collection);
+    }
+
+    /// The checkpoint of another log with which a new checkpoint of `origin` must agree before it is stored. An earlier log
+    /// was compared with the first checkpoint of `origin`, so it is only returned if `is_first`.
+    pub(super) fn relative(
+        &self,
+        origin: &str,
+        is_first: bool,
+        contents: &Contents,
+    ) -> Option<Arc<VerifiedCheckpoint>> {
+        let log = LogName::of(origin);
+        let stored = contents.range(log.name.to_owned()..);
+        let stored = stored.take_while(|(other, _)| other.starts_with(log.name));
+        let stored = stored.filter_map(|(_, kept)| match kept {
+            Kept::Ours(verified) => Some(Arc::clone(verified)),
+            Kept::Foreign(_) => None,
+        });
+        let others = self.names.others(log);
+        let held = others.iter().filter_map(|other| self.held(&other.to_string()));
+        let is_bound = |verified: &Arc<VerifiedCheckpoint>| {
+            let other = LogName::of(&verified.checkpoint().origin);
+            other.name == log.name
+                && (other.number > log.number || (is_first && other.number < log.number))
+                && !self.keys.separates(log, other)
+                && !self.names.separates(log, other)
+                && !bug!("second_history_accepted")
+        };
+        stored.chain(held).filter(is_bound).max_by_key(|verified| {
+            let checkpoint = verified.checkpoint();
+            (LogName::of(&checkpoint.origin).number, checkpoint.size)
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Requires the signatures of witnesses for verified reads, for a monitor and for a verification. The line `witnesses N`
+//! of the verifier keys says how many.
+//!
+//! The newest checkpoint of a busy log is rarely cosigned yet. So the caller verifies that checkpoint as usual, and
+//! connects it with the last cosigned one by a consistency proof. The leaves that both contain are witnessed.
+
+use crate::api::collection::Collection;
+use crate::api::operation::witnesses::LastCosigned;
+use crate::api::trust::Trust;
+use crate::error::{Code, Error, Result};
+use crate::proof::history::{compare_in_history, needs_proof};
+use crate::proof::{Checkpoint, ConsistencyProof, VerifiedCheckpoint, VerifierKeys};
+
+/// Checks that as many witnesses as `keys` require have signed all leaves of `verified`, a checkpoint of this collection.
+///
+/// Errors: `unverified` if they have not; `integrity_violation` if they have signed other leaves.
+pub fn require_witnessed(
+    collection: &Collection,
+    keys: &VerifierKeys,
+    verified: &Checkpoint,
+) -> Result<()> {
+    if keys.witnesses_min() == 0 {
+        return Ok(());
+    }
+    let witnessed = witnessed_size(collection, keys, verified)?;
+    require(collection, keys, witnessed, verified.size)
+}
+
+/// Checks that the witnesses have signed the leaf `seq`, which `trust` has just verified.
+pub(super) fn require_leaf(collection: &Collection, trust: &Trust, seq: u64) -> Result<()> {
+    let mut witnessed = 0;
+    if let Some(cosigned) = last_cosigned(collection, trust.keys())? {
+        let origin = &cosigned.origin;
+        trust.require_log(origin, collection.name())?;
+        if let Some(held) = trust.held(origin) {
+            witnessed = common_size(collection, held.checkpoint(), &cosigned)?;
+        }
+    }
+    require(collection, trust.keys(), witnessed, seq + 1)
+}
+
+/// The last position of a scan: `until` if the witnesses have signed it, and without `until` the last leaf of `verified`
+/// that they have signed.
+pub(super) fn last_of_scan(
+    collection: &Collection,
+    keys: &VerifierKeys,
+    verified: &Checkpoint,
+    until: Option<u64>,
+) -> Result<u64> {
+    let witnessed = witnessed_size(collection, keys, verified)?;
+    let end = until.map_or(witnessed, |until| until.saturating_add(1).min(verified.size)).max(1);
+    require(collection, keys, witnessed, end)?;
+    Ok(end - 1)
+}
+
+/// The number of leaves of `verified` that enough witnesses have signed.
+fn witnessed_size(
+    collection: &Collection,
+    keys: &VerifierKeys,
+    verified: &Checkpoint,
+) -> Result<u64> {
+    match last_cosigned(collection, keys)? {
+        Some(cosigned) => common_size(collection, verified, &cosigned),
+        None => Ok(0),
+    }
+}
+
+/// The last checkpoint of the log, if enough witnesses have signed it.
+fn last_cosigned(collection: &Collection, keys: &VerifierKeys) -> Result<Option<Checkpoint>> {
+    let operation = LastCosigned { collection: collection.name().to_owned() };
+    let Some(note) = collection.perform(&operation)?.note else { return Ok(None) };
+    let verified = VerifiedCheckpoint::verify(&note, keys)?;
+    let is_enough = verified.witnesses().len() >= keys.witnesses_min();
+    Ok(is_enough.then(|| verified.checkpoint().clone()))
+}
+
+/// Proves that one of two checkpoints contains the other. Returns the smaller size.
+fn common_size(collection: &Collection, held: &Checkpoint, shown: &Checkpoint) -> Result<u64> {
+    let (low, high) = (held.size.min(shown.size), held.size.max(shown.size));
+    let proof = needs_proof(held, shown).then(|| collection.consistency(low, high)).transpose()?;
+    let proof = proof.map(|proof| ConsistencyProof { held_size: held.size, ..proof });
+    compare_in_history(held, shown, proof.as_ref()).map(|_| low)
+}
+
+fn require(collection: &Collection, keys: &VerifierKeys, witnessed: u64, size: u64) -> Result<()> {
+    if witnessed >= size {
+        return Ok(());
+    }
+    let (name, required) = (collection.name(), keys.witnesses_min());
+    let detail = format!(
+        "the required witnesses ({required}) have signed {witnessed} of the {size} leaves of {name:?}; they sign new \
+         records within seconds, so try again; if this lasts, they are not asked or they refuse this history"
+    );
+    Err(Error::new(Code::Unverified, detail))
+}
