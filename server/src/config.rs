@@ -194,6 +194,9 @@ settings! {
         /// Folder for the local copy from which a backup in a bucket is stored. It needs about as much space as the
         /// database.
         live copy: String = String::new();
+        /// Lets a restored database continue the backups of its original. The error of its first backup names the value, as
+        /// `restore-1797490000123`.
+        live take_over: String = String::new();
         /// How many of the newest states a backup keeps.
         live keep_last: u32 = 24;
         /// For how many days it also keeps the last state of each.
@@ -210,8 +213,7 @@ settings! {
         /// PEM file with the certificate of the authority, or of the one that has issued it. The server verifies each time
         /// stamp with it.
         live certificate: String = String::new();
-        /// Minimum time between two time stamps of a collection. If the server asks witnesses, each checkpoint that they have
-        /// signed gets one.
+        /// Minimum time between two time stamps of a collection. The database keeps each one, in about 5 kB.
         live interval_s: u32 = 3600;
         /// Time limit for an answer of the authority. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;

@@ -1,8 +1,10 @@
 //! `restore`: creates a database from a backup, in a folder or in a bucket.
 
+mod download;
+
 use std::path::{Path, PathBuf};
 
-use blockdb::{Error, RestoreReport, Timestamp};
+use blockdb::{Code, Error, RestoreReport, Timestamp};
 #[cfg(feature = "server")]
 use blockdb_server::backups::folder_of;
 use clap::Args;
@@ -10,6 +12,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
+use download::Download;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -47,14 +50,15 @@ impl Restore {
         let report = match address.filter(|_| folder.is_none()) {
             None => self.restore(cli, folder.as_deref().unwrap_or(&self.dir), to, at)?,
             Some(address) => {
-                // The files are next to the new database, because they need as much space.
-                let parent = to.parent().filter(|it| !it.as_os_str().is_empty());
-                let fetched = tempfile::Builder::new()
-                    .prefix(".blockdb-restore-")
-                    .tempdir_in(parent.unwrap_or(Path::new(".")))
-                    .map_err(|error| Error::storage("create a folder next to", to, error))?;
-                fetch(address, fetched.path())?;
-                self.restore(cli, fetched.path(), to, at)?
+                let download = Download::begin(to)?;
+                let from = download.backup();
+                let restored =
+                    fetch(address, &from).and_then(|()| self.restore(cli, &from, to, at));
+                let restored = restored.map_err(|error| naming(address, &from, error));
+                match (restored, download.remove()) {
+                    (Err(error), Err(left)) => Err(error.note(left.detail())),
+                    (restored, removed) => removed.and(restored),
+                }?
             }
         };
         if let Some(keys) = cli.own_keys() {
@@ -83,12 +87,39 @@ impl Restore {
         at: Option<Timestamp>,
     ) -> blockdb::Result<RestoreReport> {
         let options = cli.writing()?;
-        if let Some(time) = at {
-            return options.restore_at(from, to, time);
-        }
+        let times = options.backup_times(from)?;
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
-        options.restore(from, to, &blocks)
+        let report = match at {
+            Some(time) => options.restore_at(from, to, time)?,
+            None => options.restore(from, to, &blocks)?,
+        };
+        let is_chosen = |time: &Timestamp| at.is_none_or(|at| time.micros() <= at.micros());
+        if let Some(time) = times.into_iter().rfind(is_chosen) {
+            let place = self.dir.display();
+            note(cli.output, &format!("restored the state of {time} from {place}"));
+        }
+        Ok(report)
+    }
+}
+
+/// Replaces the temporary folder `from` in an error by the address from which it was fetched.
+fn naming(address: &str, from: &Path, error: Error) -> Error {
+    let (folder, address) = (from.display().to_string(), address.trim_end_matches('/'));
+    let place = error.place().filter(|(path, _)| path.starts_with(from));
+    match (error.code(), place) {
+        (Code::Corrupt, Some((path, offset))) => {
+            let path = path.display().to_string().replace(&folder, address);
+            let detail = error.detail().replace(&folder, address);
+            Error::corrupt(Path::new(&path), offset.unwrap_or(0), detail)
+        }
+        (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _)
+            if error.detail().contains(&folder) =>
+        {
+            Error::new(error.code(), error.detail().replace(&folder, address))
+        }
+        // A failure of the local disk concerns the folder.
+        _ => error,
     }
 }
 
@@ -104,5 +135,5 @@ fn fetch(address: &str, folder: &Path) -> blockdb::Result<()> {
 
 #[cfg(not(feature = "server"))]
 fn fetch(_: &str, _: &Path) -> blockdb::Result<()> {
-    Err(Error::new(blockdb::Code::Unsupported, "this build of blockdb restores only from folders"))
+    Err(Error::new(Code::Unsupported, "this build of blockdb restores only from folders"))
 }

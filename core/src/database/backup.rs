@@ -55,6 +55,7 @@ impl Database {
     ///   is within the folder of this database;
     /// - `integrity_violation`: the backup holds records that this database does not have, because
     ///   the database was rolled back or rewritten;
+    /// - `precondition_failed`: the same, because a restored copy or its original has continued the backup;
     /// - `corrupt`: a block of the database or of the backup is damaged; the error names it;
     /// - `locked`: another backup into the folder is running;
     /// - `unavailable`: new records are erased all the time while they are copied.
@@ -64,6 +65,10 @@ impl Database {
 
     /// [`Database::backup`] that keeps the earlier states of the backup that `keep` includes.
     pub fn backup_and_keep(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+        self.update_backup(dir, keep).map_err(|error| self.explain_mismatch(dir, error))
+    }
+
+    fn update_backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
         self.check_writable()?;
         self.check_outside(dir)?;
         if self.shard.current().groups().is_some()

@@ -52,6 +52,7 @@ mod spent;
 pub mod states;
 pub mod stats;
 pub mod subjects;
+pub mod succession;
 mod table_check;
 pub mod verify;
 

@@ -54,6 +54,9 @@ pub struct List {
     /// The id of the database. Lists of earlier builds have none.
     #[serde(default)]
     database: String,
+    /// The incarnation of the database that has stored it. Lists of earlier builds have none.
+    #[serde(default)]
+    pub incarnation: Option<u64>,
     files: Vec<StoredFile>,
 }
 
@@ -140,13 +143,15 @@ pub struct Source<'a> {
     pub copy: &'a str,
     /// The id of the database.
     pub database: &'a str,
+    /// Its incarnation.
+    pub incarnation: u64,
     /// The time of the newest state in the folder, in microseconds since 1970.
     pub time_us: i64,
 }
 
 /// Stores the backup in a folder as the next one. Returns its number.
 pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
-    let Source { folder, sums, copy, database, time_us } = source;
+    let Source { folder, sums, copy, database, incarnation, time_us } = source;
     let (last, files_before) = match newest_of(place, database).await? {
         None => (0, Vec::new()),
         Some((number, list)) => (number, list.files),
@@ -188,7 +193,8 @@ pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
         files[file].parts.push(part);
     }
     let (copy, database) = (copy.to_owned(), database.to_owned());
-    let list = List { format: FORMAT, time_us, copy, database, files };
+    let list =
+        List { format: FORMAT, time_us, copy, database, incarnation: Some(incarnation), files };
     put_list(place, number, &list).await?;
     clean(place, number, &list).await.map_err(|error| {
         error.note("the new backup is stored, but parts of earlier ones could not be deleted")

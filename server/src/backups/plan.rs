@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::database::Database;
+use blockdb::database::succession::taken_over;
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
@@ -48,6 +49,8 @@ pub struct Plan {
     pub schedule: Schedule,
     keep: Keep,
     target: Target,
+    /// The restored database that may continue the backups of its original.
+    take_over: String,
 }
 
 #[derive(Debug)]
@@ -88,7 +91,7 @@ impl Plan {
             weekly: settings.keep_weekly,
             monthly: settings.keep_monthly,
         };
-        Ok(Some(Plan { schedule, keep, target }))
+        Ok(Some(Plan { schedule, keep, target, take_over: settings.take_over.clone() }))
     }
 
     /// Backups in `place`, as if it were a bucket.
@@ -96,7 +99,7 @@ impl Plan {
     pub fn for_test(place: Place, copy: PathBuf) -> Plan {
         let (schedule, keep) =
             (Schedule::Every(3_600_000_000), Keep { last: 1000, ..Keep::default() });
-        Plan { schedule, keep, target: Target::Bucket { place, copy } }
+        Plan { schedule, keep, target: Target::Bucket { place, copy }, take_over: String::new() }
     }
 
     /// Whether the backups are in the folder `dir`.
@@ -109,6 +112,7 @@ impl Plan {
     pub async fn last_us(&self, database: &Arc<Database>) -> Result<Option<i64>> {
         match &self.target {
             Target::Folder(dir) => {
+                self.check_folder(database, dir).await?;
                 let (database, dir) = (database.clone(), dir.clone());
                 let times = blocking(move || database.backup_times(&dir)).await?;
                 Ok(times.last().map(|time| time.micros()))
@@ -116,6 +120,7 @@ impl Plan {
             Target::Bucket { place, copy } => {
                 let newest = bucket::newest_of(place, &database_id(database)).await?;
                 let Some((_, list)) = newest else { return Ok(None) };
+                self.check_owner(database, list.incarnation)?;
                 let (copy, time_us) = (copy.clone(), list.time_us);
                 blocking(move || remove_replaced(&copy, &list.copy)).await?;
                 Ok(Some(time_us))
@@ -132,6 +137,9 @@ impl Plan {
         match &self.target {
             Target::Folder(dir) => self.back_up(database, dir).await,
             Target::Bucket { place, copy } => {
+                // Before the claim, which would delay the backups of the owner.
+                let last = bucket::newest_of(place, &database_id(database)).await?;
+                self.check_owner(database, last.and_then(|(_, list)| list.incarnation))?;
                 let dir = copy.clone();
                 let id = blocking(move || copy_id(&dir)).await?;
                 check_claim(place, &id, wall_us(database)).await?;
@@ -169,8 +177,9 @@ impl Plan {
             let dir = current.clone();
             // The second round knows nothing and reads all files, so there is no third one.
             let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
+            let incarnation = database.incarnation();
             let (folder, database) = (current.as_path(), database_id.as_str());
-            let source = Source { folder, sums: &sums, copy: id, database, time_us };
+            let source = Source { folder, sums: &sums, copy: id, database, incarnation, time_us };
             let done = bucket::store(place, source).await;
             let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
             let number = *done.as_ref().unwrap_or(&number);
@@ -179,7 +188,35 @@ impl Plan {
         }
     }
 
+    /// Fails if another copy of the database, with the incarnation `found`, has made the last backup. A restored database is
+    /// often a trial that has the settings of its original, so the setting must name this one restore.
+    fn check_owner(&self, database: &Database, found: Option<u64>) -> Result<()> {
+        let own = database.incarnation();
+        let name = format!("restore-{own}");
+        let place = match &self.target {
+            Target::Folder(dir) => dir.display().to_string(),
+            Target::Bucket { place, .. } => place.to_string(),
+        };
+        match found {
+            Some(found) if found > own => Err(taken_over(&place, found)),
+            Some(found) if found < own && self.take_over != name => {
+                let detail = format!(
+                    "this database is a restored copy, and {place} has the backups of its original; set backup.place to \
+                     a new place, or, if the original is gone for good, set backup.take_over = \"{name}\""
+                );
+                Err(Error::new(Code::PreconditionFailed, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
+        let (reader, dir) = (database.clone(), dir.to_owned());
+        self.check_owner(database, blocking(move || reader.backup_incarnation(&dir)).await?)
+    }
+
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
+        self.check_folder(database, dir).await?;
         let (database, dir, keep) = (database.clone(), dir.to_owned(), self.keep);
         blocking(move || {
             let report = database.backup_and_keep(&dir, &keep)?;

@@ -33,6 +33,12 @@ pub struct VerifierKeys {
     witnesses_min: usize,
 }
 
+/// Whether a line begins with a keyword of C2SP tlog-policy. The name of a key contains no space.
+fn is_policy(line: &str) -> bool {
+    let keyword = line.split_once([' ', '\t']).map(|(keyword, _)| keyword);
+    matches!(keyword, Some("log" | "witness" | "group" | "quorum"))
+}
+
 impl VerifierKeys {
     /// An empty set. Nothing can be verified with it.
     pub fn new() -> Self {
@@ -55,6 +61,13 @@ impl VerifierKeys {
                 |error: Error| Error::invalid(format!("line {}: {}", number + 1, error.detail()));
             if keys.add_rule(line).map_err(in_line)? {
                 continue;
+            }
+            if is_policy(line) {
+                return Err(Error::invalid(format!(
+                    "line {}: this is a C2SP tlog-policy file, which is not supported; write its keys into a file, one \
+                     per line, and require a number of witnesses instead of its groups",
+                    number + 1
+                )));
             }
             if let Some(unknown) = unknown_kind(line) {
                 keys.skipped.push(unknown);

@@ -1,0 +1,91 @@
+//! The folder into which a backup is fetched from a bucket. It is next to the new database, because it needs as much space.
+//!
+//! Its files contain documents, and no erasure reaches them. So each restore removes the folders that interrupted ones have
+//! left. A lock shows which folders are in use.
+#![allow(clippy::disallowed_methods, reason = "these are not files of a database")]
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use blockdb::{Code, Error, Result};
+
+const PREFIX: &str = ".blockdb-restore-";
+
+/// A folder that this process has locked.
+pub struct Download {
+    folder: PathBuf,
+    lock: File,
+}
+
+impl Download {
+    /// Creates the folder for a restore into `database`.
+    pub fn begin(database: &Path) -> Result<Download> {
+        let parent = database.parent().filter(|it| !it.as_os_str().is_empty());
+        let parent = parent.unwrap_or(Path::new("."));
+        let unlisted = |error| Error::storage("list", parent, error);
+        for entry in fs::read_dir(parent).map_err(unlisted)? {
+            let entry = entry.map_err(unlisted)?;
+            let is_download = entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
+                && entry.file_type().is_ok_and(|kind| kind.is_dir());
+            match is_download.then(|| Download::lock(entry.path())) {
+                Some(Ok(Some(left))) => left.remove()?,
+                // It belongs to another user, or another restore has just removed it.
+                Some(Err(error))
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::PermissionDenied | ErrorKind::NotFound
+                    ) => {}
+                Some(Err(error)) => return Err(Error::storage("lock", &entry.path(), error)),
+                Some(Ok(None)) | None => {}
+            }
+        }
+
+        let mut name = OsString::from(PREFIX);
+        name.push(database.file_name().unwrap_or_default());
+        let folder = parent.join(name);
+        let builder = &mut DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
+        match builder.create(&folder).and_then(|()| Download::lock(folder.clone())) {
+            Ok(Some(download)) => Ok(download),
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                Err(Error::storage("create", &folder, error))
+            }
+            _ => {
+                let detail =
+                    format!("another restore uses {}; wait until it has ended", folder.display());
+                Err(Error::new(Code::Locked, detail))
+            }
+        }
+    }
+
+    /// Returns `None` if another process has the lock.
+    fn lock(folder: PathBuf) -> io::Result<Option<Download>> {
+        let lock =
+            File::options().create(true).truncate(false).write(true).open(folder.join("lock"))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(Download { folder, lock })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    /// The path for the files of the backup.
+    pub fn backup(&self) -> PathBuf {
+        self.folder.join("backup")
+    }
+
+    /// Removes the folder with its files.
+    pub fn remove(self) -> Result<()> {
+        // Windows and NFS do not remove a folder with an open file.
+        drop(self.lock);
+        match fs::remove_dir_all(&self.folder) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(Error::storage("remove", &self.folder, error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
