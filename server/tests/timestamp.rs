@@ -5,112 +5,23 @@
     reason = "tests look at real time, files and processes"
 )]
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+mod authority;
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use blockdb::proof::timestamp::is_timestamp;
-use blockdb::proof::{Note, VerifierKeys};
-use blockdb::{Code, Db, Error, doc};
+use authority::{Tsa, listen, openssl};
+use blockdb::api::witness::store;
+use blockdb::host::Host;
+use blockdb::proof::timestamp::{EarlierStamp, is_timestamp, timestamp_line};
+use blockdb::proof::{CheckOptions, Note, Receipt, TlogProof, VerifierKeys};
+use blockdb::{Code, Db, Error, Options, ProveOptions, Timestamp, check_with, doc};
 use blockdb_server::timestamping::token::{Authority, Request};
+use blockdb_server::witness::{Witness, WitnessOptions};
 use blockdb_server::{Config, Server};
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-const CONFIG: &str = "\
-[req]
-distinguished_name = name
-prompt = no
-[name]
-CN = test
-[authority]
-basicConstraints = critical, CA:TRUE
-keyUsage = critical, keyCertSign
-[signer]
-basicConstraints = critical, CA:FALSE
-keyUsage = critical, digitalSignature
-extendedKeyUsage = critical, timeStamping
-[other]
-basicConstraints = critical, CA:FALSE
-extendedKeyUsage = clientAuth
-[ca]
-default_ca = issue
-[issue]
-new_certs_dir = .
-database = index.txt
-serial = serial
-default_md = sha256
-policy = policy
-[policy]
-commonName = supplied
-[tsa]
-serial = tsa.serial
-signer_digest = sha256
-default_policy = 1.2.3.4.1
-digests = sha256
-accuracy = secs:1
-clock_precision_digits = 3
-ess_cert_id_alg = sha256
-";
-const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
-
-/// An authority with its own certificate, and one of its signers.
-struct Tsa(TempDir);
-
-fn openssl(folder: &Path, arguments: &str) {
-    let mut command = Command::new("openssl");
-    let ran = command.args(arguments.split_whitespace()).current_dir(folder).output();
-    let output = ran.expect("these tests need the command openssl");
-    assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
-impl Tsa {
-    /// The signer's certificate is valid between two times.
-    fn new(from: &str, until: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        for (name, text) in
-            [("openssl.cnf", CONFIG), ("index.txt", ""), ("serial", "01\n"), ("tsa.serial", "01\n")]
-        {
-            std::fs::write(folder.path().join(name), text).unwrap();
-        }
-        let run = |arguments: &str| openssl(folder.path(), arguments);
-        run(&format!(
-            "req -x509 -config openssl.cnf -extensions authority {KEY} -keyout ca.key -out ca.pem -days 3650 \
-             -subj /CN=authority"
-        ));
-        run(&format!(
-            "req -new -config openssl.cnf {KEY} -keyout tsa.key -out tsa.csr -subj /CN=signer"
-        ));
-        run(&format!(
-            "ca -batch -notext -config openssl.cnf -extensions signer -cert ca.pem -keyfile ca.key -in tsa.csr \
-             -out tsa.pem -startdate {from} -enddate {until}"
-        ));
-        Tsa(folder)
-    }
-
-    fn sound() -> Self {
-        Tsa::new("20200101000000Z", "20991231235959Z")
-    }
-
-    fn certificate(&self) -> Authority {
-        self.trusted("ca.pem")
-    }
-
-    fn trusted(&self, file: &str) -> Authority {
-        Authority::from_pem(&std::fs::read(self.0.path().join(file)).unwrap()).unwrap()
-    }
-
-    fn answer(&self, request: &[u8]) -> Vec<u8> {
-        std::fs::write(self.0.path().join("request"), request).unwrap();
-        openssl(
-            self.0.path(),
-            "ts -reply -config openssl.cnf -section tsa -queryfile request -signer tsa.pem -inkey tsa.key -out answer",
-        );
-        std::fs::read(self.0.path().join("answer")).unwrap()
-    }
-}
 
 fn request(text: &str) -> Request {
     Request::new(text, [7; 8]).unwrap()
@@ -185,41 +96,6 @@ fn a_wrong_expired_or_foreign_time_stamp_is_refused_with_its_cause() {
     assert!(refused > token.len() * 3 / 4, "{refused} of {}", token.len());
 }
 
-/// Answers HTTP requests until the test ends.
-fn listen(tsa: Tsa) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}/tsr", listener.local_addr().unwrap());
-    let answer = move |mut stream: TcpStream| -> std::io::Result<()> {
-        let mut reader = BufReader::new(stream.try_clone()?);
-        let mut length = 0;
-        loop {
-            let mut line = String::new();
-            reader.read_line(&mut line)?;
-            let line = line.trim().to_ascii_lowercase();
-            if let Some(given) = line.strip_prefix("content-length:") {
-                length = given.trim().parse().unwrap();
-            }
-            if line.is_empty() {
-                break;
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let body = tsa.answer(&body);
-        let head =
-            "HTTP/1.1 200 OK\r\ncontent-type: application/timestamp-reply\r\nconnection: close\r\n";
-        write!(stream, "{head}content-length: {}\r\n\r\n", body.len())?;
-        stream.write_all(&body)
-    };
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            // The server may have closed the connection.
-            let _ = stream.and_then(&answer);
-        }
-    });
-    url
-}
-
 #[test]
 fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
     let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
@@ -232,7 +108,7 @@ fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
     let authority = tsa.certificate();
     let certificate = dir.path().join("ca.pem");
     std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
-    config.timestamp.url = listen(tsa);
+    config.timestamp.url = listen(move |request| tsa.answer(request));
     config.timestamp.certificate = certificate.to_str().unwrap().to_owned();
     config.check().unwrap();
     // The next checkpoint gets a time stamp only after an hour.
@@ -258,5 +134,217 @@ fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
     let proof = blockdb::proof::Receipt::read(&receipt).unwrap().proof;
     assert!(proof.contains(&line.to_string()), "{proof}");
     assert!(db.verify(&Default::default(), &|_, _| {}).unwrap().is_clean());
+    runtime.block_on(server.stop()).unwrap();
+}
+
+/// The settings of a server that asks `tsa` for each new checkpoint. `dir` gets a copy of the certificate.
+fn stamping(dir: &Path, tsa: Tsa) -> Config {
+    let (mut config, certificate) = (Config::default(), dir.join("ca.pem"));
+    std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
+    config.server.listen = "127.0.0.1:0".to_owned();
+    config.alerts.disk_free_bytes_min = 1;
+    config.health.interval_ms = 100;
+    config.timestamp.url = listen(move |request| tsa.answer(request));
+    config.timestamp.certificate = certificate.to_str().unwrap().to_owned();
+    config.timestamp.interval_s = 1;
+    config
+}
+
+fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let begin = Instant::now();
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(begin.elapsed() < Duration::from_secs(60), "{what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn proof_of(receipt: &[u8]) -> TlogProof {
+    TlogProof::parse(&Receipt::read(receipt).unwrap().proof).unwrap()
+}
+
+/// The time that a new receipt of a record of `events` proves.
+fn proven_time(db: &Db, key: &str, authority: &Authority) -> Option<Timestamp> {
+    let receipt = db.collection("events").prove(key).unwrap();
+    blockdb::check(&receipt, &VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap()).unwrap();
+    authority.existed_before(&proof_of(&receipt)).unwrap().map(|(time, _)| time)
+}
+
+fn readiness(server: &Server) -> String {
+    let mut stream = TcpStream::connect(server.address()).unwrap();
+    write!(stream, "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() {
+    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let [data, backup, again, cut] =
+        ["data", "backup", "again", "cut"].map(|it| dir.path().join(it));
+    let (db, authority) = (Db::open(&data).unwrap(), tsa.certificate());
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let server = runtime.block_on(Server::start(db.clone(), stamping(dir.path(), tsa))).unwrap();
+    let stamp = |key: &str| {
+        events.insert((key, doc! {})).unwrap();
+        wait_for("no time stamp", || proven_time(&db, key, &authority))
+    };
+    let (first, second) = (stamp("e-1"), stamp("e-2"));
+    assert!(first.micros() < second.micros());
+    assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
+
+    // The record, an earlier checkpoint of the auditor and the time are proven together.
+    events.insert(("e-3", doc! {})).unwrap();
+    let held = events.checkpoint().unwrap();
+    let options = ProveOptions { since: Some(held.clone()), block: true, ..Default::default() };
+    let receipt = db.database().prove("events", "e-1", &options).unwrap().encode();
+    let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
+    check_with(&receipt, &keys, CheckOptions { since: Some(&held), ..Default::default() }).unwrap();
+    assert_eq!(authority.existed_before(&proof_of(&receipt)).unwrap().unwrap().0, first);
+
+    // The early time stamp proves nothing for a later record.
+    let early = Note::parse(&proof_of(&receipt).checkpoint).unwrap();
+    let line =
+        early.signatures().iter().find(|line| EarlierStamp::of_line(line).unwrap().is_some());
+    let mut forged = proof_of(&events.prove("e-2").unwrap());
+    let mut note = Note::unsigned(early.text()).unwrap();
+    note.push(line.unwrap().clone()).unwrap();
+    forged.checkpoint = note.to_string();
+    assert_eq!(authority.existed_before(&forged).unwrap_err().code(), Code::IntegrityViolation);
+
+    db.database().rotate_key(&Default::default(), Duration::ZERO).unwrap();
+    stamp("e-4");
+    assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
+    db.backup(&backup).unwrap();
+    let block =
+        Receipt::read(&receipt).and_then(|_| blockdb::check(&receipt, &keys)).unwrap().block;
+    runtime.block_on(server.stop()).unwrap();
+
+    for (path, blocks) in [(&again, vec![]), (&cut, vec![("events", block.unwrap())])] {
+        blockdb::restore(&backup, path, &blocks).unwrap();
+        let keys = path.join("global_metadata/keys");
+        std::fs::create_dir_all(&keys).unwrap();
+        for key in std::fs::read_dir(data.join("global_metadata/keys")).unwrap().map(Result::unwrap)
+        {
+            std::fs::copy(key.path(), keys.join(key.file_name())).unwrap();
+        }
+    }
+    let restored = Db::open(&again).unwrap();
+    assert_eq!(proven_time(&restored, "e-2", &authority), Some(second));
+    let reader = Options::new().read_only(true).open(&again).unwrap();
+    assert_eq!(proven_time(&reader, "e-1", &authority), Some(first));
+    assert!(restored.verify(&Default::default(), &|_, _| {}).unwrap().is_clean());
+
+    // Other records take the positions of those that were cut off, but not their times.
+    let restored = Db::open(&cut).unwrap();
+    for key in ["e-2", "e-3", "e-4", "e-5"] {
+        restored.collection("events").insert((key, doc! { "n": 2 })).unwrap();
+        assert_eq!(proven_time(&restored, key, &authority), None);
+    }
+    assert_eq!(proven_time(&restored, "e-2", &authority), None);
+    assert_eq!(proven_time(&restored, "e-1", &authority), Some(first));
+}
+
+#[test]
+fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time() {
+    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert(("e-1", doc! {})).unwrap();
+    let logs = dir.path().join("logs");
+    std::fs::write(&logs, db.verifier_key().unwrap()).unwrap();
+    let options = WitnessOptions {
+        dir: dir.path().join("witness"),
+        name: Some("witness.example".to_owned()),
+        logs: logs.to_str().unwrap().to_owned(),
+        listen: "127.0.0.1:0".to_owned(),
+    };
+    let witness = runtime.block_on(Witness::start(&options, &Host::real())).unwrap();
+    let (mut config, key) = (stamping(dir.path(), tsa), witness.verifiers()[0].to_string());
+    config.witness.witnesses = vec![format!("http://{} {key}", witness.address())];
+    let keys = VerifierKeys::parse(&format!("{}\n{key}", db.verifier_key().unwrap())).unwrap();
+    events.checkpoint().unwrap();
+    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
+    let write_and_prove = |key: &str| {
+        events.insert(doc! {}).unwrap();
+        events.checkpoint().unwrap();
+        let receipt = events.prove(key).unwrap();
+        check_with(&receipt, &keys, CheckOptions { witnesses_min: 1, ..Default::default() })
+            .ok()?;
+        authority.existed_before(&proof_of(&receipt)).unwrap()
+    };
+    let first = wait_for("no receipt with both", || write_and_prove("e-1"));
+    events.insert(("e-2", doc! {})).unwrap();
+    wait_for("no second time stamp", || {
+        assert_eq!(write_and_prove("e-1").as_ref(), Some(&first));
+        write_and_prove("e-2")
+    });
+    runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn the_records_of_time_stamps_need_none_themselves() {
+    let db = Db::open(":memory:").unwrap();
+    let (system, database) = (db.collection("_system"), db.database());
+    let line = timestamp_line("tsa.example", vec![1]).unwrap();
+    let note = Note::parse(&system.checkpoint().unwrap()).unwrap();
+    assert!(database.lacks_timestamp("_system").unwrap());
+    database.keep_timestamp("_system", note.text(), &line).unwrap();
+    assert_ne!(Note::parse(&system.checkpoint().unwrap()).unwrap().text(), note.text());
+    assert!(!database.lacks_timestamp("_system").unwrap());
+    db.create_collection("events", Default::default()).unwrap();
+    system.checkpoint().unwrap();
+    assert!(database.lacks_timestamp("_system").unwrap());
+}
+
+#[test]
+fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_stamp_is_kept() {
+    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert(("e-1", doc! {})).unwrap();
+    // This is how earlier builds have stored a time stamp.
+    let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
+    let asked = request(note.text());
+    let token = asked.read(&tsa.answer(&asked.encode().unwrap()), &authority).unwrap();
+    note.put(timestamp_line("tsa.example", token).unwrap()).unwrap();
+    store(&events, &note.to_string(), &[], 0).unwrap();
+    let first = proven_time(&db, "e-1", &authority).unwrap();
+    events.insert(("e-2", doc! {})).unwrap();
+    events.checkpoint().unwrap();
+
+    let (mut config, later) = (stamping(dir.path(), tsa), dir.path().join("later.pem"));
+    config.timestamp.certificate = later.to_str().unwrap().to_owned();
+    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
+    let has_alert = || readiness(&server).contains("no time stamps: timestamp.certificate");
+    wait_for("no alert", || has_alert().then_some(()));
+    std::fs::rename(dir.path().join("ca.pem"), later).unwrap();
+    wait_for("no time stamp", || proven_time(&db, "e-2", &authority));
+    wait_for("the alert remains", || (!has_alert()).then_some(()));
+    assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
+    runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_new_time_stamp_with_a_distant_time_raises_an_alert() {
+    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let mut config = stamping(dir.path(), Tsa::sound());
+    std::fs::copy(tsa.0.path().join("tsa.pem"), dir.path().join("ca.pem")).unwrap();
+    config.timestamp.url = listen(move |request| {
+        let token = tsa.sign_again(&tsa.answer(request), "", |info| {
+            // The tag and the length of the time, and its century.
+            let at = info.windows(4).position(|it| it[0] == 0x18 && &it[2..] == b"20").unwrap();
+            info[at + 4..at + 6].copy_from_slice(b"21");
+        });
+        authority::answer_with(0, &token)
+    });
+    let db = Db::open(dir.path().join("data")).unwrap();
+    db.create_collection("events", Default::default()).unwrap().checkpoint().unwrap();
+    let server = runtime.block_on(Server::start(db, config)).unwrap();
+    wait_for("no alert", || readiness(&server).contains("is dated 2021-").then_some(()));
     runtime.block_on(server.stop()).unwrap();
 }

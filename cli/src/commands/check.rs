@@ -6,8 +6,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::proof::{CheckOptions, LogName, Progress, Receipt, TlogProof, VerifiedCheckpoint};
-#[cfg(feature = "server")]
-use blockdb::proof::{Note, timestamp::is_timestamp};
 use blockdb::{Checked, Code, Error, Timestamp, Trust, check_with};
 #[cfg(feature = "server")]
 use blockdb_server::timestamping::token::Authority;
@@ -156,22 +154,15 @@ impl Check {
     fn existed_before(&self, receipt: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
         let authority = Authority::from_pem(&files::read_all(path)?)?;
-        let note = Note::parse(&TlogProof::parse(&receipt.proof)?.checkpoint)?;
-        let mut refused = None;
-        for line in note.signatures().iter().filter(|line| is_timestamp(line)) {
-            match authority.verify(&line.signature, note.text()) {
-                Ok(time) => return Ok(Some((time, line.name.clone()))),
-                Err(error) => refused = refused.or(Some(error)),
-            }
-        }
-        Err(match refused {
-            Some(error) => Failure::of_receipt(error),
+        let proof = TlogProof::parse(&receipt.proof)?;
+        match authority.existed_before(&proof).map_err(Failure::of_receipt)? {
+            Some(confirmed) => Ok(Some(confirmed)),
             None => {
                 let detail = "the receipt is valid, but it has no time stamp; request a new one after the server has \
                               received a time stamp";
-                Error::new(Code::Unverified, detail).into()
+                Err(Error::new(Code::Unverified, detail).into())
             }
-        })
+        }
     }
 
     #[cfg(not(feature = "server"))]

@@ -54,6 +54,7 @@ pub mod stats;
 pub mod subjects;
 pub mod succession;
 mod table_check;
+pub mod timestamps;
 pub mod verify;
 
 use std::path::Path;

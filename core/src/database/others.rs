@@ -4,10 +4,12 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::database::keep::Keep;
+use crate::database::timestamps::KeptStamp;
 use crate::error::Result;
 use crate::shard::entry::Actor;
 
@@ -43,6 +45,9 @@ pub trait OtherGroups: Debug + Send + Sync {
 
     /// Returns the data of a tenant in all groups except the given one, as it was a moment ago.
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage;
+
+    /// Lets the leader of group 0 log a time stamp of the collection `id`.
+    fn record_timestamp(&self, id: CollectionId, stamp: KeptStamp) -> Result<()>;
 }
 
 impl Database {

@@ -247,6 +247,7 @@ impl Database {
         let held = options.since.as_deref().map(held_size).transpose()?;
         let proven = self.prove_record(name, key, options.revision)?;
         let proven = self.with_replacement(self.below_cosigned(proven)?)?;
+        let proven = self.with_timestamp(proven)?;
         self.receipt(&proven, held, options)
     }
 

@@ -9,12 +9,14 @@ use std::sync::{Arc, Weak};
 use super::calls::{At, Call, messages};
 use super::hub::Hub;
 use super::mover::Leaves;
+use super::timestamps::RecordTimestamp;
 use crate::collection::descriptor::Tombstone;
-use crate::collection::{Descriptor, Status};
+use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::keep::Keep;
 use crate::database::mirror::{Mirror, Original};
 use crate::database::others::{OtherGroups, Usage};
+use crate::database::timestamps::KeptStamp;
 use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
@@ -131,6 +133,12 @@ impl OtherGroups for Weak<Hub> {
         self.upgrade()
             .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
             .purge_dropped(name, actor)
+    }
+
+    fn record_timestamp(&self, id: CollectionId, stamp: KeptStamp) -> Result<()> {
+        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        let KeptStamp { text, authority, token } = stamp;
+        hub.call(0, &RecordTimestamp { id, text, authority, token: token.into() })
     }
 
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {

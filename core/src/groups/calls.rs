@@ -9,7 +9,7 @@ use super::hub::{Hub, Replica};
 use super::wire::{decode, encode, unreadable};
 use super::{
     backup, branch_calls, cut, feed, gathering, mover, outcome, places, purging, settling, survey,
-    usage,
+    timestamps, usage,
 };
 use crate::database::Database;
 use crate::disk::fields::Field;
@@ -163,6 +163,7 @@ impl Hub {
             places { Version Locate Reach IsDropped }
             settling { Decide Resolve }
             survey { Report HandOver }
+            timestamps { RecordTimestamp }
             usage { Usages }
         }
     }

@@ -1,17 +1,18 @@
 //! Asks a time-stamping authority (RFC 3161) to confirm when a checkpoint existed.
 //!
 //! ```text
-//!   snapshot ─▶ due: new checkpoints ─▶ the authority ─▶ token, verified ─▶ the database, next to the cosignatures
+//!   snapshot ─▶ due: new checkpoints ─▶ the authority ─▶ token, verified ─▶ the database keeps it
 //!                                            │
 //!                                            └─▶ standing ─▶ alert
 //! ```
 //!
 //! Nothing waits for the authority. If it does not answer, it is asked again after a pause. Only the leader of a cluster asks.
 
+mod standing;
 pub mod token;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Uri;
@@ -20,63 +21,24 @@ use blockdb::collection::CollectionId;
 use blockdb::host::Host;
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::{Code, Db, Error, Result};
+use blockdb::{Code, Db, Error, Result, Timestamp};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::attesting::Attesting;
-use crate::config::{Config, TimestampSettings, read_file};
+use crate::config::{TimestampSettings, read_file};
 use crate::cosigning;
 use crate::cosigning::sender::Sender;
 use crate::running::ms;
+pub use standing::Standing;
 use token::{Authority, Request};
 
 /// How often new checkpoints are looked for.
 const LOOK: Duration = Duration::from_secs(1);
-/// Pause after the first failure, and the longest one. Each failure doubles it.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// Time without a valid time stamp that raises no alert.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// A new time stamp whose time differs more from the clock of this machine raises the alert.
+const CLOCKS_APART_S_MAX: u64 = 600;
 /// Limit for an answer. A token with its certificates has some kilobytes.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-
-/// The failure of the authority, for the alert.
-#[derive(Debug, Default)]
-pub struct Standing(Mutex<Option<Failure>>);
-
-#[derive(Clone, Debug)]
-struct Failure {
-    since: Instant,
-    until: Instant,
-    pause: Duration,
-    why: String,
-}
-
-impl Standing {
-    fn failure(&self) -> Option<Failure> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn note(&self, answered: &Result<()>, now: Instant) {
-        let before = self.failure();
-        let failure = answered.as_ref().err().map(|error| {
-            let pause = before.as_ref().map_or(PAUSE_MIN, |it| (it.pause * 2).min(PAUSE_MAX));
-            let since = before.map_or(now, |it| it.since);
-            Failure { since, until: now + pause, pause, why: error.detail().to_owned() }
-        });
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = failure;
-    }
-
-    /// A message for operators if there was no valid time stamp for long.
-    pub fn complaint(&self, now: Instant) -> Option<String> {
-        let failure = self.failure()?;
-        let seconds = now.duration_since(failure.since);
-        let why = failure.why;
-        (seconds > SILENCE_MAX)
-            .then(|| format!("no time stamps for {} s: {why}", seconds.as_secs()))
-    }
-}
 
 /// The configured authority.
 #[derive(Debug)]
@@ -141,129 +103,160 @@ fn url_of(settings: &TimestampSettings) -> Result<Uri> {
     })
 }
 
-/// A checkpoint that has, or had, a time stamp.
-#[derive(Clone, Copy, Debug)]
-struct Stamped {
+/// What the leader remembers of a collection.
+#[derive(Clone, Copy, Debug, Default)]
+struct Known {
+    /// A checkpoint of this size needs no time stamp.
     size: u64,
-    at: Instant,
+    /// When this server has received its last time stamp.
+    stamped_at: Option<Instant>,
 }
 
 /// Requests time stamps for new checkpoints, until the future is dropped.
 pub async fn run(group: Arc<Attesting>) {
+    let standing = &group.timestamping;
     let mut settings = TimestampSettings::default();
-    let (mut asked, mut stamped) = (None, HashMap::new());
+    let (mut asked, mut known) = (None, HashMap::new());
     loop {
         crate::beat::next(LOOK).await;
-        let config = group.config.load_full();
-        if config.timestamp != settings {
-            settings = config.timestamp.clone();
-            asked = Asked::new(&settings).unwrap_or_else(|error| {
-                tracing::error!(%error, "no time stamps are requested");
-                None
-            });
-            stamped.clear();
-            group.timestamping.note(&Ok(()), Instant::now());
+        let now = group.config.load().timestamp.clone();
+        if now != settings {
+            (settings, asked) = (now, None);
+            known.clear();
+            standing.reset();
         }
-        let Some(asked) = &asked else { continue };
-        let is_paused = || {
-            let failure = group.timestamping.failure();
-            failure.is_some_and(|failure| Instant::now() < failure.until)
-        };
+        if settings.url.is_empty() || standing.is_paused(Instant::now()) {
+            continue;
+        }
+        if asked.is_none() {
+            let opened = Asked::new(&settings);
+            standing.note_settings(opened.as_ref().err());
+            asked = opened.unwrap_or_default();
+        }
+        let Some(authority) = &asked else { continue };
         if !group.leads() {
             // The new leader asks, and reports failures.
-            group.timestamping.note(&Ok(()), Instant::now());
+            known.clear();
+            standing.reset();
             continue;
         }
-        if is_paused() {
-            continue;
-        }
-        let (db, known) = (group.db.clone(), stamped.clone());
-        let found = spawn_blocking(move || due(&db, &config, known)).await;
-        // After a panic, which is logged, the next round looks again.
-        let Ok((known, due)) = found else { continue };
-        stamped = known;
-        if due.is_empty() {
-            // The collection of an earlier failure may have been dropped.
-            group.timestamping.note(&Ok(()), Instant::now());
-        }
-        for target in due {
-            let stamp = add_stamp(&group, asked, &target).await;
-            group.timestamping.note(&stamp, Instant::now());
-            if let Err(error) = stamp {
-                tracing::debug!(collection = target.name, %error, "a checkpoint has no time stamp");
-                break;
-            }
-            stamped.insert(target.id, Stamped { size: target.size, at: Instant::now() });
+        let interval = Duration::from_secs(u64::from(settings.interval_s));
+        standing.begin_round(Instant::now(), interval);
+        let done = round(&group, authority, interval, &mut known).await;
+        standing.end_round(&done, Instant::now());
+        if done.is_err() {
+            // The operator may replace the file with the certificate meanwhile.
+            asked = None;
         }
     }
 }
 
-/// A checkpoint without a time stamp.
-#[derive(Debug)]
-struct Target {
-    id: CollectionId,
-    name: String,
-    size: u64,
-    note: Note,
-}
-
-/// Returns the checkpoints that need a time stamp now, and updates the known ones.
-fn due(
-    db: &Db,
-    config: &Config,
-    mut stamped: HashMap<CollectionId, Stamped>,
-) -> (HashMap<CollectionId, Stamped>, Vec<Target>) {
-    let state = db.database().shard.snapshot();
-    let live: HashSet<CollectionId> = state.names.values().copied().collect();
-    stamped.retain(|id, _| live.contains(id));
-    // Receipts contain the checkpoint that witnesses have signed, so each of these gets a time stamp.
-    let has_witnesses = !config.witness.witnesses.is_empty();
-    let pause = Duration::from_secs(u64::from(config.timestamp.interval_s));
-    let mut due = Vec::new();
-    for id in &live {
-        let Some(view) = state.collections.get(id) else { continue };
-        let Some(signed) = view.signed else { continue };
-        let is_settled = |known: &Stamped| {
-            known.size == signed.size || (!has_witnesses && known.at.elapsed() < pause)
-        };
-        if stamped.get(id).is_some_and(is_settled) {
-            continue;
-        }
-        let name = view.descriptor.name.clone();
-        match newest(db, &name) {
-            Ok(Some((size, origin, note))) => {
-                if note.signatures().iter().any(is_timestamp) {
-                    stamped.insert(*id, Stamped { size, at: Instant::now() });
-                } else if !has_witnesses || note.signatures().iter().any(|it| it.name != origin) {
-                    due.push(Target { id: *id, name, size, note });
-                }
+/// Gets a time stamp for each collection that needs one. Ends at the first failure.
+async fn round(
+    group: &Attesting,
+    asked: &Asked,
+    interval: Duration,
+    known: &mut HashMap<CollectionId, Known>,
+) -> Result<()> {
+    // The order differs in each round, so a damaged collection does not stop all others.
+    let due: HashMap<CollectionId, (String, u64)> = {
+        let state = group.db.database().shard.snapshot();
+        let live: HashSet<CollectionId> = state.names.values().copied().collect();
+        known.retain(|id, _| live.contains(id));
+        let signed = live.iter().filter_map(|id| {
+            let view = state.collections.get(id)?;
+            let size = view.signed?.size;
+            let is_settled = |known: &Known| {
+                known.size == size || known.stamped_at.is_some_and(|at| at.elapsed() < interval)
+            };
+            let is_due = !known.get(id).is_some_and(is_settled);
+            is_due.then(|| (*id, (view.descriptor.name.clone(), size)))
+        });
+        signed.collect()
+    };
+    for (id, (name, size)) in due {
+        match stamp_newest(group, asked, &name, !known.contains_key(&id)).await {
+            Ok(Some(size)) => {
+                known.insert(id, Known { size, stamped_at: Some(Instant::now()) });
             }
-            Ok(None) => {}
+            Ok(None) => known.entry(id).or_default().size = size,
+            // It was dropped, or has moved to another group.
+            Err(error) if matches!(error.code(), Code::CollectionNotFound | Code::NotLeader) => {}
             Err(error) => {
-                tracing::warn!(name, %error, "the checkpoint cannot be read for a time stamp");
+                tracing::debug!(collection = name, %error, "a checkpoint has no time stamp");
+                return Err(error);
             }
         }
     }
-    (stamped, due)
+    Ok(())
 }
 
-/// The newest checkpoint of a collection: its size, its origin and its note.
-fn newest(db: &Db, name: &str) -> Result<Option<(u64, String, Note)>> {
-    let Some(text) = db.collection(name).last_checkpoint()? else { return Ok(None) };
-    let note = Note::parse(&text)?;
-    let checkpoint = Checkpoint::parse_text(note.text())?;
-    Ok(Some((checkpoint.size, checkpoint.origin, note)))
-}
-
-/// Gets a time stamp for a checkpoint, and stores it.
-async fn add_stamp(group: &Attesting, asked: &Asked, target: &Target) -> Result<()> {
-    let mut note = target.note.clone();
+/// Gets a time stamp for the newest checkpoint of a collection, and keeps it. Returns its size, or `None` if it needs none.
+async fn stamp_newest(
+    group: &Attesting,
+    asked: &Asked,
+    name: &str,
+    is_first: bool,
+) -> Result<Option<u64>> {
+    let (db, collection) = (group.db.clone(), name.to_owned());
+    let authority = is_first.then(|| asked.authority.clone());
+    let newest = blocking(move || {
+        if let Some(authority) = authority {
+            keep_stored(&db, &collection, &authority)?;
+        }
+        match db.database().lacks_timestamp(&collection)? {
+            true => db.collection(&collection).last_checkpoint(),
+            false => Ok(None),
+        }
+    });
+    let Some(mut note) = newest.await?.as_deref().map(Note::parse).transpose()? else {
+        return Ok(None);
+    };
+    let size = Checkpoint::parse_text(note.text())?.size;
     let token = asked.stamp(note.text()).await?;
-    note.put(timestamp_line(&asked.name, token)?)?;
-    let collection = group.db.collection(&target.name);
+    let time = asked.authority.verify(&token, note.text())?;
+    let now_us = group.db.database().shard.env.host.clock.wall_us();
+    group.timestamping.note_time(difference(&asked.name, time, Timestamp::from_micros(now_us)));
+
+    let line = timestamp_line(&asked.name, token)?;
+    let (db, name) = (group.db.clone(), name.to_owned());
     let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
-    let stored =
-        spawn_blocking(move || store(&collection, &note.to_string(), &[], witnesses_min)).await;
-    let panicked = |_| Err(Error::new(Code::Internal, "storing a time stamp panicked"));
-    stored.unwrap_or_else(panicked).map(drop)
+    blocking(move || {
+        db.database().keep_timestamp(&name, note.text(), &line)?;
+        // So the checkpoint itself contains it too.
+        note.put(line)?;
+        store(&db.collection(&name), &note.to_string(), &[], witnesses_min).map(|_| Some(size))
+    })
+    .await
+}
+
+/// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a token that
+/// the authority has not signed is left out.
+fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
+    let Some(stored) = db.database().last_cosigned(name)? else { return Ok(()) };
+    let note = Note::parse(&stored.text)?;
+    let mut lines = note.signatures().iter().filter(|line| is_timestamp(line));
+    match lines.find(|line| authority.verify(&line.signature, note.text()).is_ok()) {
+        Some(line) => db.database().keep_timestamp(name, note.text(), line),
+        None => Ok(()),
+    }
+}
+
+/// A message for operators if the time of a new token is far from the own clock. The token is kept, because either clock can be
+/// wrong.
+fn difference(authority: &str, time: Timestamp, now: Timestamp) -> Option<String> {
+    let seconds = time.micros().abs_diff(now.micros()) / 1_000_000;
+    (seconds > CLOCKS_APART_S_MAX).then(|| {
+        format!(
+            "the last time stamp of {authority} is dated {time}, but it was {now} by the clock of this machine; correct \
+             this clock, or use another authority"
+        )
+    })
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let ended = spawn_blocking(work).await;
+    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "keeping a time stamp panicked")))
 }

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use blockdb::proof::timestamp::{EarlierStamp, is_timestamp};
+use blockdb::proof::{Checkpoint, Note, NoteSignature, TlogProof};
 use blockdb::{Code, Error, Result, Timestamp};
 use cms::cert::CertificateChoices;
 use cms::cert::x509::Certificate;
@@ -162,6 +164,32 @@ impl Authority {
     /// Returns `integrity_violation` with the cause if the token is invalid.
     pub fn verify(&self, token: &[u8], text: &str) -> Result<Timestamp> {
         self.open(token, text.as_bytes()).map(|(time, _)| time)
+    }
+
+    /// Returns the earliest time before which the leaf of `proof` existed, and the name of the authority. The caller must have
+    /// verified the proof. Returns `None` if it has no time stamp, and the error of the first one if none is valid.
+    pub fn existed_before(&self, proof: &TlogProof) -> Result<Option<(Timestamp, String)>> {
+        let note = Note::parse(&proof.checkpoint)?;
+        let shown = Checkpoint::parse_text(note.text())?;
+        let time_of = |line: &NoteSignature| {
+            if is_timestamp(line) {
+                return self.verify(&line.signature, note.text()).map(Some);
+            }
+            let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
+            earlier.check_contains(&shown, proof.index)?;
+            self.verify(&earlier.token, &earlier.text).map(Some)
+        };
+        let (mut times, mut refusal) = (Vec::new(), None);
+        for line in note.signatures() {
+            match time_of(line) {
+                Ok(time) => times.extend(time.map(|time| (time, line.name.clone()))),
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        match (times.into_iter().min_by_key(|(time, _)| time.micros()), refusal) {
+            (None, Some(error)) => Err(error),
+            (earliest, _) => Ok(earliest),
+        }
     }
 
     fn open(&self, token: &[u8], text: &[u8]) -> Result<(Timestamp, Info)> {

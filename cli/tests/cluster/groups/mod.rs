@@ -8,6 +8,8 @@ mod nodes;
 mod retention;
 mod scenarios;
 mod subjects;
+#[cfg(unix)] // Windows has no `openssl`.
+mod timestamps;
 mod watching;
 mod whole;
 
