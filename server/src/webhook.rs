@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use axum::http::Uri;
+use axum::http::{HeaderValue, Uri};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use blockdb::{Code, Error, Result};
+use percent_encoding::percent_decode_str;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::cosigning::sender::Sender;
@@ -17,7 +20,7 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Reads the URL. Each message must be answered within `timeout`.
+    /// Reads the URL, which can contain a user and a password. Each message must be answered within `timeout`.
     pub fn new(url: &str, timeout: Duration) -> Result<Self> {
         let is_good = |url: &Uri| {
             let has_host = url.host().is_some_and(|host| !host.is_empty());
@@ -30,7 +33,8 @@ impl Webhook {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot start a runtime: {error}"))
         })?;
-        Ok(Webhook { url, sender: Sender::new(timeout)?, runtime })
+        let sender = Sender::new(timeout)?.with_authorization(basic_credentials(&url));
+        Ok(Webhook { url, sender, runtime })
     }
 
     /// Sends a message with the HTTP method POST. Returns `unavailable` unless the answer has a status from 200 to 299.
@@ -43,6 +47,17 @@ impl Webhook {
             (status, _) => Err(failed(format!("status {status}"))),
         }
     }
+}
+
+/// The user and the password of a URL, as a header of the scheme `Basic` (RFC 7617).
+fn basic_credentials(url: &Uri) -> Option<HeaderValue> {
+    let (credentials, _) = url.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let pair: Vec<u8> = percent_decode_str(&format!("{user}:{password}")).collect();
+    let header = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair)));
+    let mut header = header.expect("base64 has only visible characters");
+    header.set_sensitive(true);
+    Some(header)
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{Request, Uri};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use axum::http::{HeaderValue, Request, Uri};
 use blockdb::limits::NOTE_BYTES_MAX;
 use blockdb::{Code, Error, Result, WitnessReply};
 use blockdb_storage::proxy_remark;
@@ -26,6 +26,7 @@ const IDLE: Duration = Duration::from_secs(90);
 pub struct Sender {
     client: Client<HttpsConnector<HttpConnector>, Body>,
     timeout: Duration,
+    authorization: Option<HeaderValue>,
 }
 
 impl Sender {
@@ -42,7 +43,12 @@ impl Sender {
             .wrap_connector(connector);
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-        Ok(Sender { client: builder.build(connector), timeout })
+        Ok(Sender { client: builder.build(connector), timeout, authorization: None })
+    }
+
+    /// A client that sends this header `Authorization` with each request.
+    pub fn with_authorization(self, authorization: Option<HeaderValue>) -> Self {
+        Sender { authorization, ..self }
     }
 
     /// Sends a request, and returns the answer. `unavailable` if there is none in time.
@@ -62,10 +68,13 @@ impl Sender {
         body: Bytes,
         answer_bytes_max: usize,
     ) -> Result<(u16, Bytes), String> {
-        let request = Request::post(url.clone())
+        let mut request = Request::post(url.clone())
             .header(CONTENT_TYPE, content_type)
             .body(Body::from(body))
             .map_err(|error| error.to_string())?;
+        if let Some(authorization) = &self.authorization {
+            request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        }
         let exchange = async {
             let response = self.client.request(request).await.map_err(|error| {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
