@@ -401,8 +401,9 @@ impl Collection {
     /// verified. Without `until`, the range ends at the present. The range is complete, because sequence
     /// numbers have no gaps and every leaf is verified, including leaves that are not records. Errors are
     /// those of [`Collection::get_verified`], and `precondition_failed` if `after` is beyond the end of the log.
-    /// The iterator ends after the first error. Erased records are left out. A server could claim that a record was
-    /// erased, but it cannot hide its leaf, which [`Collection::leaves_verified`] returns.
+    /// The iterator ends after the first error. A record is left out only if a verified erasure leaf names it. Any other
+    /// missing document is an `integrity_violation`. To find such a leaf, a client reads the log after the record, also
+    /// beyond `until`.
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Result<Records> {
         self.trust.require_key()?;
         let keys = self.trust.keys();
@@ -419,7 +420,7 @@ impl Collection {
     }
 
     /// Returns the leaves of a server's log from `first_seq` up to `end_seq` (exclusive), each of them verified. They include
-    /// block headers and changes of settings. `end_seq` must not be beyond the end of the log. Errors are those of
+    /// block headers and changes of settings. A missing document is checked as in [`Collection::scan_verified`]. `end_seq` must not be beyond the end of the log. Errors are those of
     /// [`Collection::get_verified`], and `unsupported` for a database folder.
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Result<VerifiedLeaves> {
         self.trust.require_key()?;

@@ -170,7 +170,7 @@ pub trait Engine: Debug + Send + Sync {
         name: &str,
         after: Option<u64>,
         until: Option<u64>,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<Records>;
     /// [`Collection::leaves_verified`](crate::Collection::leaves_verified)
     fn leaves_verified(
@@ -178,7 +178,7 @@ pub trait Engine: Debug + Send + Sync {
         _name: &str,
         _first_seq: u64,
         _end_seq: u64,
-        _trust: &Trust,
+        _trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
         let detail =
             "verified leaves are for clients of a server; use `verify` for a database folder";

@@ -355,7 +355,7 @@ impl Engine for Guarded {
         name: &str,
         after: Option<u64>,
         until: Option<u64>,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<Records> {
         check!(self, "scan_verified", name);
         self.engine.scan_verified(name, after, until, trust)

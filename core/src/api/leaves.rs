@@ -10,8 +10,8 @@ use crate::proof::Leaf;
 pub struct VerifiedLeaf {
     /// The leaf.
     pub leaf: Leaf,
-    /// The salt and the body, to which the leaf commits. `None` for block headers, and if the server has sent none, because
-    /// the document was erased.
+    /// The salt and the body, to which the leaf commits. `None` for block headers, and for records that a
+    /// verified erasure leaf names.
     pub opening: Option<([u8; 16], Bytes)>,
 }
 

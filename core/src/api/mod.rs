@@ -23,6 +23,7 @@ pub mod incoming;
 pub mod info;
 pub mod leaves;
 pub mod mark;
+mod omissions;
 mod opened;
 pub mod operation;
 pub mod operations;

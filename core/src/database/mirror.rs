@@ -21,11 +21,11 @@ use crate::database::keep::Keep;
 use crate::database::restore::{descriptors, erasures_from};
 use crate::database::{Database, Options, states};
 use crate::disk::VfsLock;
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::ledger::{Ledger, LedgerOptions, Slot, StoredLeaf};
-use crate::proof::Hash;
-use crate::proof::{Leaf, LeafKind, hash_leaf};
+use crate::proof::{Erasure, Hash, Leaf, LeafKind, Positions, hash_leaf};
 use crate::shard::restart::{Copied, RestartPoint};
 use crate::shard::signed::Signed;
 
@@ -51,6 +51,8 @@ struct Growing {
     /// The leaves after the last whole block.
     leaves: Vec<StoredLeaf>,
     first_erasure: Option<u64>,
+    /// The new records without a document whose erasure leaves have not arrived yet.
+    unexplained: Positions,
     /// Bytes of the blocks that were added.
     bytes: u64,
 }
@@ -122,6 +124,12 @@ impl Mirror {
         end.is_some_and(|end| leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head)
     }
 
+    /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can be
+    /// erased while the leaves before its erasure are copied.
+    pub fn is_whole(&self, id: CollectionId) -> bool {
+        self.size(id) > 0 && self.growing.get(&id).is_none_or(|it| it.unexplained.is_empty())
+    }
+
     /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `opening` is the salt and the body;
     /// `None` for block headers and erased documents.
     ///
@@ -137,7 +145,14 @@ impl Mirror {
                 let start = self.restart.collections.get(&id).copied().unwrap_or_default();
                 let ledger = self.copy.begin(id, start)?;
                 let (next_seq, leaves) = (start.end_seq, Vec::new());
-                new.insert(Growing { ledger, next_seq, leaves, first_erasure: None, bytes: 0 })
+                new.insert(Growing {
+                    ledger,
+                    next_seq,
+                    leaves,
+                    first_erasure: None,
+                    unexplained: Positions::default(),
+                    bytes: 0,
+                })
             }
         };
         if leaf.seq != growing.next_seq {
@@ -153,6 +168,16 @@ impl Mirror {
                 if kind == LeafKind::Erasure {
                     growing.first_erasure.get_or_insert(leaf.seq);
                 }
+                match &opening {
+                    None => growing.unexplained.push_last(leaf.seq),
+                    Some((_, body)) if kind == LeafKind::Erasure => {
+                        let body = Document::from_canonical(body.clone())?;
+                        growing
+                            .unexplained
+                            .remove(&Erasure::from_document(&body, leaf.seq)?.positions);
+                    }
+                    Some(_) => {}
+                }
                 growing.leaves.push(stored(leaf, opening));
             }
         }
@@ -166,7 +191,9 @@ impl Mirror {
     }
 
     /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
+    /// A log that lacks the erasure leaf of a missing document keeps its earlier end.
     pub fn finish(mut self) -> Result<BackupReport> {
+        self.growing.retain(|_, growing| growing.unexplained.is_empty());
         let report = self.sync()?;
         self.describe_groups()?;
         self.store()?;

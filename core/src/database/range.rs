@@ -1,5 +1,8 @@
 //! Ranges of a log with their proofs, for clients that verify them.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::database::Database;
@@ -9,6 +12,7 @@ use crate::ledger::{LedgerIter, Slot, StoredLeaf, encode_leaves};
 use crate::limits::{ANSWER_BYTES_MAX, NOTE_BYTES_MAX};
 use crate::proof::batch::LeafBatch;
 use crate::proof::{self, RangeProof};
+use crate::shard::Shard;
 use crate::shard::state::View;
 
 /// Leaves per run. Each run has one range proof.
@@ -19,6 +23,8 @@ const RUN_BYTES_MAX: usize = ANSWER_BYTES_MAX - NOTE_BYTES_MAX;
 /// Size of a leaf in a message without its texts and its document: at most 160 bytes of other fields
 /// (`ledger/leaf.rs`), the salt, and the lengths of all parts.
 const LEAF_FIELDS_BYTES: usize = 200;
+/// Interval at which a run that waits for an erasure checks whether the engine has failed.
+const LOOK: Duration = Duration::from_millis(100);
 
 /// An encoded leaf with its salt and document, unless these were erased.
 #[derive(Clone, Debug)]
@@ -42,6 +48,7 @@ pub struct ProvenRun {
 
 /// Iterator over the runs of a range.
 pub struct ProvenRange {
+    shard: Arc<Shard>,
     view: View,
     leaves: LedgerIter,
     /// The leaf at `next_seq`, if it was read but did not fit into the last run.
@@ -81,7 +88,9 @@ impl Database {
         let (view, note) = self.signed_beyond(&view, last)?;
         let leaves = view.core.ledger.iter(first_seq, true).for_hashing();
         let size = note.signed.size;
-        let range = ProvenRange { view, leaves, held: None, next_seq: first_seq, end_seq, size };
+        let shard = self.shard.clone();
+        let range =
+            ProvenRange { shard, view, leaves, held: None, next_seq: first_seq, end_seq, size };
         Ok(Some((note.text.clone(), range)))
     }
 }
@@ -110,6 +119,9 @@ impl ProvenRange {
             stored.push(found);
             self.next_seq += 1;
         }
+        if stored.iter().any(StoredLeaf::is_erased) {
+            self.wait_for_erasures()?;
+        }
         let mut encoded = LeafBatch::default();
         encode_leaves(self.view.core.id.0, &stored, &mut encoded)?;
         let leaves = encoded.leaves().zip(stored).map(|(leaf, stored)| ProvenLeaf {
@@ -123,6 +135,22 @@ impl ProvenRange {
         let tiles = self.view.core.ledger.tiles();
         let proof = proof::range_proof(&tiles.path(), first_seq, self.next_seq, self.size)?;
         Ok(ProvenRun { first_seq, leaves, proof })
+    }
+
+    /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that misses a
+    /// document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge has no leaf.
+    fn wait_for_erasures(&self) -> Result<()> {
+        let (env, core) = (&self.shard.env, &self.view.core);
+        let last = core.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
+        loop {
+            let seen = env.published.seen();
+            if self.shard.snapshot().view_of(core, &self.view.descriptor.name)?.end_seq > last {
+                return Ok(());
+            }
+            env.check_healthy()?;
+            supervision::check()?;
+            env.published.wait(seen, Some(LOOK));
+        }
     }
 }
 

@@ -175,7 +175,7 @@ impl Engine for Spread {
         fn changes(Span) -> Records;
         fn watch(LogBound, Option<&Object>) -> Box<dyn Follow>;
         fn get_verified(&str, &Trust) -> Record;
-        fn scan_verified(Option<u64>, Option<u64>, &Trust) -> Records;
+        fn scan_verified(Option<u64>, Option<u64>, &Arc<Trust>) -> Records;
     }
 
     fn embedded(&self) -> Option<&Arc<Database>> {

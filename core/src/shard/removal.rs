@@ -136,7 +136,7 @@ impl Core {
 
     /// Returns the erasures that a new table has to leave out: at least those of records whose documents are missing in
     /// the ledger. Nothing could find the entries of such a record later.
-    pub(super) fn erasures_for_table(&self) -> Arc<Erasures> {
+    pub(crate) fn erasures_for_table(&self) -> Arc<Erasures> {
         let _no_erasure_begins = self.removals.lock();
         self.erasures.load_full()
     }

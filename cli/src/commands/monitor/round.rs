@@ -111,7 +111,8 @@ impl Running<'_> {
             self.report(verified.unwrap_or_else(|error| Found::Failed { collection, error }))?;
         }
         if copied.is_ok() {
-            copied = self.finish_copy();
+            let ignored = self.copy_ignored(listed);
+            copied = self.finish_copy().and_then(|report| ignored.map(|()| report));
         }
         let copied = self.outdated_copy.take().map_or(copied, Err);
         match copied {
@@ -147,13 +148,13 @@ impl Running<'_> {
             Some(copy) => Some(copy.size(id_of(info)?)),
             None => None,
         };
-        let stored = self.task.sizes.get(origin).copied();
+        let is_only_copied = info.name.starts_with('_') || self.task.ignored.contains(&info.name);
+        let stored = self.task.sizes.get(origin).copied().filter(|_| !is_only_copied);
         let known = match stored {
             Some(size) if observed.progress.is_some() => size,
             // The file with the checkpoints was lost, so the verified leaves could belong to another history.
             Some(_) => 0,
-            // Reserved collections are only copied.
-            None if info.name.starts_with('_') => copied.unwrap_or(0).min(newest),
+            None if is_only_copied => copied.unwrap_or(0).min(newest),
             None => 0,
         };
         if newest < stored.unwrap_or(0) || observed.progress == Some(Progress::Behind) {
@@ -199,10 +200,28 @@ impl Running<'_> {
             if size == newest {
                 return Ok(verified);
             }
-            if !info.name.starts_with('_') {
+            if !is_only_copied {
                 self.report(verified)?;
             }
         }
+    }
+
+    /// Continues the copies of ignored collections, because their erasures have to reach the copy too. Returns the first
+    /// failure.
+    fn copy_ignored(&mut self, listed: &[CollectionInfo]) -> Result<()> {
+        let (task, mut copied) = (self.task, Ok(()));
+        for info in
+            listed.iter().filter(|info| task.copy.is_some() && task.ignored.contains(&info.name))
+        {
+            copied = copied.and(self.verify(info).map(drop).map_err(|error| {
+                let name = &info.name;
+                let detail = format!(
+                    "the ignored collection {name:?} cannot be copied, so its erased documents stay in the copy: {error}"
+                );
+                Error::new(Code::Unavailable, detail)
+            }));
+        }
+        copied
     }
 
     fn open_copy(&mut self) -> Result<Option<BackupReport>> {
@@ -221,7 +240,7 @@ impl Running<'_> {
             let Some(copy) = &self.copy else { return Ok(None) };
             let (mut missing, mut reserved) = (Vec::new(), self.db.collections("_")?);
             for info in self.db.collections("")? {
-                if copy.size(id_of(&info)?) == 0 {
+                if !copy.is_whole(id_of(&info)?) {
                     missing.push(info);
                 }
             }
@@ -238,7 +257,7 @@ impl Running<'_> {
             }
             let mut is_complete = true;
             for info in self.db.collections("")? {
-                is_complete &= copy.size(id_of(&info)?) > 0;
+                is_complete &= copy.is_whole(id_of(&info)?);
             }
             if is_complete {
                 return self.copy.take().map(Mirror::finish).transpose();

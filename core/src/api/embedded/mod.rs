@@ -242,7 +242,7 @@ impl Engine for Embedded {
         name: &str,
         after: Option<u64>,
         until: Option<u64>,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<Records> {
         verified::scan(self.on(name), after, until, trust)
     }

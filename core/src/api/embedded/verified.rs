@@ -4,18 +4,21 @@
 //!
 //! A log cannot prove that a key does not exist, or that a revision is the newest one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::api::embedded::places::first_after;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Records;
+use crate::api::omissions::{ProvenErasures, refuse_withheld};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
 use crate::api::trust::Trust;
+use crate::database::Database;
 use crate::database::proofs::{Proven, consistency_of};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{LedgerIter, StoredLeaf, hash_leaves};
-use crate::proof::{self, Checkpoint, LeafKind};
+use crate::ledger::{LedgerIter, Slot, StoredLeaf, hash_leaves};
+use crate::proof::{self, Checkpoint, LeafKind, Positions};
 use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 
@@ -26,19 +29,19 @@ const CHUNK_LEAVES: u64 = 1024;
 pub fn get(target: Target<'_>, key: &str, trust: &Trust) -> Result<Record> {
     trust.require_key()?;
     let proven = target.database.locate_record(target.name, key, None)?;
-    let checkpoint = observe(target, trust, &proven.view, &proven.note)?;
+    let checkpoint = observe(target.database, trust, &proven.view, &proven.note)?;
     checked(target.name, proven, key, checkpoint.checkpoint())
 }
 
 /// Verifies the note and compares it with the remembered checkpoint of its log.
 fn observe(
-    target: Target<'_>,
+    database: &Database,
     trust: &Trust,
     view: &View,
     note: &SignedNote,
 ) -> Result<Arc<proof::VerifiedCheckpoint>> {
-    let origin = target.database.origin(view)?;
-    trust.require_log(&origin, target.name)?;
+    let origin = database.origin(view)?;
+    trust.require_log(&origin, &view.descriptor.name)?;
     let path = |held, shown: u64| consistency_of(view, shown.min(held), shown.max(held));
     Ok(trust.observe(&origin, &note.text, path)?.checkpoint)
 }
@@ -61,7 +64,7 @@ pub fn scan(
     target: Target<'_>,
     after: Option<u64>,
     until: Option<u64>,
-    trust: &Trust,
+    trust: &Arc<Trust>,
 ) -> Result<Records> {
     trust.require_key()?;
     let view = target.database.shard.current().by_name(target.name)?.clone();
@@ -72,9 +75,19 @@ pub fn scan(
         None => None,
         Some(last) => {
             let (view, note) = target.database.signed_beyond(&view, last)?;
-            let checkpoint = observe(target, trust, &view, &note)?.checkpoint().clone();
+            let checkpoint = observe(target.database, trust, &view, &note)?.checkpoint().clone();
             let leaves = view.core.ledger.iter(first, true);
-            Some(VerifiedScan { view, checkpoint, leaves, next: first, end })
+            Some(VerifiedScan {
+                database: target.database.clone(),
+                trust: trust.clone(),
+                view,
+                checkpoint,
+                leaves,
+                next: first,
+                end,
+                erasures: ProvenErasures::default(),
+                proven: BTreeSet::new(),
+            })
         }
     };
     let name = target.name.to_owned();
@@ -93,11 +106,16 @@ pub fn scan(
 
 /// Iterates over verified leaves in chunks.
 struct VerifiedScan {
+    database: Arc<Database>,
+    trust: Arc<Trust>,
     view: View,
     checkpoint: Checkpoint,
     leaves: LedgerIter,
     next: u64,
     end: u64,
+    erasures: ProvenErasures,
+    /// The leaves in `erasures`.
+    proven: BTreeSet<u64>,
 }
 
 impl VerifiedScan {
@@ -115,7 +133,65 @@ impl VerifiedScan {
         let range = proof::range_proof(&tiles.path(), self.next, self.next + count, size)?;
         proof::verify_range(self.next, &hashes, size, &range, root)?;
         self.next += count;
+        let missing = leaves.iter().filter(|leaf| leaf.is_erased());
+        self.explain(Positions::from_runs(missing.map(|leaf| (leaf.seq, leaf.seq))))?;
         Ok(leaves)
+    }
+
+    /// Verifies an erasure leaf for each of the `missing` documents. The engine's list of erasures only shows where
+    /// these leaves are.
+    fn explain(&mut self, mut missing: Positions) -> Result<()> {
+        self.erasures.explain(&mut missing);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let (core, descriptor) = (self.view.core.clone(), self.view.descriptor.clone());
+        for leaf in &core.erasures_for_table().leaves {
+            if missing.meets(leaf.first, leaf.last + 1) && self.proven.insert(leaf.seq) {
+                let named = core.erasure_at(leaf.seq)?.positions;
+                match self.prove_erasure(leaf.seq) {
+                    // A read-only handle cannot sign the newest erasures.
+                    Err(error) if error.code() == Code::ReadOnly => {
+                        self.proven.remove(&leaf.seq);
+                        if missing.iter().any(|seq| named.contains(seq)) {
+                            return Err(error);
+                        }
+                    }
+                    proven => proven?,
+                }
+                self.erasures.explain(&mut missing);
+            }
+        }
+        if !missing.is_empty() {
+            // The collection may have been purged meanwhile, or another process has erased records.
+            self.database.shard.snapshot().view_of(&core, &descriptor.name)?;
+            let newest = self.database.open_again()?.shard.snapshot();
+            let view = newest.by_name(&descriptor.name)?;
+            let erased = view.core.erasures_for_table();
+            if self.database.shard.env.read_only
+                && view.end_seq > self.view.end_seq
+                && missing.iter().all(|seq| erased.contains(seq))
+            {
+                let detail = "another process has erased records since this database was opened read-only; open it again";
+                return Err(Error::new(Code::Unavailable, detail));
+            }
+        }
+        refuse_withheld(&descriptor.name, &missing)
+    }
+
+    /// Verifies that the leaf `seq` is in a signed checkpoint, and adds its erasure.
+    fn prove_erasure(&mut self, seq: u64) -> Result<()> {
+        let (view, note) = self.database.signed_beyond(&self.view, seq)?;
+        let verified = observe(&self.database, &self.trust, &view, &note)?;
+        let Checkpoint { size, root, .. } = verified.checkpoint();
+        let leaf = view.core.read(seq)?;
+        let hashes = hash_leaves(view.core.id.0, std::slice::from_ref(&leaf))?;
+        let path = proof::inclusion_path(&view.core.ledger.tiles().path(), seq, *size)?;
+        proof::verify_inclusion(&hashes[0], seq, *size, &path, root)?;
+        match (leaf.kind, leaf.slot) {
+            (LeafKind::Erasure, Slot::Live { body, .. }) => self.erasures.add(seq, body),
+            _ => Err(violation(format!("leaf {seq} is not an erasure"))),
+        }
     }
 }
 

@@ -14,9 +14,11 @@ use crate::api::remote::line::{Line, Repeat, ask};
 use crate::api::remote::reads::Reads;
 use crate::api::remote::security::Security;
 use crate::api::remote::shared::SharedCalls;
+use crate::api::remote::verified::Searched;
 use crate::collection::query::Aggregate;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
 use crate::host::{Random, suspension};
 
 /// The client of a server's database.
@@ -27,6 +29,8 @@ pub struct Remote {
     pub(super) lanes: Arc<Lanes>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,
+    /// The erasures that the last verified scan has found. The next one often continues it.
+    pub(super) searched: Arc<Mutex<Option<Searched>>>,
 }
 
 impl Remote {
@@ -62,7 +66,19 @@ impl Remote {
 
     fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
         let lanes = Arc::new(Lanes::new(random));
-        Remote { line, shared: Arc::default(), lanes, reads_past: AtomicBool::new(false) }
+        let (shared, searched) = (Arc::default(), Arc::default());
+        Remote { line, shared, lanes, reads_past: AtomicBool::new(false), searched }
+    }
+
+    /// The same client, for an iterator that makes further calls.
+    pub(super) fn share(&self) -> Remote {
+        Remote {
+            line: self.line.clone(),
+            shared: self.shared.clone(),
+            lanes: self.lanes.clone(),
+            reads_past: AtomicBool::new(false),
+            searched: self.searched.clone(),
+        }
     }
 
     /// Fails if the server is older than queries for an earlier moment. It would ignore `as_of` in a request for records,

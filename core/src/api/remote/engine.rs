@@ -1,6 +1,8 @@
 //! The operations of a database as gRPC calls. After a temporary error, reads are repeated, and writes are
 //! repeated with the same request id. Administrative operations are not repeated.
 
+use std::sync::Arc;
+
 use std::path::Path;
 
 use blockdb_proto::v1;
@@ -302,7 +304,7 @@ impl Engine for Remote {
         name: &str,
         after: Option<u64>,
         until: Option<u64>,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<Records> {
         verified::scan(self, name, after, until, trust)
     }
@@ -312,7 +314,7 @@ impl Engine for Remote {
         name: &str,
         first_seq: u64,
         end_seq: u64,
-        trust: &Trust,
+        trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
         verified::leaves(self, name, first_seq, end_seq, trust)
     }

@@ -1,10 +1,15 @@
 //! Verified reads from a server. The server sends leaves and proofs. They are checked here, with the keys in
 //! this client's configuration and with the remembered checkpoint of the log.
 
+mod erased;
+
+use std::sync::Arc;
+
 use blockdb_proto::v1;
 use bytes::Bytes;
 use tonic::Streaming;
 
+pub(super) use self::erased::Searched;
 use crate::api::engine::Records;
 use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
 use crate::api::operation::proofs::{self, path_between, prove};
@@ -57,7 +62,7 @@ fn observe(
     name: &str,
     note: &str,
     trust: &Trust,
-) -> Result<std::sync::Arc<VerifiedCheckpoint>> {
+) -> Result<Arc<VerifiedCheckpoint>> {
     let origin = Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
     trust.require_log(&origin, name)?;
     let path = |held: u64, shown: u64| path_between(remote, name, shown.min(held), shown.max(held));
@@ -89,7 +94,7 @@ pub fn scan(
     name: &str,
     after: Option<u64>,
     until: Option<u64>,
-    trust: &Trust,
+    trust: &Arc<Trust>,
 ) -> Result<Records> {
     let first_seq = after.map_or(0, |after| after.saturating_add(1));
     // If the call ran again, it would find another end of the log.
@@ -111,7 +116,7 @@ pub fn leaves(
     name: &str,
     first_seq: u64,
     end_seq: u64,
-    trust: &Trust,
+    trust: &Arc<Trust>,
 ) -> Result<VerifiedLeaves> {
     if first_seq >= end_seq {
         return Ok(Box::new(std::iter::empty()));
@@ -126,13 +131,10 @@ fn begin_within(
     name: &str,
     first_seq: u64,
     until: Option<u64>,
-    trust: &Trust,
+    trust: &Arc<Trust>,
 ) -> Result<Option<Scan>> {
     // Only a signed checkpoint shows where the log ends. Otherwise, the server could leave out the last records.
-    let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
-    let signed = perform(remote, &checkpoint, &Control::default())?;
-    let note = wire::needed(signed.note, "note")?;
-    let size = observe(remote, name, &note, trust)?.checkpoint().size;
+    let size = newest(remote, name, trust)?.checkpoint().size;
     let end_seq = until.map_or(size, |until| until.saturating_add(1).min(size));
     if first_seq < end_seq {
         return begin(remote, name, first_seq, end_seq, trust).map(Some);
@@ -142,8 +144,21 @@ fn begin_within(
     Ok(None)
 }
 
+/// Requests and verifies a checkpoint of the whole log.
+fn newest(remote: &Remote, name: &str, trust: &Trust) -> Result<Arc<VerifiedCheckpoint>> {
+    let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
+    let signed = perform(remote, &checkpoint, &Control::default())?;
+    observe(remote, name, &wire::needed(signed.note, "note")?, trust)
+}
+
 /// Requests a range that is not empty, and verifies the checkpoint in the first message. The log must contain the range.
-fn begin(remote: &Remote, name: &str, first_seq: u64, end_seq: u64, trust: &Trust) -> Result<Scan> {
+fn begin(
+    remote: &Remote,
+    name: &str,
+    first_seq: u64,
+    end_seq: u64,
+    trust: &Arc<Trust>,
+) -> Result<Scan> {
     let (first, stream) = request(remote, name, first_seq, end_seq)?;
     let first = first.ok_or_else(|| missing(first_seq))?;
     let note = wire::needed(first.checkpoint.clone(), "checkpoint")?;
@@ -153,7 +168,9 @@ fn begin(remote: &Remote, name: &str, first_seq: u64, end_seq: u64, trust: &Trus
         return Err(missing(checkpoint.size));
     }
     Ok(Scan {
-        line: remote.line.clone(),
+        remote: remote.share(),
+        trust: trust.clone(),
+        is_paused: false,
         name: name.to_owned(),
         checkpoint,
         collection: None,
@@ -202,7 +219,10 @@ fn owned(_: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<VerifiedLeaf>> {
 
 /// A range of verified leaves, which arrives in several messages.
 struct Scan {
-    line: std::sync::Arc<crate::api::remote::line::Line>,
+    remote: Remote,
+    trust: Arc<Trust>,
+    /// Whether the stream was closed for a search for erasures, and has to be requested again.
+    is_paused: bool,
     name: String,
     checkpoint: Checkpoint,
     /// The collection id, which must be the same in all leaves.
@@ -258,10 +278,37 @@ impl Scan {
         Ok(opened)
     }
 
+    /// Requests another range of the same log.
+    fn again(&self, first_seq: u64, end_seq: u64) -> Result<Scan> {
+        let scan = suspension::blocking(|| {
+            begin(&self.remote, &self.name, first_seq, end_seq, &self.trust)
+        })?;
+        self.check_same_log(&scan.checkpoint)?;
+        Ok(Scan { collection: self.collection, ..scan })
+    }
+
+    fn check_same_log(&self, checkpoint: &Checkpoint) -> Result<()> {
+        if checkpoint.origin == self.checkpoint.origin {
+            return Ok(());
+        }
+        let detail = format!(
+            "collection {:?} has got another log while it was read; read it again",
+            self.name
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
     fn fetch(&mut self) -> Result<Option<v1::ProvenLeaves>> {
+        if std::mem::take(&mut self.is_paused) && self.next_seq < self.end_seq {
+            *self = self.again(self.next_seq, self.end_seq)?;
+        }
+        if let Some(message) = self.message.take() {
+            return Ok(Some(message));
+        }
         let stream = self.stream.take().filter(|_| self.next_seq < self.end_seq);
         let Some(mut stream) = stream else { return Ok(None) };
-        let (message, stream) = self.line.wait(async move { (stream.message().await, stream) });
+        let (message, stream) =
+            self.remote.line.wait(async move { (stream.message().await, stream) });
         let message = message.map_err(|status| error_of(&status))?;
         let message = message.ok_or_else(|| missing(self.next_seq))?;
         self.stream = Some(stream);
@@ -273,16 +320,14 @@ impl Scan {
         &mut self,
         read: impl FnOnce(&str, Vec<Opened<'_>>) -> Result<Vec<T>>,
     ) -> Option<Result<Vec<T>>> {
-        let message = match self.message.take() {
-            Some(message) => Ok(message),
-            None => self.fetch().transpose()?,
-        };
+        let message = self.fetch().transpose()?;
         let run = message.and_then(|message| {
             let leaves = self.verify(&message)?;
+            suspension::blocking(|| self.explain(&leaves))?;
             read(&self.name, leaves)
         });
         if run.is_err() {
-            self.stream = None;
+            (self.stream, self.is_paused) = (None, false);
         }
         Some(run)
     }
