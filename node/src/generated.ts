@@ -309,7 +309,7 @@ export interface EncryptionStatus {
   isEncrypted: boolean
   /** The id of the master key. `null` if the database is not encrypted. */
   masterKey: string | null
-  /** Files that are not encrypted yet. */
+  /** Files that are not encrypted yet, or that an earlier master key can still open. */
   filesLeft: number
   /** Their length in bytes. */
   bytesLeft: number

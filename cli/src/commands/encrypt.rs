@@ -26,9 +26,10 @@ BLOCKDB_MASTER_KEY_COMMAND is a program that prints it. From then on, every comm
 needs the key to open this database. Without it, all data is lost, so keep a copy in another place.
 A new database is encrypted from the start if one of the variables is set.
 
-After an interruption, run the command again, or open the database. A server encrypts its files
-in the background with the master key with which it was started. In a cluster, this concerns only
-the node that --db names.")]
+After `blockdb key rotate --master`, this command replaces the files that the earlier master key
+can still open. After an interruption, run the command again. A server encrypts its files in the
+background with the master key with which it was started. In a cluster, this concerns only the node
+that --db names.")]
 pub struct Encrypt {
     /// Only show how much is encrypted
     #[arg(long)]
@@ -67,7 +68,9 @@ pub fn print(output: &mut Output, status: EncryptionStatus) -> Outcome {
     Ok(output.list(&[status], &HEADINGS, |status| {
         let is_encrypted = if status.is_encrypted { "yes" } else { "no" };
         let key = status.master_key.clone().unwrap_or_default();
-        let (files, bytes) = (status.files_left.to_string(), status.bytes_left.to_string());
-        vec![is_encrypted.to_owned(), key, files, bytes]
+        // The files of a database are counted only after its encryption has begun.
+        let left =
+            |count: u64| if status.is_encrypted { count.to_string() } else { "all".to_owned() };
+        vec![is_encrypted.to_owned(), key, left(status.files_left), left(status.bytes_left)]
     })?)
 }

@@ -156,6 +156,10 @@ impl Key {
                 })?;
                 let what = "the new master key opens the database from now on";
                 note(cli.output, &format!("{what}; earlier backups still need the previous one"));
+                note(
+                    cli.output,
+                    "to protect the existing files from the previous key too, run `blockdb encrypt`",
+                );
                 encrypt::print(output, status)
             }
             Act::Rotate {

@@ -8,7 +8,7 @@ mod crew;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::database::encrypt::{encrypt, is_interruption};
+use crate::database::encrypt::{continue_encryption, is_interruption};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::Resumable;
 use crate::host::sync::Mutex;
@@ -31,6 +31,8 @@ const TABLE_WORKERS: usize = 2;
 const RETRY: Duration = Duration::from_millis(500);
 /// Delay before an interrupted encryption continues. It lists all files again, and may run the program with the master key.
 const ENCRYPTION_RETRY: Duration = Duration::from_secs(10);
+/// Interval at which the encryption checks whether the logs have deleted their outdated segments.
+const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
 
 /// Running threads.
 #[derive(Debug, Default)]
@@ -116,8 +118,9 @@ impl Workers {
         }
         let is_encrypting = self.is_encrypting.clone();
         let started = self.start_one("blockdb-encrypt", move |worker| {
-            while !worker.is_stopped() && !worker.encrypt_files() {
-                worker.pause(ENCRYPTION_RETRY);
+            let mut done = None;
+            while !worker.is_stopped() && !worker.encrypt_files(&mut done) {
+                worker.pause(if done.is_some() { SEGMENTS_LOOK } else { ENCRYPTION_RETRY });
             }
             is_encrypting.store(false, Ordering::Release);
         });
@@ -207,12 +210,15 @@ impl Worker {
     }
 
     /// Encrypts the files of the database. Returns false if this was interrupted and has to continue.
-    fn encrypt_files(&self) -> bool {
-        let ended = self.step(|shard| match encrypt(shard, &mut |_| {}) {
+    fn encrypt_files(&self, done: &mut Option<u32>) -> bool {
+        let ended = self.step(|shard| match continue_encryption(shard, done) {
             // For example, the master key cannot be read. Until then, the files stay as they are. The error is not noted as
             // one of a worker: callers that wait for other work would get it.
-            Err(error) if is_interruption(&error) => Ok(false),
-            encrypted => encrypted.map(|()| true),
+            Err(error) if is_interruption(&error) => {
+                *done = None;
+                Ok(false)
+            }
+            encrypted => encrypted,
         });
         ended.unwrap_or(false)
     }

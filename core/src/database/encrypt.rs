@@ -19,13 +19,13 @@ pub struct EncryptionStatus {
     pub is_encrypted: bool,
     /// The id of the master key. Null if the database is not encrypted.
     pub master_key: Option<String>,
-    /// Files that are not encrypted yet.
+    /// Files that are not encrypted yet, or that an earlier master key can still open.
     pub files_left: u64,
     /// Their length in bytes.
     pub bytes_left: u64,
 }
 
-/// Encrypts all files of an open database that are not encrypted yet.
+/// Encrypts all files of an open database that do not have the newest folder key, and drops the earlier keys.
 pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(Progress)) -> Result<()> {
     let env = &shard.env;
     let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
@@ -42,6 +42,28 @@ pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(Progress)) -> Resu
         shard.erasure.erase_log(shard)?;
     }
     encryption.finish(&env.dir)
+}
+
+/// The number of the newest folder key, if files may not have this key yet.
+pub(super) fn awaited_key(shard: &Shard) -> Result<Option<u32>> {
+    let env = &shard.env;
+    let keys =
+        env.host.vfs.encryption().map_or(Ok(None), |encryption| encryption.keys(&env.dir))?;
+    Ok(keys.filter(|keys| keys.has_outdated_files()).map(|keys| keys.newest().0))
+}
+
+/// One step of the background thread. Returns false while the logs keep outdated segments, because other nodes need them.
+/// `done` is the folder key for which all other work is done.
+pub(super) fn continue_encryption(shard: &Shard, done: &mut Option<u32>) -> Result<bool> {
+    let awaited = awaited_key(shard)?;
+    match shard.env.host.vfs.encryption() {
+        Some(encryption) if awaited.is_some() && awaited == *done => {
+            encryption.finish(&shard.env.dir)?
+        }
+        _ => encrypt(shard, &mut |_| {})?,
+    }
+    *done = awaited;
+    Ok(awaited_key(shard)?.is_none())
 }
 
 /// Whether the encryption can continue after this error, because each file is either as before or encrypted: the disk was
@@ -107,9 +129,11 @@ impl Database {
     /// Encrypts the database while it is in use. New files are encrypted at once, and then the others are replaced one by one.
     /// `progress` is called before each of them. After an interruption, the next call continues, and so does the next opening.
     /// A node of a cluster keeps unencrypted segments of its log as long as other nodes need them.
+    ///
+    /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
         self.encryption_layer()?;
-        self.check_one_group("encrypted later")?;
+        self.prepare_groups()?;
         let encrypted = encrypt(&self.shard, progress);
         encrypted.inspect_err(|error| note_failure(&self.shard, error))?;
         self.encryption()
@@ -119,11 +143,11 @@ impl Database {
     /// If the database is closed before that, the next opening continues.
     pub fn begin_encryption(&self) -> Result<EncryptionStatus> {
         let env = &self.shard.env;
-        self.check_one_group("encrypted later")?;
+        self.prepare_groups()?;
         let begun = self.encryption_layer()?.begin(&env.dir, true);
         // If it is unknown whether the keys are durable, no file may be encrypted with them.
         begun.inspect_err(|error| note_failure(&self.shard, error))?;
-        if is_unfinished(&self.shard)? {
+        if awaited_key(&self.shard)?.is_some() {
             match env.host.background {
                 Background::Threads => self.workers.lock().encrypt()?,
                 Background::Manual => drop(self.encrypt(&mut |_| {})?),
@@ -132,13 +156,22 @@ impl Database {
         self.encryption()
     }
 
+    /// A database with several groups can get a new key, but it must be encrypted from its start.
+    fn prepare_groups(&self) -> Result<()> {
+        let keys = self.encryption_layer()?.keys(&self.shard.env.dir)?;
+        match keys.is_some_and(|keys| keys.has_earlier_keys() && !keys.has_plain_files) {
+            true => self.check_has_keys().map(|()| self.groups.renew_logs()),
+            false => self.check_one_group("encrypted later"),
+        }
+    }
+
     /// Replaces the master key by the newest one in its source, which is read again. See [`MasterKey::new`].
     pub fn renew_master_key(&self) -> Result<EncryptionStatus> {
         self.rotate_master_key(self.encryption_layer()?.master())
     }
 
-    /// Replaces the master key in one step. Use the new key from the next opening on. Files that are written from now on do not
-    /// open with any earlier key. Copies of the folder from before, such as backups, keep the earlier master key.
+    /// Replaces the master key in one step. Use the new key from the next opening on. Data that is written from now on does not
+    /// open with any earlier key. [`Database::encrypt`] does the same for the existing files. Copies of the folder from before, such as backups, keep the earlier master key.
     pub fn rotate_master_key(&self, master: MasterKey) -> Result<EncryptionStatus> {
         let encryption = self.encryption_layer()?;
         let now = Timestamp::from_micros(self.shard.env.host.clock.wall_us());

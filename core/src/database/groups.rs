@@ -36,6 +36,8 @@ pub(super) struct Groups {
     options: Option<Options>,
     /// The open groups except group 0.
     open: Mutex<BTreeMap<u32, Arc<Database>>>,
+    /// The shards of the other groups. On a node of a cluster, the server opens them, so `open` does not have them.
+    shards: Mutex<Vec<Weak<Shard>>>,
     /// Held while a collection gets its name, because names are unique over all groups.
     pub(super) naming: Mutex<()>,
     /// On a node of a cluster: the connection to all groups.
@@ -52,6 +54,15 @@ pub(crate) struct Parent {
 }
 
 impl Parent {
+    /// Notes the shard of another group that was opened.
+    pub fn note_shard(&self, shard: &Arc<Shard>) {
+        if let Some(groups) = self.groups.upgrade() {
+            let mut shards = groups.shards.lock();
+            shards.retain(|shard| shard.strong_count() > 0);
+            shards.push(Arc::downgrade(shard));
+        }
+    }
+
     /// The place of group `number`, as its restart point stores it.
     pub fn part(&self, number: u32) -> PartOf {
         PartOf { database_id: self.shard.env.database_id, group: number }
@@ -111,6 +122,15 @@ impl Groups {
     /// Returns the open groups except group 0, by number.
     pub fn open(&self) -> Vec<Arc<Database>> {
         self.open.lock().values().cloned().collect()
+    }
+
+    /// Lets the other groups replace all segments of their logs, in the background.
+    pub fn renew_logs(&self) {
+        let shards: Vec<_> = self.shards.lock().iter().filter_map(Weak::upgrade).collect();
+        for shard in shards {
+            shard.erasure.note_due();
+            shard.env.work.notify();
+        }
     }
 
     /// Closes all groups except group 0. Returns the first error.

@@ -15,11 +15,13 @@
 //!
 //! A block with an erased slot is hashed and compared with the tree before (`purge.rs` explains why).
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::append::Appender;
 use super::block::{BlockBuilder, BlockHead, FrameKind, SlotRef};
+use super::damaged::AtDamage;
 use super::footer::{IndexEntry, SparseIndex, Trailer};
 use super::frame::read_slot;
 use super::hashing::commitments;
@@ -53,17 +55,21 @@ struct Copy<'a> {
     to: u64,
     index: SparseIndex,
     builder: BlockBuilder,
+    at_damage: AtDamage,
+    /// The number of the last copied block, and the first leaf after it.
+    last_block: Option<u64>,
+    next_seq: u64,
 }
 
 impl Store {
     /// Erases the documents of the records `due`, which must be hidden and below the end. Calls `finished` after each
     /// segment.
     ///
-    /// A segment keeps its documents if it cannot be checked because of damage. Then returns the first damage.
+    /// A segment keeps its documents if `damaged.rs` cannot pass over its damage. Then returns the first damage.
     pub fn erase(&self, due: &Positions, finished: &dyn Fn()) -> Result<()> {
         let mut erased = Ok(());
         for number in 1..=self.loaded()?.segment_count() {
-            match self.erase_in(number, due) {
+            match self.despite_damage(number, |at_damage| self.erase_in(number, due, at_damage)) {
                 Err(error) if error.code() == Code::Corrupt => erased = erased.and(Err(error)),
                 result => result?,
             }
@@ -72,19 +78,21 @@ impl Store {
         erased
     }
 
-    fn erase_in(&self, number: u32, due: &Positions) -> Result<()> {
+    fn erase_in(&self, number: u32, due: &Positions, at_damage: AtDamage) -> Result<()> {
         let _turn = self.rewriting.lock();
         let view = self.loaded()?;
-        if !self.may_hold(&view, number, due)? {
+        let seqs = self.seqs_of(&view, number)?;
+        if !due.meets(seqs.start, seqs.end) {
             return Ok(());
         }
         let limit = self.blocks_end(&view, number)?;
         let mut window = self.window(number, HOP_BYTES)?;
-        if !holds_documents(&mut window, limit, due)? {
+        if at_damage == AtDamage::Fail && !holds_documents(&mut window, limit, due)? {
             return Ok(());
         }
         let path = self.dir().join(purge_name(number));
         let replaced = self.new_copy(number, path.clone(), due).and_then(|mut copy| {
+            (copy.at_damage, copy.next_seq) = (at_damage, seqs.start);
             let mut limit = limit;
             for _ in 0..PASSES_MAX {
                 copy.extend(&mut self.window(number, STREAM_BYTES)?, limit)?;
@@ -103,8 +111,8 @@ impl Store {
         })
     }
 
-    /// Whether the leaves of a segment include some of `due`.
-    fn may_hold(&self, view: &View, number: u32, due: &Positions) -> Result<bool> {
+    /// The leaves of a segment.
+    fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
         let place = number as usize - 1;
         let first_seq = match place.checked_sub(1) {
             Some(before) => self.segment(view, before)?.trailer.end_seq,
@@ -114,7 +122,7 @@ impl Store {
             true => self.segment(view, place)?.trailer.end_seq,
             false => view.end.end_seq,
         };
-        Ok(due.meets(first_seq, end_seq))
+        Ok(first_seq..end_seq)
     }
 
     /// The end of the blocks in a segment.
@@ -129,7 +137,20 @@ impl Store {
         let file = self.new_file(&path, &self.rewritten_segment_header(number)?)?;
         let (index, builder) = (SparseIndex::default(), BlockBuilder::default());
         let (from, to) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
-        Ok(Copy { store: self, file, path, due, from, to, index, builder })
+        let (at_damage, last_block, next_seq) = (AtDamage::Fail, None, 0);
+        Ok(Copy {
+            store: self,
+            file,
+            path,
+            due,
+            from,
+            to,
+            index,
+            builder,
+            at_damage,
+            last_block,
+            next_seq,
+        })
     }
 
     /// Creates the file of a rewritten segment.
@@ -282,7 +303,15 @@ impl Copy<'_> {
         let mut unchanged_from = self.from;
         let mut offset = self.from;
         while offset < limit {
-            let head = window.head(offset, limit)?;
+            let (start, head) = window.next_head(offset, limit, self.last_block, self.at_damage)?;
+            let follows_damage = start > offset;
+            if follows_damage && self.due.meets(self.next_seq, head.first_seq()) {
+                self.copy_bytes(window, unchanged_from, offset)?;
+                self.write(&vec![0; (start - offset) as usize])?;
+                unchanged_from = start;
+            }
+            offset = start;
+            (self.last_block, self.next_seq) = (Some(head.id()), head.end_seq());
             let (first_seq, end) = (head.first_seq(), offset + head.block_bytes());
             let is_due = self.due.meets(first_seq, head.end_seq() - 1);
             if is_due {
@@ -290,15 +319,25 @@ impl Copy<'_> {
                 unchanged_from = offset;
             }
             let target = self.to + (offset - unchanged_from);
-            self.index.note(IndexEntry { first_seq, block: head.id(), offset: target });
+            let entry = IndexEntry { first_seq, block: head.id(), offset: target };
+            match follows_damage {
+                true => self.index.note_after_damage(entry),
+                false => self.index.note(entry),
+            }
             if is_due {
-                let bytes = self.store.without_documents(
-                    window,
-                    offset,
-                    &head,
-                    self.due,
-                    &mut self.builder,
-                )?;
+                let (store, due, builder) = (self.store, self.due, &mut self.builder);
+                let bytes = match self.at_damage {
+                    AtDamage::Fail => {
+                        store.without_documents(window, offset, &head, due, builder)?
+                    }
+                    AtDamage::Pass => store.salvaged_block(
+                        window,
+                        offset,
+                        &head,
+                        &|seq| due.contains(seq),
+                        builder,
+                    )?,
+                };
                 self.write(&bytes)?;
                 unchanged_from = end;
             }
@@ -312,10 +351,13 @@ impl Copy<'_> {
     fn copy_bytes(&mut self, window: &mut Window, mut from: u64, end: u64) -> Result<()> {
         while from < end {
             let size = (end - from).min(STREAM_BYTES as u64) as usize;
-            let Some(bytes) = window.get(from, size)? else {
+            let bytes = match self.at_damage {
+                AtDamage::Fail => window.get(from, size)?.map(<[u8]>::to_vec),
+                AtDamage::Pass => Some(window.salvage(from, size)?),
+            };
+            let Some(bytes) = bytes else {
                 return Err(Error::corrupt(window.path(), from, "the segment ends too early"));
             };
-            let bytes = bytes.to_vec();
             self.write(&bytes)?;
             from += size as u64;
         }

@@ -5,6 +5,8 @@
 //!
 //! The correction replaces one byte of the file in place. A crash leaves the old or the new byte. The footer of a
 //! finished segment follows from its blocks, so it is written again as a whole.
+//!
+//! In an encrypted file, the layer below corrects single bits first (`disk/encryption/bits.rs`).
 
 use std::path::Path;
 
@@ -16,8 +18,9 @@ use super::recover::segment_number;
 use super::store::Store;
 use super::window::{HOP_BYTES, STREAM_BYTES, Window};
 use crate::disk::Access;
+use crate::disk::found::found;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Result, Storage};
+use crate::error::{Code, Error, Result, Storage};
 
 /// The change of one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,15 +48,26 @@ impl Store {
         else {
             return Ok(Vec::new());
         };
+        let corrected = self.correct_encrypted(path)?;
         let window = Window::new(self.existing(path)?, path.to_owned(), STREAM_BYTES)?;
-        let mut mending = Mending { store: self, number, window, corrected: Vec::new() };
+        let mut mending = Mending { store: self, number, window, corrected };
         mending.header()?;
         mending.blocks()?;
-        if !mending.corrected.is_empty() {
+        if let Some(offset) = mending.corrected.first() {
+            let what = "a wrong byte was corrected; check the memory and the disk of this machine";
+            self.pool().damages().note(&Error::corrupt(path, *offset, what));
+            self.pool().damages().repaired(|file| file == path);
             // The index of the unfinished segment may lack a block.
             self.forget_indexes(&mut self.lock());
         }
         Ok(mending.corrected)
+    }
+
+    /// Corrects single bits, if the segment at `path` is encrypted.
+    fn correct_encrypted(&self, path: &Path) -> Result<Vec<u64>> {
+        let Some(encryption) = self.pool().vfs().encryption() else { return Ok(Vec::new()) };
+        // The caller reports a missing file.
+        Ok(found(encryption.correct_bits(path)).during("correct", path)?.unwrap_or_default())
     }
 }
 

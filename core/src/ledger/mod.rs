@@ -35,6 +35,7 @@ mod ahead;
 mod append;
 mod block;
 mod copy;
+mod damaged;
 mod erase;
 mod footer;
 mod frame;
@@ -363,7 +364,7 @@ impl Ledger {
     }
 
     /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile. `finished`
-    /// is called after each segment. Returns `corrupt` if a segment is damaged. It then keeps its documents.
+    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`damaged.rs` lists the causes).
     pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
         self.store.erase(positions, finished)
     }
@@ -382,9 +383,8 @@ impl Ledger {
     }
 
     /// For a dropped collection: erases the body of every record, segment by segment, and keeps all
-    /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a block is
-    /// damaged or differs from the tree. Its segment then keeps its bodies, and other segments are
-    /// erased.
+    /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a segment keeps
+    /// its bodies (`damaged.rs` lists the causes). Other segments are erased.
     pub fn purge_bodies(&self) -> Result<()> {
         self.purge_bodies_with(&|| {})
     }
@@ -424,14 +424,7 @@ impl Ledger {
         };
         let mut is_corrected = false;
         for segment in segments {
-            let corrected = self.store.mend(&segment)?;
-            if let Some(offset) = corrected.first() {
-                is_corrected = true;
-                let what =
-                    "a wrong byte was corrected; check the memory and the disk of this machine";
-                self.store.pool().damages().note(&Error::corrupt(&segment, *offset, what));
-                self.note_repaired(|file| file == segment);
-            }
+            is_corrected |= !self.store.mend(&segment)?.is_empty();
         }
         Ok(is_corrected)
     }

@@ -26,7 +26,11 @@ const BOUND: std::ops::Range<usize> = 4..FRAME_HEADER_BYTES;
 
 /// The key of a segment.
 #[derive(Clone, Debug)]
-pub(super) struct SegmentCipher(DataKey);
+pub(super) struct SegmentCipher {
+    key: DataKey,
+    /// The number of the folder key that encrypts `key`.
+    pub folder_key: u32,
+}
 
 /// The beginning of a segment: its header, the key of its frames, and the offset of the first one.
 pub(super) struct Beginning {
@@ -41,7 +45,10 @@ impl Beginning {
             None => Beginning { bytes: header.encode().to_vec(), cipher: None },
             Some((keys, random)) => {
                 let (key, bytes) = preamble::create(header, keys, random);
-                Beginning { bytes: bytes.to_vec(), cipher: Some(SegmentCipher(key)) }
+                Beginning {
+                    bytes: bytes.to_vec(),
+                    cipher: Some(SegmentCipher { key, folder_key: keys.newest().0 }),
+                }
             }
         }
     }
@@ -77,7 +84,7 @@ impl Beginning {
             return Err(Error::corrupt(path, count as u64, what));
         }
         let key = encryption.data_key(path, bytes[..].try_into().expect("its length"))?;
-        Ok(Beginning { bytes, cipher: Some(SegmentCipher(key)) })
+        Ok(Beginning { bytes, cipher: Some(SegmentCipher { key, folder_key: number }) })
     }
 
     /// The offset of the first frame.
@@ -116,7 +123,7 @@ impl SegmentCipher {
         let header = Header::decode(frame.first_chunk().expect("a frame begins with its head"));
         let bound_to = bound_to(frame, offset);
         let (text_end, end) = ends(&header);
-        let tag = self.0.encrypt(nonce, &bound_to, &mut frame[FRAME_HEADER_BYTES..text_end]);
+        let tag = self.key.encrypt(nonce, &bound_to, &mut frame[FRAME_HEADER_BYTES..text_end]);
         frame[text_end..text_end + TAG_BYTES].copy_from_slice(&tag);
         frame[text_end + TAG_BYTES..end].copy_from_slice(&nonce);
     }
@@ -131,7 +138,7 @@ impl SegmentCipher {
         let mut text = frame[FRAME_HEADER_BYTES..text_end].to_vec();
         let (tag, nonce) = frame[text_end..end].split_at(TAG_BYTES);
         let nonce = nonce.try_into().expect("the length of a nonce");
-        match self.0.decrypt(nonce, &bound_to(frame, offset), &mut text, tag) {
+        match self.key.decrypt(nonce, &bound_to(frame, offset), &mut text, tag) {
             true => Ok(text),
             false => Err(changed()),
         }

@@ -133,6 +133,14 @@ impl Folder {
         Ok(())
     }
 
+    /// Whether the master key was replaced since the encrypted segment `live` began.
+    pub fn has_newer_key(&self, live: &Live) -> Result<bool> {
+        let Some((cipher, encryption)) = live.cipher.as_ref().zip(self.vfs.encryption()) else {
+            return Ok(false);
+        };
+        Ok(encryption.keys(&self.dir)?.is_some_and(|keys| keys.newest().0 > cipher.folder_key))
+    }
+
     /// The offset of the first frame in a new segment.
     pub fn first_frame(&self) -> u64 {
         first_frame(self.is_encrypted)

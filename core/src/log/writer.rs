@@ -38,6 +38,8 @@ pub struct LogWriter {
     older: VecDeque<(u64, u64)>,
     /// Frames that are appended but not yet written.
     group: Vec<u8>,
+    /// Whether the folder had a newer key than the live segment when the group began. The group then goes to a new segment.
+    has_earlier_key: bool,
 }
 
 impl LogWriter {
@@ -76,7 +78,7 @@ impl LogWriter {
         let older = sizes.collect::<Result<_>>()?;
         let mut live = folder.prepare(generation, 0)?;
         folder.install(&mut live)?;
-        Ok(LogWriter { folder, live, older, group: Vec::new() })
+        Ok(LogWriter { folder, live, older, group: Vec::new(), has_earlier_key: false })
     }
 
     /// Adds a frame to the group without I/O, and returns the position after it.
@@ -86,6 +88,9 @@ impl LogWriter {
     /// Comparing it with [`LogWriter::synced_end`] and retiring by its generation remain correct.
     pub fn append(&mut self, meta: &FrameMeta<'_>, payload: &[u8]) -> Result<Position> {
         self.check_append(meta)?;
+        if self.group.is_empty() {
+            self.has_earlier_key = self.folder.has_newer_key(&self.live)?;
+        }
         frame::push(&mut self.group, meta, payload, self.folder.is_encrypted)?;
         Ok(self.appended_end())
     }
@@ -101,7 +106,7 @@ impl LogWriter {
     /// The position after the group.
     fn appended_end(&self) -> Position {
         let bytes = self.group.len() as u64;
-        match self.live.fits(bytes) {
+        match self.live.fits(bytes) && !self.has_earlier_key {
             true => self.live.at(self.live.end + bytes),
             false => {
                 let offset = self.folder.first_frame() + bytes;
@@ -136,7 +141,7 @@ impl LogWriter {
         if group.is_empty() {
             return Ok(());
         }
-        if !self.live.fits(group.len() as u64) {
+        if !self.live.fits(group.len() as u64) || self.has_earlier_key {
             self.rotate(group.len() as u64)?;
         }
         if group.len() < LARGE_GROUP_BYTES {
@@ -162,6 +167,7 @@ impl LogWriter {
         self.folder.install(&mut next)?;
         let ended = std::mem::replace(&mut self.live, next);
         self.older.push_back((ended.generation, ended.end));
+        self.has_earlier_key = false;
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! still be verified. The purge is logged before anything is deleted. If a crash interrupts it, the next opening
 //! completes it. The caller then removes the documents from the log too (`Erasure::erase_log`).
 //!
-//! Record bodies in damaged files cannot be deleted, because their leaves could not be verified any more. Only the call
+//! Some damage prevents the deletion of the bodies in a file (`ledger/damaged.rs`). Only the call
 //! that drops the collection returns this as an error. Later purges accept it, and `verify` reports these files.
 
 use std::sync::{Arc, Weak};

@@ -34,10 +34,10 @@ use crate::host::sync::{ArcSwap, Mutex};
 
 /// Up to three slots can be needed at the same time.
 const SLOTS: usize = 4;
-const FIRST_SLOT: u64 = 1;
+pub(super) const FIRST_SLOT: u64 = 1;
 /// The page with the copy of the preamble. Files without a complete chunk do not have it.
 pub(super) const COPY_PAGE: u64 = FIRST_SLOT + SLOTS as u64;
-const FIRST_CHUNK: u64 = COPY_PAGE + 1;
+pub(super) const FIRST_CHUNK: u64 = COPY_PAGE + 1;
 /// Chunks that are encrypted or decrypted together. They fit in the processor's cache.
 const CHUNKS_AT_ONCE: usize = 32;
 
@@ -166,6 +166,20 @@ impl EncryptedFile {
         EncryptedFile { file, key, preamble, random, is_owned, tail, slots, syncing }
     }
 
+    /// The number of the folder key that encrypts the key of this file.
+    pub fn key_number(&self) -> Option<u32> {
+        preamble::key_number(&self.preamble)
+    }
+
+    pub fn key(&self) -> &DataKey {
+        &self.key
+    }
+
+    /// The version of the newest valid slot.
+    pub fn version(&self) -> u64 {
+        self.slots.lock().version
+    }
+
     pub fn size(&self) -> io::Result<u64> {
         if !self.is_owned {
             self.look_again()?;
@@ -174,7 +188,7 @@ impl EncryptedFile {
     }
 
     /// Reads the end of the file again, which another process may have moved.
-    fn look_again(&self) -> io::Result<()> {
+    pub fn look_again(&self) -> io::Result<()> {
         let mut slots = self.slots.lock();
         let (found, tail) = load_newest(&*self.file, &self.key)?;
         if found.version != slots.version {

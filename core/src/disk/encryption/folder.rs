@@ -6,7 +6,7 @@
 //! ```
 //!
 //! So another master key replaces one small file, in one step, however large the database is. New files then use a new
-//! folder key. Without this file, the folder could not be read any more, so there is a copy of it.
+//! folder key, and earlier ones are dropped when no file needs them. Without this file, the folder could not be read any more, so there is a copy of it.
 //!
 //! The file is a text with one fact per line. The last lines are a tag and a checksum. The checksum distinguishes a damaged
 //! file from one that another master key has encrypted.
@@ -79,6 +79,29 @@ impl FolderKeys {
     /// The key with this number.
     pub fn key(&self, number: u32) -> Option<&DataKey> {
         self.keys.get(&number).map(|found| &found.key)
+    }
+
+    /// Whether the folder can contain files that are not encrypted with the newest key.
+    pub fn has_outdated_files(&self) -> bool {
+        self.has_plain_files || self.has_earlier_keys()
+    }
+
+    /// Whether there are other keys than the newest one.
+    pub fn has_earlier_keys(&self) -> bool {
+        self.keys.len() > 1
+    }
+
+    /// Removes the keys with lower numbers than `first`, which must be the number of a key.
+    pub fn drop_before(&mut self, first: u32) {
+        let first = first.min(self.newest().0);
+        self.keys.retain(|number, _| *number >= first);
+    }
+
+    /// Adds the keys that an earlier state of these keys has, and that were dropped since.
+    pub fn add_earlier(&mut self, earlier: &FolderKeys) {
+        for (number, key) in earlier.keys.range(..self.newest().0) {
+            self.keys.entry(*number).or_insert_with(|| key.clone());
+        }
     }
 
     /// Adds a key for new files. Notes that the current master key was replaced at this time. The keys then get the newest
@@ -310,6 +333,13 @@ pub fn stored_in(files: &dyn Vfs, dir: &Path) -> Result<Option<([u8; 16], u32)>>
         let numbers = facts.keys.iter().map(|(number, _)| *number);
         (facts.id, numbers.max().unwrap_or_default())
     }))
+}
+
+/// Whether the folder `dir` contains earlier keys that `keys` lacks. This is not verified.
+pub fn has_dropped_keys(files: &dyn Vfs, dir: &Path, keys: &FolderKeys) -> Result<bool> {
+    let text = read(files, &dir.join(KEY_FILES[0]))?;
+    let stored = text.as_deref().and_then(Facts::parse).map_or(Vec::new(), |facts| facts.keys);
+    Ok(stored.iter().any(|(number, _)| *number < keys.newest().0 && keys.key(*number).is_none()))
 }
 
 /// Whether the folder `dir` contains all of `keys`, encrypted with the same master key. This is not verified.

@@ -9,16 +9,20 @@
 //! | `file.rs` | the format of an encrypted file |
 //! | `node.rs` | open files, which can be replaced while they are in use |
 //! | `vfs.rs` | the calls of the file system |
-//! | `rewrite.rs` | encrypts the files of a folder that is in use |
+//! | `rewrite.rs` | encrypts the files of a folder that is in use, and gives them the newest folder key |
+//! | `outdated.rs` | finds the files that are not encrypted with this key, and drops earlier keys |
+//! | `bits.rs` | corrects single wrong bits |
 //!
 //! The log is not encrypted by this layer. It encrypts its frames itself (`log/cipher.rs`): each commit writes some hundred
 //! bytes, and its search for torn writes needs the heads of the frames.
 
+mod bits;
 mod file;
 pub(crate) mod folder;
 pub(crate) mod key;
 mod master;
 mod node;
+mod outdated;
 mod page;
 pub(crate) mod preamble;
 mod rewrite;
@@ -36,10 +40,10 @@ use self::file::{COPY_PAGE, EncryptedFile};
 use self::folder::{FolderKeys, KEY_FILES};
 pub use self::master::MasterKey;
 use self::node::{Content, Handle, Node};
+pub use self::outdated::Progress;
 pub(crate) use self::page::CHUNK_BYTES;
 use self::page::PAGE_BYTES;
 use self::preamble::{PREAMBLE_BYTES, Refusal};
-pub use self::rewrite::Progress;
 use super::header::{FileHeader, FileKind, HEADER_BYTES};
 use super::{Access, Vfs, VfsFile};
 use crate::document::Timestamp;
@@ -117,6 +121,8 @@ struct Shared {
     rewriting: Mutex<()>,
     /// Locked while the keys of a folder change, so that no change overwrites another one.
     changing_keys: Mutex<()>,
+    /// The numbers and checksums of damaged pages for which no correction was found.
+    uncorrectable: Mutex<HashSet<(u64, u32)>>,
 }
 
 /// A file system that encrypts the files of encrypted folders. Clones share their state.
@@ -144,6 +150,7 @@ impl EncryptedVfs {
             owned: RwLock::default(),
             rewriting: Mutex::default(),
             changing_keys: Mutex::default(),
+            uncorrectable: Mutex::default(),
         };
         EncryptedVfs { shared: Arc::new(shared) }
     }
@@ -244,12 +251,21 @@ impl EncryptedVfs {
     }
 
     /// Lets this process read the folder `to` with the keys of `from`, if they were its keys at an earlier time. The files of
-    /// `to` can still have an earlier master key.
+    /// `to` can still have an earlier master key. If `from` has dropped folder keys of `to`, that master key is needed.
     pub fn share_keys(&self, from: &Path, to: &Path) -> Result<()> {
         if let Some(source) = self.folder(from)?
             && folder::id_in(&*self.shared.files, to)? == Some(source.keys.load().id)
         {
             let mut keys = FolderKeys::clone(&source.keys.load());
+            if folder::has_dropped_keys(&*self.shared.files, to, &keys)? {
+                let own = folder::load(&*self.shared.files, to, &self.master(), false).map_err(|error| {
+                    error.note(
+                        "this backup was last continued before the master key was replaced; add its master key \
+                         before the current one in the file of keys, or back up into a new folder",
+                    )
+                })?;
+                own.iter().for_each(|own| keys.add_earlier(own));
+            }
             keys.has_plain_files = true;
             self.note_folder(to, keys);
         }
@@ -262,8 +278,10 @@ impl EncryptedVfs {
         let Some(source) = self.folder(from)? else { return Ok(()) };
         let _turn = self.shared.changing_keys.lock();
         let mut keys = FolderKeys::clone(&source.keys.load());
-        if self.folder(to)?.is_some_and(|folder| folder.keys.load().id != keys.id) {
-            return Ok(());
+        match self.keys(to)? {
+            Some(own) if own.id != keys.id => return Ok(()),
+            Some(own) => keys.add_earlier(&own),
+            None => {}
         }
         // `to` can have the keys of `from` from before a change of the master key. It needs the newest one before any file is
         // encrypted with it. Otherwise, nobody could read this file after a crash.

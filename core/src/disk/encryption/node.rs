@@ -20,8 +20,12 @@ pub(super) enum Content {
 }
 
 impl Content {
-    pub fn is_encrypted(&self) -> bool {
-        matches!(self, Content::Encrypted(_))
+    /// The number of its folder key; `None` if it is not encrypted.
+    pub fn key_number(&self) -> Option<u32> {
+        match self {
+            Content::Plain(_) => None,
+            Content::Encrypted(file) => file.key_number(),
+        }
     }
 
     pub fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -111,6 +115,9 @@ impl VfsFile for Handle {
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        if self.access == Access::ReadWrite {
+            self.vfs.renew_key(&self.node)?;
+        }
         let is_written = self.change(offset, |content| match content {
             Content::Plain(file) => file.write_all_at(buf, offset).map(|()| true),
             Content::Encrypted(file) => file.write_all_at(buf, offset),

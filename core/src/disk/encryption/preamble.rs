@@ -55,3 +55,9 @@ pub fn open(bytes: &[u8; PREAMBLE_BYTES], folder: &FolderKeys) -> Result<DataKey
     let secret = unwrap(folder_key, &bytes[..BOUND_BYTES], wrapped).ok_or(Refusal::Damaged)?;
     Ok(DataKey::new(cipher, &secret))
 }
+
+/// The number of the folder key that a preamble names; `None` if it is not that of an encrypted file.
+pub fn key_number(bytes: &[u8; PREAMBLE_BYTES]) -> Option<u32> {
+    let header = bytes.first_chunk().expect("the preamble begins with a header");
+    FileHeader::encryption_of(header).map(|(_, number)| number)
+}

@@ -8,14 +8,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::file::EncryptedFile;
+use super::file::{Damage, EncryptedFile};
 use super::node::{Content, Node};
-use super::{EncryptedVfs, Folder, holds_data, read_preamble, relative};
+use super::{CHUNK_BYTES, EncryptedVfs, Folder, Progress};
 use crate::disk::Access;
-use crate::disk::header::FileHeader;
-use crate::error::{Code, Error, Result};
+use crate::error::{Error, Result};
 use crate::host::sync::atomic::Ordering;
 
 const COPIED_AT_ONCE: usize = 1 << 20;
@@ -25,20 +22,8 @@ pub(super) const ENDING: &str = ".encrypting";
 /// Bytes that replace others, and their offset.
 type Edit<'b> = Option<(&'b [u8], u64)>;
 
-/// How much of a folder is encrypted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// Files that are not encrypted yet.
-    pub files_left: u64,
-    /// Their length in bytes.
-    pub bytes_left: u64,
-}
-
-/// A file that is not encrypted, and its length.
-type PlainFile = (PathBuf, u64);
-
 impl EncryptedVfs {
-    /// Encrypts the files of `dir` that are older than its encryption. `proceed` is called with the progress before each file,
+    /// Encrypts the files of `dir` that do not have its newest key. `proceed` is called with the progress before each file,
     /// and ends the work with its error. The next call continues.
     pub fn encrypt_files(
         &self,
@@ -48,12 +33,12 @@ impl EncryptedVfs {
         let Some(folder) = self.folder(dir)? else { return Ok(()) };
         // New files are encrypted, so the list can only become shorter. But a file can be renamed while it is listed.
         loop {
-            let plain = self.plain_files(&folder)?;
-            let mut progress = Progress::of(&plain);
-            if plain.is_empty() {
+            let outdated = self.outdated_files(&folder)?;
+            let mut progress = Progress::of(&outdated);
+            if outdated.is_empty() {
                 return Ok(());
             }
-            for (path, bytes) in plain {
+            for (path, bytes) in outdated {
                 proceed(progress)?;
                 let node = self.open_node(&path, Access::Read);
                 let encrypted = node.and_then(|node| self.rewrite(&folder, &path, &node, None));
@@ -69,108 +54,21 @@ impl EncryptedVfs {
         }
     }
 
-    /// How much of `dir` is not encrypted. Returns `None` if the folder is not an encrypted one.
-    pub fn progress(&self, dir: &Path) -> Result<Option<Progress>> {
-        let Some(folder) = self.folder(dir)? else { return Ok(None) };
-        if !folder.keys.load().has_plain_files {
-            return Ok(Some(Progress::default()));
-        }
-        let mut plain = self.plain_files(&folder)?;
-        plain.extend(self.plain_segments(&folder)?);
-        Ok(Some(Progress::of(&plain)))
-    }
-
-    /// The segments of the log that are not encrypted. The log deletes them when they are not needed any more.
-    fn plain_segments(&self, folder: &Folder) -> Result<Vec<PlainFile>> {
-        let (files, mut plain) = (&self.shared.files, Vec::new());
-        for dir in ["log", "raft"].map(|name| folder.dir.join(name)) {
-            let entries = match files.list(&dir) {
-                Err(error) if is_gone(&error) => continue,
-                listed => listed.map_err(|error| Error::storage("list", &dir, error))?,
-            };
-            for path in entries.iter().map(|entry| dir.join(&entry.name)) {
-                let size = || {
-                    let file = files.open(&path, Access::Read)?;
-                    let preamble = read_preamble(&*file, 0)?;
-                    let header = preamble.first_chunk().expect("it begins with a header");
-                    let is_encrypted = FileHeader::encryption_of(header).is_some();
-                    Ok((!is_encrypted).then_some(file.size()?))
-                };
-                match size() {
-                    Err(error) if is_gone(&error) => {}
-                    size => {
-                        let bytes = size.map_err(|error| Error::storage("read", &path, error))?;
-                        plain.extend(bytes.map(|bytes| (path, bytes)));
-                    }
-                }
-            }
-        }
-        Ok(plain)
-    }
-
-    /// Notes that all files of `dir` are encrypted. Other files are refused from now on. Does nothing if the log still has
-    /// segments that are not encrypted.
-    pub fn finish(&self, dir: &Path) -> Result<()> {
-        let Some(folder) = self.folder(dir)? else { return Ok(()) };
-        if !self.plain_segments(&folder)?.is_empty() {
+    /// Gives an encrypted file the newest folder key, unless it has this key. Called before each write, so that a leaked
+    /// earlier key opens nothing that is written after a rotation.
+    pub(super) fn renew_key(&self, node: &Arc<Node>) -> io::Result<()> {
+        let Some(number) = node.content.load().key_number() else { return Ok(()) };
+        let path = node.path.lock().clone();
+        let folder = self.folder(&path).map_err(io::Error::other)?;
+        let is_due = |folder: &Arc<Folder>| number < folder.keys.load().newest().0;
+        let Some(folder) = folder.filter(|folder| is_due(folder) && self.is_owned(&path)) else {
             return Ok(());
+        };
+        match self.rewrite(&folder, &path, node, None) {
+            // The file has no name any more.
+            Err(error) if is_gone(&error) => Ok(()),
+            rewritten => rewritten,
         }
-        let _turn = self.shared.changing_keys.lock();
-        let mut keys = super::FolderKeys::clone(&folder.keys.load());
-        if keys.has_plain_files {
-            keys.has_plain_files = false;
-            self.store(&folder.dir, &mut keys, &self.master())?;
-            folder.keys.store(Arc::new(keys));
-        }
-        Ok(())
-    }
-
-    /// The files of a folder that are not encrypted but should be. The restart point comes first: without the master key, the
-    /// folder cannot be opened any more.
-    fn plain_files(&self, folder: &Folder) -> Result<Vec<PlainFile>> {
-        let _turn = self.shared.rewriting.lock();
-        let (files, mut plain) = (&self.shared.files, Vec::new());
-        let mut dirs = vec![folder.dir.clone()];
-        while let Some(dir) = dirs.pop() {
-            let entries = match files.list(&dir) {
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                listed => listed.map_err(|error| Error::storage("list", &dir, error))?,
-            };
-            for entry in entries {
-                let path = dir.join(&entry.name);
-                if entry.is_dir {
-                    dirs.push(path);
-                    continue;
-                }
-                if !holds_data(relative(&path, &folder.dir)) {
-                    continue;
-                }
-                if entry.name.ends_with(ENDING) {
-                    if !self.is_owned(&path) {
-                        // Another process is writing it.
-                        continue;
-                    }
-                    // A crash has interrupted the rewrite of another file.
-                    files.unlink(&path).map_err(|error| Error::storage("remove", &path, error))?;
-                    continue;
-                }
-                let size = || {
-                    let content = self.open_content(&path, Access::Read, false)?;
-                    let bytes = content.size()?;
-                    Ok((!content.is_encrypted()).then_some(bytes))
-                };
-                match size() {
-                    Err(error) if is_gone(&error) => {}
-                    size => match size.map_err(|error| Error::storage("read", &path, error)) {
-                        // An encrypted file is damaged. Its readers report this, and the others can be encrypted.
-                        Err(error) if error.code() == Code::Corrupt => {}
-                        bytes => plain.extend(bytes?.map(|bytes| (path, bytes))),
-                    },
-                }
-            }
-        }
-        plain.sort_by_key(|(path, _)| !relative(path, &folder.dir).starts_with("shard"));
-        Ok(plain)
     }
 
     /// Changes bytes in the middle of an encrypted file.
@@ -190,9 +88,14 @@ impl EncryptedVfs {
         edit: Edit<'_>,
     ) -> io::Result<()> {
         let _turn = self.shared.rewriting.lock();
-        if edit.is_none() && node.content.load().is_encrypted() {
+        let number = node.content.load().key_number();
+        if edit.is_none() && number >= Some(folder.keys.load().newest().0) {
             // Another thread has encrypted the file since it was listed.
             return Ok(());
+        }
+        if number.is_some() {
+            // A wrong bit cannot be found in the copy.
+            self.correct_bits(path)?;
         }
         let files = &self.shared.files;
         {
@@ -217,7 +120,7 @@ impl EncryptedVfs {
             self.replace(path, node, (&temporary, target), edit)
         };
         copied().inspect_err(|_| {
-            // If this fails too, the next list of plain files removes it.
+            // If this fails too, the next list of outdated files removes it.
             let _ = files.unlink(&temporary);
         })
     }
@@ -270,7 +173,10 @@ fn copy(node: &Node, target: &EncryptedFile, mut offset: u64) -> io::Result<()> 
     let content = node.content.load_full();
     let mut bytes = vec![0; COPIED_AT_ONCE];
     loop {
-        let count = content.read_at(&mut bytes, offset)?;
+        let count = match content.read_at(&mut bytes, offset) {
+            Err(error) if is_damage(&error) => read_near_damage(&content, &mut bytes, offset)?,
+            count => count?,
+        };
         if count == 0 {
             return Ok(());
         }
@@ -279,14 +185,27 @@ fn copy(node: &Node, target: &EncryptedFile, mut offset: u64) -> io::Result<()> 
     }
 }
 
-/// Whether a file was removed after it had been listed.
-fn is_gone(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::NotFound
+/// Reads up to the end of a chunk. Unreadable bytes become zeros. So the checksums of the content still report the damage,
+/// and the rest of the file stays usable.
+fn read_near_damage(content: &Content, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    let wanted = CHUNK_BYTES - (offset % CHUNK_BYTES as u64) as usize;
+    // After a power loss, a slot can have the beginning of the chunk.
+    let mut length = wanted;
+    while length > 0 {
+        match content.read_at(&mut bytes[..length], offset) {
+            Err(error) if is_damage(&error) => length /= 2,
+            count => return count,
+        }
+    }
+    bytes[..wanted].fill(0);
+    Ok(wanted)
 }
 
-impl Progress {
-    fn of(plain: &[PlainFile]) -> Self {
-        let bytes_left = plain.iter().map(|(_, bytes)| bytes).sum();
-        Progress { files_left: plain.len() as u64, bytes_left }
-    }
+fn is_damage(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|source| source.is::<Damage>())
+}
+
+/// Whether a file was removed after it had been listed.
+pub(super) fn is_gone(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::NotFound
 }

@@ -242,7 +242,7 @@ fn a_copy_never_gets_hidden_documents() {
 }
 
 #[test]
-fn a_damaged_segment_keeps_its_documents() {
+fn an_erasure_corrects_a_wrong_byte_first() {
     let (bench, ledger) = build(false);
     let position = ledger.sync().expect("a working disk");
     let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
@@ -253,16 +253,7 @@ fn a_damaged_segment_keeps_its_documents() {
     bench.disk.flip(&path, offset as u64, 1);
     let ledger = bench.open(position);
     ledger.hide(&erased);
-    let error = ledger.erase(&erased, &|| ()).expect_err("damage");
-    assert_eq!(error.code(), Code::Corrupt);
-    assert_eq!(error.place().expect("a place").0, path);
-    let last = erased.last().expect("a record");
-    assert!(!documents_in_files(&bench).contains(&last), "other segments are erased");
-    bench.disk.flip(&path, offset as u64, 1);
-    let ledger = bench.open(position);
-    ledger.cut().expect("a sound ledger");
-    ledger.hide(&erased);
-    ledger.erase(&erased, &|| ()).expect("repaired");
+    ledger.erase(&erased, &|| ()).expect("corrected");
     assert_erased(&bench, &ledger, &erased, &hashes);
 }
 

@@ -110,27 +110,31 @@ fn a_purge_may_be_interrupted_anywhere() {
 }
 
 #[test]
-fn a_purge_does_not_hide_damage() {
+fn a_purge_refuses_blocks_that_differ_from_the_tiles_and_erases_the_other_segments() {
     for (has_leaf_level, tiles, index) in
         [(true, "tiles/0.dat", 50), (false, "tiles/0.half.dat", 3)]
     {
         let bench = Bench::new(20_000, 512);
         let (ledger, position) = build_with(&bench, has_leaf_level);
-        let (segment, tiles) = (ledger.store.segment_path(1), dir().join(tiles));
-        let middle = bench.disk.read_file(&segment).len() as u64 / 2;
-        for (path, offset) in [(segment, middle), (tiles, 64 + 32 * index)] {
-            let bench = Bench::on(bench.disk.process_crash_image(), 20_000, 512);
-            bench.disk.flip(&path, offset, 1);
-            let ledger = bench.open(position);
-            assert_eq!(ledger.purge_bodies().expect_err("damage").code(), Code::Corrupt);
-            bench.disk.flip(&path, offset, 1);
-            bench.open(position).purge_bodies().expect("repaired");
+        let hashes = leaf_hashes(&ledger);
+        let (path, offset) = (dir().join(tiles), 64 + 32 * index);
+        bench.disk.flip(&path, offset, 1);
+        let ledger = bench.open(position);
+        assert_eq!(ledger.purge_bodies().expect_err("damage").code(), Code::Corrupt);
+        for file in bench.disk.files() {
+            assert!(file.extension() != Some("tmp".as_ref()), "{} is left", file.display());
         }
+        let last = ledger.read(position.end_seq - 2).expect("readable").expect("a leaf");
+        assert!(matches!(last.slot, Slot::Erased(_)), "{last:?}");
+        bench.disk.flip(&path, offset, 1);
+        let ledger = bench.open(position);
+        ledger.purge_bodies().expect("repaired");
+        assert_purged(&bench, &ledger, &hashes);
     }
 }
 
 #[test]
-fn a_purge_erases_the_segments_after_a_damaged_one() {
+fn a_purge_corrects_a_wrong_byte_first() {
     let bench = Bench::new(20_000, 512);
     let (ledger, position) = build(&bench);
     let hashes = leaf_hashes(&ledger);
@@ -138,16 +142,7 @@ fn a_purge_erases_the_segments_after_a_damaged_one() {
     let middle = bench.disk.read_file(&damaged).len() as u64 / 2;
     bench.disk.flip(&damaged, middle, 1);
     let ledger = bench.open(position);
-    ledger.purge_bodies().expect_err("damage");
-    let last = ledger.read(position.end_seq - 2).expect("readable").expect("a leaf");
-    assert!(matches!(last.slot, Slot::Erased(_)), "{last:?}");
-    for file in bench.disk.files() {
-        assert!(file.extension() != Some("tmp".as_ref()), "{} is left", file.display());
-    }
-    // The damaged segment was not changed.
-    bench.disk.flip(&damaged, middle, 1);
-    let ledger = bench.open(position);
-    ledger.purge_bodies().expect("repaired");
+    ledger.purge_bodies().expect("corrected");
     assert_purged(&bench, &ledger, &hashes);
 }
 

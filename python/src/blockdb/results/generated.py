@@ -464,7 +464,7 @@ class EncryptionStatus:
     master_key: str | None
     """The id of the master key. `None` if the database is not encrypted."""
     files_left: int
-    """Files that are not encrypted yet."""
+    """Files that are not encrypted yet, or that an earlier master key can still open."""
     bytes_left: int
     """Their length in bytes."""
 

@@ -380,7 +380,7 @@ public struct EncryptionStatus: Codable, Hashable, Sendable {
     public let isEncrypted: Bool
     /// The id of the master key. `nil` if the database is not encrypted.
     public let masterKey: String?
-    /// Files that are not encrypted yet.
+    /// Files that are not encrypted yet, or that an earlier master key can still open.
     public let filesLeft: Int64
     /// Their length in bytes.
     public let bytesLeft: Int64

@@ -434,7 +434,7 @@ data class EncryptionStatus(
     val isEncrypted: Boolean,
     /** The id of the master key. `null` if the database is not encrypted. */
     val masterKey: String?,
-    /** Files that are not encrypted yet. */
+    /** Files that are not encrypted yet, or that an earlier master key can still open. */
     val filesLeft: Long,
     /** Their length in bytes. */
     val bytesLeft: Long,

@@ -1,0 +1,184 @@
+//! Finds the outdated files of an encrypted folder: those from before its encryption, and those of earlier folder keys.
+//! When none is left, the folder refuses files that are not encrypted, and its earlier keys are dropped.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::folder::FolderKeys;
+use super::rewrite::{ENDING, is_gone};
+use super::{EncryptedVfs, Folder, LOGS, holds_data, preamble, read_preamble, relative};
+use crate::disk::Access;
+use crate::disk::found::list_found;
+use crate::error::{Code, Error, Result};
+
+/// How much of a folder is encrypted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// Files that are not encrypted yet, or not with the newest key.
+    pub files_left: u64,
+    /// Their length in bytes.
+    pub bytes_left: u64,
+}
+
+/// An outdated file, and its length.
+type Outdated = (PathBuf, u64);
+
+impl Progress {
+    pub(super) fn of(outdated: &[Outdated]) -> Self {
+        let bytes_left = outdated.iter().map(|(_, bytes)| bytes).sum();
+        Progress { files_left: outdated.len() as u64, bytes_left }
+    }
+}
+
+impl EncryptedVfs {
+    /// How much of `dir` is outdated. Returns `None` if the folder is not an encrypted one.
+    pub fn progress(&self, dir: &Path) -> Result<Option<Progress>> {
+        let Some(folder) = self.folder(dir)? else { return Ok(None) };
+        if !folder.keys.load().has_outdated_files() {
+            return Ok(Some(Progress::default()));
+        }
+        let mut outdated = self.outdated_files(&folder)?;
+        outdated.extend(self.outdated_segments(&folder)?);
+        let mut progress = Progress::of(&outdated);
+        if outdated.is_empty() && folder.keys.load().has_earlier_keys() {
+            // The file of the keys is the last one that changes.
+            progress.files_left = 1;
+        }
+        Ok(Some(progress))
+    }
+
+    /// Notes that all files of `dir` are encrypted, and drops its earlier keys. Other files are refused from now on. Does
+    /// nothing if a log still has outdated segments. [`EncryptedVfs::encrypt_files`] must have run before.
+    pub fn finish(&self, dir: &Path) -> Result<()> {
+        let Some(folder) = self.folder(dir)? else { return Ok(()) };
+        let before = folder.keys.load_full();
+        if !before.has_outdated_files() || !self.outdated_segments(&folder)?.is_empty() {
+            return Ok(());
+        }
+        if before.has_earlier_keys() {
+            self.leave_earlier_keys(&folder)?;
+        }
+        let _turn = self.shared.changing_keys.lock();
+        let mut keys = FolderKeys::clone(&folder.keys.load());
+        keys.has_plain_files = false;
+        // After another rotation meanwhile, files can have the key that was the newest one before it.
+        keys.drop_before(before.newest().0);
+        self.store(&folder.dir, &mut keys, &self.master())?;
+        folder.keys.store(Arc::new(keys));
+        Ok(())
+    }
+
+    /// Makes sure that no file with data needs an earlier key, also after a power loss. Such a file would be lost.
+    fn leave_earlier_keys(&self, folder: &Folder) -> Result<()> {
+        let mut dirs = Vec::new();
+        loop {
+            let is_done = {
+                let _turn = self.shared.rewriting.lock();
+                // Otherwise the list could miss a file that is renamed.
+                let _names = self.shared.names.read();
+                dirs.clear();
+                self.list_outdated(folder, &mut dirs)?.is_empty()
+            };
+            if is_done {
+                break;
+            }
+            self.encrypt_files(&folder.dir, &mut |_| Ok(()))?;
+        }
+        // Files that were replaced or deleted must not return.
+        dirs.iter().try_for_each(|dir| match self.shared.files.sync_dir(dir) {
+            Err(error) if !is_gone(&error) => Err(Error::storage("sync folder", dir, error)),
+            _ => Ok(()),
+        })
+    }
+
+    /// The outdated segments of the logs of all groups. A log deletes them when they are not needed any more.
+    fn outdated_segments(&self, folder: &Folder) -> Result<Vec<Outdated>> {
+        let (files, mut outdated) = (&*self.shared.files, Vec::new());
+        let newest = Some(folder.keys.load().newest().0);
+        let groups = folder.dir.join("groups");
+        let mut roots = vec![folder.dir.clone()];
+        roots.extend(
+            list_found(files, &groups)?
+                .iter()
+                .filter(|it| it.is_dir)
+                .map(|it| groups.join(&it.name)),
+        );
+        for dir in roots.iter().flat_map(|root| LOGS.map(|name| root.join(name))) {
+            for path in list_found(files, &dir)?.iter().map(|entry| dir.join(&entry.name)) {
+                let size = || {
+                    let file = files.open(&path, Access::Read)?;
+                    let number = preamble::key_number(&read_preamble(&*file, 0)?);
+                    Ok((number < newest).then_some(file.size()?))
+                };
+                match size() {
+                    Err(error) if is_gone(&error) => {}
+                    size => {
+                        let bytes = size.map_err(|error| Error::storage("read", &path, error))?;
+                        outdated.extend(bytes.map(|bytes| (path, bytes)));
+                    }
+                }
+            }
+        }
+        Ok(outdated)
+    }
+
+    /// The outdated files of a folder, except for those of logs. The restart point comes first: without the master key, the
+    /// folder cannot be opened any more.
+    pub(super) fn outdated_files(&self, folder: &Folder) -> Result<Vec<Outdated>> {
+        let _turn = self.shared.rewriting.lock();
+        let mut outdated = self.list_outdated(folder, &mut Vec::new())?;
+        outdated.sort_by_key(|(path, _)| !relative(path, &folder.dir).starts_with("shard"));
+        Ok(outdated)
+    }
+
+    /// Lists the outdated files, and adds the folders that were searched to `searched`. No file may be rewritten meanwhile.
+    fn list_outdated(&self, folder: &Folder, searched: &mut Vec<PathBuf>) -> Result<Vec<Outdated>> {
+        let (files, mut outdated) = (&*self.shared.files, Vec::new());
+        let mut dirs = vec![folder.dir.clone()];
+        while let Some(dir) = dirs.pop() {
+            for entry in list_found(files, &dir)? {
+                let path = dir.join(&entry.name);
+                if entry.is_dir {
+                    dirs.push(path);
+                } else if !holds_data(relative(&path, &folder.dir)) {
+                    continue;
+                } else if !entry.name.ends_with(ENDING) {
+                    outdated.extend(self.outdated_bytes(folder, &path)?.map(|bytes| (path, bytes)));
+                } else if self.is_owned(&path) {
+                    // A crash has interrupted the rewrite of another file. In other folders, another process is writing it.
+                    files.unlink(&path).map_err(|error| Error::storage("remove", &path, error))?;
+                }
+            }
+            searched.push(dir);
+        }
+        Ok(outdated)
+    }
+
+    /// The length of a file, if it is outdated.
+    fn outdated_bytes(&self, folder: &Folder, path: &Path) -> Result<Option<u64>> {
+        let keys = folder.keys.load_full();
+        let look = || {
+            let bytes = self.open_content(path, Access::Read, false).and_then(|content| {
+                let is_outdated = content.key_number() < Some(keys.newest().0);
+                Ok(is_outdated.then_some(content.size()?))
+            });
+            match bytes {
+                Err(error) if is_gone(&error) => Ok(None),
+                bytes => bytes.map_err(|error| Error::storage("read", path, error)),
+            }
+        };
+        let is_damaged = |found: &Result<_>| {
+            found.as_ref().is_err_and(|error: &Error| error.code() == Code::Corrupt)
+        };
+        let mut found = look();
+        if is_damaged(&found) && keys.has_earlier_keys() && self.is_owned(path) {
+            // Without its key, the beginning of the file cannot be corrected later.
+            self.correct_preambles(path).map_err(|error| Error::storage("correct", path, error))?;
+            found = look();
+        }
+        // The readers of a damaged file report it, and the others can be encrypted.
+        if is_damaged(&found) { Ok(None) } else { found }
+    }
+}
