@@ -31,7 +31,7 @@ impl Bench {
         let db = options.open(shell.path("data")).unwrap();
         let users = db.create_collection("users", Default::default()).unwrap();
         let uncompressed = [("compression".to_owned(), Value::from("none"))];
-        db.database().configure("users", &uncompressed, &None).unwrap();
+        users.configure(&uncompressed).unwrap();
         for block in 0..BLOCKS {
             let numbers = block * BLOCK_RECORDS..(block + 1) * BLOCK_RECORDS;
             users

@@ -9,6 +9,7 @@
 
 mod alerts;
 mod checks;
+mod faults;
 mod report;
 mod sample;
 

@@ -305,7 +305,7 @@ fn times_ahead_of_the_clock_are_reported_by_health_metrics_and_statistics() {
 }
 
 #[test]
-fn a_flipped_byte_is_found_by_the_samples_and_raises_an_alert_while_the_server_stays_ready() {
+fn a_flipped_byte_raises_an_alert_until_it_is_right_again_while_the_server_stays_ready() {
     let served = Served::new(|config| {
         config.health.interval_ms = 50;
         config.health.sample_interval_ms = 1;
@@ -321,7 +321,7 @@ fn a_flipped_byte_is_found_by_the_samples_and_raises_an_alert_while_the_server_s
     let mut bytes = std::fs::read(&ledger).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    std::fs::write(&ledger, bytes).unwrap();
+    std::fs::write(&ledger, &bytes).unwrap();
     let begun = Instant::now();
     let answer = loop {
         let answer = served.get("/health/ready");
@@ -335,6 +335,14 @@ fn a_flipped_byte_is_found_by_the_samples_and_raises_an_alert_while_the_server_s
     // No other server could answer for the undamaged collections.
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     assert_eq!(grpc_health(&served), ServingStatus::Serving);
+
+    bytes[middle] ^= 1;
+    std::fs::write(&ledger, bytes).unwrap();
+    let begun = Instant::now();
+    while served.get("/health/ready").contains("integrity_failure") {
+        assert!(begun.elapsed() < PATIENCE, "{}", served.get("/health/ready"));
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Returns the first file in `dir` whose name begins with `prefix`, or the first file in the folder with such a name.

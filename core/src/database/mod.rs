@@ -42,6 +42,7 @@ mod outside;
 mod pending_check;
 pub mod proofs;
 pub mod range;
+mod recheck;
 pub mod recovery;
 pub mod repair;
 mod replacement;
@@ -127,7 +128,7 @@ pub struct Database {
 impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
-        let opened = recovery::open(dir, options)?;
+        let opened = recheck::open(dir, options)?;
         let sharing = opened.crew.map(|crew| Options { crew: Some(crew), ..options.clone() });
         let options = sharing.as_ref().unwrap_or(options);
         let (clock, background) = (options.host.clock.clone(), options.host.background);
@@ -160,6 +161,9 @@ impl Database {
             groups: Groups::new(options),
             parent: options.parent.clone(),
         });
+        if let Some(parent) = &options.parent {
+            parent.note_shard(&database.shard);
+        }
         if !options.read_only && !options.member {
             database.begin_work(options)?;
         }
@@ -227,6 +231,13 @@ impl Database {
         recovery::finish(&self.shard, &mut report)?;
         self.begin_work(&options)?;
         Ok(report)
+    }
+
+    /// Notes that this node of a cluster has applied an entry that a leader has confirmed as the newest one since the
+    /// node started. From now on, a file that is newer than the log is a fault.
+    #[doc(hidden)]
+    pub fn note_current(&self) {
+        self.shard.opening.note_current();
     }
 
     /// Whether the opening is complete. Before that, the ledgers of a cluster node can contain effects of

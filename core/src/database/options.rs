@@ -37,6 +37,8 @@ pub struct Options {
     /// Number of the Raft group that the folder belongs to.
     pub(crate) group: u32,
     pub(crate) encrypts: bool,
+    /// Whether a read-only open expects that another process writes, even if the folder is not locked at this moment.
+    pub(crate) assumes_writer: bool,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
     /// Whether the files of the database are in memory.
@@ -65,6 +67,7 @@ impl Default for Options {
             member: false,
             group: 0,
             encrypts: false,
+            assumes_writer: false,
             guest_server: None,
             is_in_memory: false,
             crew: None,

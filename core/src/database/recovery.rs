@@ -59,7 +59,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
     let (lock, beside_writer) = match options.read_only {
-        true => (None, is_locked(vfs, dir)?),
+        true => (None, options.assumes_writer || is_locked(vfs, dir)?),
         false => (Some(wait_for_lock(dir, options)?), false),
     };
     let part = options.parent.as_ref().map(|parent| parent.part(options.group));
@@ -181,7 +181,10 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     if !env.read_only {
         report.warnings.extend(clock_doubt(shard.clock_doubt_ms()));
     }
-    check_all_claimed(shard, &env.dir)?;
+    // The descriptor of a new collection can still be in the writer's log, which is not read here.
+    if !env.beside_writer {
+        check_all_claimed(shard, &env.dir)?;
+    }
     if env.read_only || can_write_later(shard) { Ok(()) } else { shard.write_blocks().map(drop) }
 }
 
@@ -418,7 +421,9 @@ fn replay_group(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let replayed = group_log::replay(shard, &dir)?;
     report.entries_replayed = replayed.applied;
     report.records_replayed = records(shard).saturating_sub(records_before);
-    if replayed.unknown > 0 {
+    if replayed.unknown == 0 {
+        shard.opening.note_current();
+    } else {
         report.warnings.push(format!(
             "the last {} log entries with writes are not shown, because this node does not know whether the other nodes have \
              stored them: start it to find out",

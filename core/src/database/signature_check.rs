@@ -68,6 +68,10 @@ pub(super) struct SignatureCheck {
     /// The checkpoint in the folder, if its signature is valid.
     note: Option<Signed>,
     unsigned: Span,
+    /// Whether files can be newer than the leaves and signatures that are visible here.
+    is_behind: bool,
+    /// On a node of a cluster: the number of leaves that the leader has signed.
+    agreed_size: u64,
 }
 
 /// The time span of leaves that no checkpoint covers although a key existed, in microseconds since
@@ -156,7 +160,11 @@ impl Database {
         let since_us = keys.pairs.first().map_or(i64::MIN, |pair| pair.created_us);
         let unsigned = Span::since(since_us);
         let path = note_path(&view.core);
-        let mut check = SignatureCheck { promises: Vec::new(), note: None, unsigned };
+        // This is read before the state, which is complete from then on.
+        let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
+        let agreed_size = view.signed.filter(|_| self.is_member()).map_or(0, |signed| signed.size);
+        let promises = Vec::new();
+        let mut check = SignatureCheck { promises, note: None, unsigned, is_behind, agreed_size };
         let stored = match stored_note(&self.shard.env, &view.core) {
             Ok(stored) => stored,
             Err(error) => {
@@ -180,8 +188,7 @@ impl Database {
                 )),
             }
         }
-        let beside_writer = self.shard.env.beside_writer;
-        if !beside_writer {
+        if !is_behind {
             let stored = stored.map(|note| note.signed);
             self.compare_with_memory(view, stored, remembered, faults, report);
         }
@@ -199,6 +206,11 @@ impl Database {
         }
         check.promises.extend(self.cosigned_promise(view, keys, faults, report)?);
         Ok(check)
+    }
+
+    /// Whether the folder belongs to a node of a cluster.
+    fn is_member(&self) -> bool {
+        self.shard.restart_member().is_some()
     }
 
     /// Verifies the signature of a checkpoint, and that it belongs to this collection's log.
@@ -284,7 +296,8 @@ impl SignatureCheck {
             // Earlier leaves were signed under another origin.
             self.unsigned = Span::since(self.unsigned.since_us);
         }
-        if leaf.seq >= self.signed_size() {
+        // A follower stores the leader's checkpoints in files only when it stops.
+        if leaf.seq >= self.signed_size().max(self.agreed_size) {
             self.unsigned.add(leaf);
         }
     }
@@ -307,15 +320,18 @@ impl SignatureCheck {
         report: &mut VerifyReport,
     ) -> Result<Option<u64>> {
         let name = &view.descriptor.name;
-        let beside_writer = database.shard.env.beside_writer;
         let roots = Roots::new(view, summary, &self.sizes())?;
-        let end_seq = view.end_seq.max(view.core.ledger.position().end_seq);
+        // The promises can be newer than `view`, and a follower writes its blocks after it learns of their signatures.
+        let state = database.shard.snapshot();
+        let now = state.collections.get(&view.core.id).unwrap_or(view);
+        let end_seq = now.end_seq.max(view.core.ledger.position().end_seq);
         let mut signed_size = None;
         for promise in &self.promises {
             let Promise { what, file, size, root } = promise;
             let fault = |what: String| Fault::of_file(view, file.clone(), None, what);
             let own = *file == note_path(&view.core);
-            if *size > end_seq && own && beside_writer {
+            let is_in_folder = file.starts_with(&view.core.dir);
+            if *size > end_seq && is_in_folder && self.is_behind {
                 report.not_checked.push(format!(
                     "{name}: {what} of {size} leaves is newer than the {end_seq} leaves that are \
                      visible here"
@@ -373,7 +389,9 @@ impl SignatureCheck {
             false => self.unsigned.busy_us_max > 3 * SIGN_INTERVAL_US,
         };
         let live = view.descriptor.status == Status::Live;
-        if overdue && live && !database.writes_live() {
+        // The signatures of a running follower are only in its log.
+        let is_hidden = self.is_behind && database.is_member();
+        if overdue && live && !database.writes_live() && !is_hidden {
             let seconds = length_us(self.unsigned.leaves) / 1_000_000;
             let what = format!(
                 "no checkpoint covers the leaves from {size} on, though they span {seconds} s: it \

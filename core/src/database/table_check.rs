@@ -61,6 +61,8 @@ impl Database {
         };
         match Manifest::load(&self.shard.env.pool, &core.dir, core.id.0) {
             Err(error) => faults.push(of_error(&view.descriptor.name, &path, error)?),
+            // The writer replaces the manifest with each flush and each compaction.
+            Ok(Some(_)) if self.shard.env.beside_writer => {}
             Ok(None) if purged && under_way => {
                 report.not_checked.push(format!("{}: it is being purged", core.dir.display()));
             }

@@ -9,11 +9,13 @@
 //! ```
 //!
 //! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.
+//! `recheck.rs` repeats a check whose files can have changed while they were read.
 //! `signature_check.rs` checks signatures, `key_check.rs` their keys, and `claim_check.rs` data of the caller.
 
 mod collection;
 mod report;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -53,7 +55,7 @@ pub struct VerifyOptions {
 }
 
 impl VerifyOptions {
-    fn stopped(&self) -> bool {
+    pub(super) fn stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
             || supervision::check_now().is_err()
     }
@@ -74,6 +76,21 @@ impl Database {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
+        let mut report = self.find_faults(options, None, progress)?;
+        self.recheck(options, &mut report)?;
+        self.note_damages(&report);
+        Ok(report)
+    }
+
+    /// Reads this group once, without noting damaged files. The faults are not certain if the files change meanwhile.
+    /// `only` leaves out the collections with other names.
+    #[doc(hidden)]
+    pub fn find_faults(
+        &self,
+        options: &VerifyOptions,
+        only: Option<&BTreeSet<String>>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
         let clock = &self.shard.env.host.clock;
         let begun_us = clock.monotonic_us();
         let mut report = VerifyReport::default();
@@ -88,12 +105,13 @@ impl Database {
             threads => threads,
         };
         let run = Run { options, threads, keys, held };
-        let Some(views) = self.views_to_verify(&run, origin.as_deref(), &mut report)? else {
+        let Some(mut views) = self.views_to_verify(&run, origin.as_deref(), &mut report)? else {
             return Ok(report);
         };
         report.faults.extend(
             views.iter().filter_map(|view| self.replaced_fault(&run.held, &run.keys, view)),
         );
+        views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
         self.verify_key_records(&run.keys, &mut report)?;
         self.verify_views(&run, &views, &mut report, progress)?;
         let whole = options.collection.is_none() && origin.is_none();
@@ -112,7 +130,6 @@ impl Database {
         {
             report.faults.remove(0);
         }
-        self.note_damages(&report);
         report.seconds = (clock.monotonic_us() - begun_us) as f64 / 1e6;
         let records: u64 = report.collections.iter().map(|each| each.records).sum();
         if report.seconds > 0.0 {
@@ -122,7 +139,8 @@ impl Database {
     }
 
     /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
-    fn note_damages(&self, report: &VerifyReport) {
+    #[doc(hidden)]
+    pub fn note_damages(&self, report: &VerifyReport) {
         let env = &self.shard.env;
         if env.read_only {
             return;

@@ -146,7 +146,28 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
     let is_lost =
         |view: &&View| view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id);
     let purged: Vec<&View> = state.collections.values().filter(is_lost).collect();
-    purged.chunks(COLLECTIONS_OF_ENTRY_MAX).try_for_each(|views| record_lost_purges(&act, views))
+    purged
+        .chunks(COLLECTIONS_OF_ENTRY_MAX)
+        .try_for_each(|views| record_lost_purges(&act, views))?;
+    record_lost_ends(&act)
+}
+
+/// Logs the restored end of each dropped collection whose last leaves are missing. The copy of a monitor lacks those
+/// after its last round, because a server does not show dropped collections. The earlier descriptor stays in the log.
+fn record_lost_ends(act: &Act<'_>) -> Result<()> {
+    let state = act.shard.snapshot();
+    let mut views: Vec<&View> = state.collections.values().collect();
+    views.sort_by_key(|view| view.core.id);
+    for view in views.into_iter().filter(|view| view.descriptor.status.is_own()) {
+        let mut descriptor = Descriptor::clone(&view.descriptor);
+        // A backup contains the last checkpoint of a dropped log, and all its leaves.
+        let is_cut = |it: &&mut Tombstone| it.size > view.end_seq && view.signed.is_none();
+        let Some(tombstone) = descriptor.tombstone.as_mut().filter(is_cut) else { continue };
+        tombstone.size = view.end_seq;
+        tombstone.root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
+        act.record(&descriptor, None)?;
+    }
+    Ok(())
 }
 
 /// Logs the purges of collections that were purged after the restored state. Their documents are missing in the backup.

@@ -19,7 +19,7 @@ use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::opening::Opening;
 use crate::shard::pending;
-use crate::shard::rebuild::{has_lost_tables, is_derived};
+use crate::shard::rebuild::{RepairedCollection, has_lost_tables, is_derived};
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Number of entries that a rebuilt memtable gets at once. Large batches are faster than single entries.
@@ -53,7 +53,12 @@ impl Opening {
         let repairs = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
         if repairs && core.ledger.position().end_seq > 0 {
             // If documents of a copied database are damaged, their keys are recovered below.
-            is_damaged(self.rebuild(shard, core, descriptor))?;
+            match self.rebuild(shard, core, descriptor) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    self.note_repaired(RepairedCollection::unreadable(core, descriptor, &error));
+                }
+                rebuilt => rebuilt?,
+            }
         }
         let mut corrected = BTreeSet::new();
         let error = loop {

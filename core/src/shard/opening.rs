@@ -14,6 +14,8 @@ use crate::shard::signed::Signed;
 pub(crate) struct Opening {
     /// Whether the log is still being replayed.
     is_running: AtomicBool,
+    /// Whether files can show effects of entries of a replicated log that this replica has not applied again.
+    lacks_entries: AtomicBool,
     /// Ledger positions from the restart point. Each is removed when its collection is registered.
     ledgers: Mutex<BTreeMap<CollectionId, LedgerPosition>>,
     /// Last signed checkpoints from the restart point. Each is removed when its collection is registered.
@@ -29,6 +31,7 @@ impl Opening {
     pub fn new(restart: &RestartPoint) -> Self {
         Opening {
             is_running: AtomicBool::new(true),
+            lacks_entries: AtomicBool::new(restart.member.is_some()),
             ledgers: Mutex::new(restart.collections.clone()),
             signed: Mutex::new(restart.signed.clone()),
             removed: restart.removed.clone(),
@@ -44,6 +47,17 @@ impl Opening {
     /// Ends the opening: the log has been replayed, and all later entries are new.
     pub fn end(&self) {
         self.is_running.store(false, Ordering::Release);
+    }
+
+    /// Whether files, such as signed checkpoints, can be newer than the state. A replica that was killed does not know up
+    /// to which entry its log is committed, until a leader answers.
+    pub fn lacks_entries(&self) -> bool {
+        self.lacks_entries.load(Ordering::Acquire)
+    }
+
+    /// Notes that the state contains all entries that this replica had applied before it was opened.
+    pub fn note_current(&self) {
+        self.lacks_entries.store(false, Ordering::Release);
     }
 
     /// Takes the end of a collection's ledger, and its last signed checkpoint.

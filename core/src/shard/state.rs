@@ -155,7 +155,7 @@ impl ShardState {
 
     /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it is
     /// read, so an error about it is not damage. `dir` is the folder of this shard.
-    pub(crate) fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
+    pub fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
         match self.owner_of(file) {
             Some(view) => view.descriptor.status.is_emptied(),
             // A collection that has moved is removed from the state before its folder is deleted.

@@ -5,8 +5,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::collection::Descriptor;
 use crate::error::Error;
 use crate::ledger::StoredLeaf;
+use crate::shard::core::Core;
+use crate::shard::rebuild::RepairedCollection;
 
 /// Lost leaves, and their keys, that a repair lists for each collection.
 const LOST_MAX: usize = 1_000;
@@ -26,6 +29,17 @@ pub struct Lost {
     pub offset: Option<u64>,
     /// A readable description.
     pub what: String,
+}
+
+impl RepairedCollection {
+    /// The result for a collection whose tables could not be rebuilt, because of this damage of its ledger.
+    pub(super) fn unreadable(core: &Core, descriptor: &Descriptor, error: &Error) -> Self {
+        let mut unreadable = Unreadable::default();
+        let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
+        unreadable.note(0..core.ledger.position().end_seq, None, error);
+        let (name, lost) = (descriptor.name.clone(), unreadable.into_lost());
+        RepairedCollection { name, records: 0, indexes: 0, lost }
+    }
 }
 
 impl Lost {

@@ -97,15 +97,24 @@ impl Contact {
     /// Checks the contact periodically, as long as the node runs.
     pub async fn keep(self, way: Way, node: Node<TypeConfig>, database: Arc<Database>) {
         let mut known = None;
+        // The newest entry when a leader first answered. This node has applied no later one before its start.
+        let mut first_newest = None;
         loop {
             let begun = Instant::now();
-            let answered = match database.shard.leads() {
+            let applied = || database.shard.snapshot().applied;
+            let newest = match database.shard.leads() {
                 true => {
-                    timeout(ANSWER_WITHIN, members::confirm(&node)).await.is_ok_and(|it| it.is_ok())
+                    // The confirmation waits until all committed entries are applied.
+                    let confirmed = timeout(ANSWER_WITHIN, members::confirm(&node)).await;
+                    confirmed.is_ok_and(|it| it.is_ok()).then(applied)
                 }
-                false => way.latest(&mut known).await.is_ok(),
+                false => way.latest(&mut known).await.ok(),
             };
-            if answered {
+            first_newest = first_newest.or(newest);
+            if first_newest.is_some_and(|entry| applied() >= entry) {
+                database.note_current();
+            }
+            if newest.is_some() {
                 let last = Last { at: Instant::now(), took: begun.elapsed() };
                 *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
             }

@@ -5,28 +5,28 @@
 //! more than a quarter of a sample while others wait. A pass over a collection ends with the blocks that existed when it
 //! began. So a collection that grows quickly delays neither the others nor its own next pass. The last part of a pass
 //! also compares tables and indexes with the ledger.
+//!
+//! A part with faults is verified a second time, and only faults in the same files count. A fault ends when its file is
+//! repaired, or when a later pass over its collection does not find it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;
 use blockdb::database::Database;
 use blockdb::database::opening::span;
-use blockdb::disk::damage::Damage;
 use blockdb::shard::operations::Pass;
 use blockdb::{Db, Fault, Result, VerifyOptions, VerifyReport};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::faults::{Faults, Passes};
 use super::report::Check;
 use crate::running::Running;
 
-/// Faults that are kept for health reports. `blockdb verify` lists all.
-const FAULTS_MAX: usize = 10;
 /// While other collections wait, one gets at most `1 / SHARES` of a sample.
 const SHARES: u64 = 4;
 /// A part counts as at least `1 / PARTS_MAX` of a sample, because its signatures and tables are read too.
@@ -46,6 +46,8 @@ pub struct Sample {
     pub faults: Vec<Fault>,
     /// Duration in seconds.
     pub seconds: f64,
+    /// The passes that began or ended in it.
+    passes: Passes,
 }
 
 /// The collection whose last complete verification is the oldest.
@@ -71,12 +73,7 @@ pub struct Sampler {
     last: Sample,
     turns: Turns,
     oldest: Option<OldestCheck>,
-    /// Faults since the start. They stay until their file is repaired, which is not possible for all files.
-    faults: Vec<Fault>,
-    /// The damaged files that the engine has found while it used them.
-    damages: Vec<Damage>,
-    /// The replicas of further groups in the last round, by folder.
-    replicas: BTreeMap<PathBuf, Weak<Database>>,
+    faults: Faults,
     failure: Option<String>,
     /// The sample that is being verified.
     verifying: Option<JoinHandle<Verified>>,
@@ -116,76 +113,30 @@ impl Sampler {
             Err(error) => Some(error.to_string()),
             Ok(sample) => {
                 running.metrics.sample(&sample, self.oldest.as_ref());
-                for fault in &sample.faults {
-                    self.note(fault);
-                }
+                self.faults.add(&sample.faults, &sample.passes, &running.databases());
                 self.last = sample;
                 None
             }
         };
     }
 
-    /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas that have
-    /// ended: their files are gone, or are verified again.
+    /// Updates the list of damaged and repaired files of `databases`.
     pub fn follow(&mut self, databases: &[Db]) {
-        let envs = || databases.iter().map(|db| (db.database(), &db.database().shard.env));
-        let replicas =
-            envs().skip(1).map(|(database, env)| (env.dir.clone(), Arc::downgrade(database)));
-        for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
-            if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
-                self.faults.retain(|fault| !fault.file.starts_with(&dir));
-            }
-        }
-        let damages: Vec<Damage> = envs().flat_map(|(_, env)| env.pool.damages().list()).collect();
-        for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
-            let (file, what) = (damage.file.display(), &damage.what);
-            match damage.is_repaired {
-                true => {
-                    tracing::warn!(%file, "the damaged file was repaired; check the disk and the memory");
-                    self.faults.retain(|fault| fault.file != damage.file);
-                }
-                false => tracing::error!(%file, offset = damage.offset, "{what}"),
-            }
-        }
-        self.damages = damages;
+        self.faults.follow(databases);
     }
 
     /// The text of the alert about repaired files.
     pub fn repaired(&self) -> Option<String> {
-        let repaired = || self.damages.iter().filter(|damage| damage.is_repaired);
-        let last = repaired().next_back()?;
-        Some(format!(
-            "{} damaged files were repaired since the start, the last one: {}; check the disk and the memory of this \
-             machine",
-            repaired().count(),
-            last.file.display()
-        ))
-    }
-
-    /// Logs a fault and keeps it, unless an earlier pass has found it.
-    fn note(&mut self, fault: &Fault) {
-        let place = |fault: &Fault| (fault.file.clone(), fault.offset);
-        if self.faults.iter().any(|known| place(known) == place(fault)) {
-            return;
-        }
-        let (file, what) = (fault.file.display(), &fault.what);
-        tracing::error!(%file, offset = fault.offset, block = fault.block, "{what}");
-        if self.faults.len() < FAULTS_MAX {
-            self.faults.push(fault.clone());
-        }
+        self.faults.repaired()
     }
 
     /// The result of all samples so far.
     pub fn check(&self) -> Check {
         let Sample { collection, records, seconds, .. } = &self.last;
-        let damage = self.damages.iter().find(|damage| !damage.is_repaired);
-        let first = self.faults.first().map(|fault| (&fault.file, &fault.what));
-        let first = first.or(damage.map(|damage| (&damage.file, &damage.what)));
-        let detail = match (first, &self.failure) {
-            (Some((file, what)), _) => {
-                let (file, count) = (file.display(), self.faults.len().max(1));
-                format!("{count} faults, the first in {file}: {what}; run blockdb verify")
-            }
+        let complaint = self.faults.complaint();
+        let ok = complaint.is_none() && self.failure.is_none();
+        let detail = match (complaint, &self.failure) {
+            (Some(complaint), _) => complaint,
             (None, Some(failure)) => format!("a sample could not be verified: {failure}"),
             (None, None) if collection.is_empty() => {
                 "the first sample is being verified".to_owned()
@@ -198,7 +149,6 @@ impl Sampler {
                 format!("{records} records verified last, those of {collection} at the end{oldest}")
             }
         };
-        let ok = first.is_none() && self.failure.is_none();
         Check { ok, detail, took_ms: seconds * 1000.0 }
     }
 
@@ -264,7 +214,7 @@ fn next(databases: &[Db], turns: &mut Turns, records_max: u64) -> Result<Sample>
         && let Some((_, name, id, at)) = waiting.pop_first()
     {
         let share = if waiting.is_empty() { left } else { (records_max / SHARES).clamp(1, left) };
-        let part = verify_part(&databases[at], name, id, share)?;
+        let part = verify_part(&databases[at], name, id, share, &mut sample.passes)?;
         left = left.saturating_sub(part.records.max(records_max / PARTS_MAX).max(1));
         turn += 1;
         turns.insert(id, turn);
@@ -298,7 +248,13 @@ impl Part {
 }
 
 /// Verifies the next `records_max` records of a collection.
-fn verify_part(db: &Db, name: &str, id: CollectionId, records_max: u64) -> Result<Part> {
+fn verify_part(
+    db: &Db,
+    name: &str,
+    id: CollectionId,
+    records_max: u64,
+    passes: &mut Passes,
+) -> Result<Part> {
     let database = db.database();
     let mut part = Part { ends_pass: true, ..Part::default() };
     let core = || {
@@ -312,6 +268,7 @@ fn verify_part(db: &Db, name: &str, id: CollectionId, records_max: u64) -> Resul
     if pass.end_block == 0 || pass.next_block >= blocks() {
         let begun_ms = wall_ms(database);
         pass = Pass { begun_ms, next_block: 0, end_block: blocks().max(1), ..pass };
+        passes.begun.push((name.to_owned(), of_collection.dir.clone()));
     }
     let from_block = Some(pass.next_block).filter(|block| *block > 0);
     // The collection can be dropped at any time. Then its files may be missing.
@@ -321,7 +278,8 @@ fn verify_part(db: &Db, name: &str, id: CollectionId, records_max: u64) -> Resul
     let next = report.interrupted.as_ref().map(|interrupted| interrupted.from_block);
     part.add(report);
     // If damage hides the position of a block, a run reads all blocks before it again. Without progress, the pass ends.
-    let next = next.filter(|next| *next > pass.next_block);
+    let is_stuck = next.is_some_and(|next| next <= pass.next_block);
+    let next = next.filter(|_| !is_stuck);
     match next {
         Some(next) if next < pass.end_block => {
             *of_collection.operations.pass.lock() = Pass { next_block: next, ..pass };
@@ -337,6 +295,9 @@ fn verify_part(db: &Db, name: &str, id: CollectionId, records_max: u64) -> Resul
         None => {}
     }
     *of_collection.operations.pass.lock() = Pass { since_ms: pass.begun_ms, ..Pass::default() };
+    if !is_stuck {
+        passes.ended.push(of_collection.dir.clone());
+    }
     Ok(part)
 }
 
@@ -349,6 +310,32 @@ fn verified(
     records_max: u64,
     exists: impl Fn() -> bool,
 ) -> Result<Option<VerifyReport>> {
+    let read = || find_faults(db.database(), name, from_block, records_max);
+    let report = match read() {
+        Ok(report) if report.is_clean() => Ok(report),
+        // Writers and workers can have changed the files while they were read.
+        Ok(first) => read().map(|mut second| {
+            let files: BTreeSet<_> = first.faults.iter().map(|fault| &fault.file).collect();
+            second.faults.retain(|fault| files.contains(&fault.file));
+            second
+        }),
+        Err(_) => read(),
+    };
+    if !exists() {
+        return Ok(None);
+    }
+    let report = report?;
+    db.database().note_damages(&report);
+    Ok(Some(report))
+}
+
+/// Reads a part once.
+fn find_faults(
+    database: &Database,
+    name: &str,
+    from_block: Option<u64>,
+    records_max: u64,
+) -> Result<VerifyReport> {
     let stop = Arc::new(AtomicBool::new(false));
     let first = AtomicU64::new(u64::MAX);
     let options = VerifyOptions {
@@ -362,8 +349,7 @@ fn verified(
         let first = first.fetch_min(leaves, Ordering::Relaxed).min(leaves);
         stop.store(leaves - first >= records_max, Ordering::Relaxed);
     };
-    let report = db.verify(&options, &progress);
-    if exists() { report.map(Some) } else { Ok(None) }
+    database.find_faults(&options, None, &progress)
 }
 
 #[cfg(test)]
@@ -468,25 +454,5 @@ mod tests {
         db.close().unwrap();
         let sample = next(from_ref(&db), &mut Turns::new(), 1000).unwrap();
         assert_eq!((sample.records, sample.faults.len()), (0, 0));
-    }
-
-    #[test]
-    fn the_faults_of_a_replica_are_forgotten_when_it_leaves_the_node() {
-        let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-        let databases = folders.each_ref().map(open);
-        let mut sampler = Sampler::default();
-        sampler.follow(&databases);
-        sampler.note(&Fault {
-            file: databases[1].database().shard.env.dir.join("deleted"),
-            offset: None,
-            collection: None,
-            block: None,
-            seq: None,
-            what: "the file is missing".to_owned(),
-        });
-        sampler.follow(&databases);
-        assert!(!sampler.check().ok);
-        sampler.follow(&databases[..1]);
-        assert!(sampler.check().ok);
     }
 }

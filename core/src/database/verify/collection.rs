@@ -2,14 +2,15 @@
 //! tables and indexes.
 
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
-use crate::collection::Status;
 use crate::collection::render::hex;
+use crate::collection::{Descriptor, Status};
 use crate::database::erasure_check::ErasureCheck;
 use crate::database::pending_check::{HashedPending, PendingCheck};
 use crate::database::table_check::KeyCheck;
 use crate::database::{Database, index_check};
+use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::{self, FaultKind, StoredLeaf, VerifyScope, VerifySummary};
+use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
 use crate::shard::state::View;
 
@@ -114,6 +115,9 @@ impl Database {
         if let Err(error) = self.note_future(view, report) {
             add_error(name, &core.dir, error, &mut faults)?;
         }
+        if let Err(error) = self.note_lost_end(view, report) {
+            add_error(name, &core.dir, error, &mut faults)?;
+        }
         if live_tail {
             report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
         }
@@ -131,6 +135,27 @@ impl Database {
             root: hex(&summary.root),
             head: (position.blocks > 0).then(|| hex(&position.head)),
         })
+    }
+
+    /// Reports the last leaves of a dropped collection if they were missing when the database was restored.
+    fn note_lost_end(&self, view: &View, report: &mut VerifyReport) -> Result<()> {
+        let Some(tombstone) = &view.descriptor.tombstone else { return Ok(()) };
+        let state = self.shard.snapshot();
+        let mut size = tombstone.size;
+        for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
+            if let Slot::Live { body, .. } = leaf.slot {
+                let earlier = Descriptor::from_document(&Document::from_canonical(body)?)?;
+                size = size.max(earlier.tombstone.map_or(0, |earlier| earlier.size));
+            }
+        }
+        if size > tombstone.size {
+            report.not_checked.push(format!(
+                "{}: it was dropped with {size} leaves, and the copy from which this database was \
+                 restored had only {}",
+                view.descriptor.name, tombstone.size
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,161 @@
+//! The faults that samples have found, and the damaged files that the engine has found while it used them. They raise the
+//! alert `integrity_failure`. Each ends when its file is repaired or deleted, or when a whole pass over its collection,
+//! which began later, has not found it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use blockdb::database::Database;
+use blockdb::disk::damage::Damage;
+use blockdb::{Db, Fault};
+
+/// Faults that are kept for health reports. `blockdb verify` lists all.
+const FAULTS_MAX: usize = 10;
+
+/// The passes over collections that began or ended in one sample. No pass begins after an earlier one of the same sample.
+#[derive(Clone, Debug, Default)]
+pub struct Passes {
+    /// The name and the folder of each collection whose pass began.
+    pub begun: Vec<(String, PathBuf)>,
+    /// The folders of the collections that were read to their end.
+    pub ended: Vec<PathBuf>,
+}
+
+/// The open faults of a server.
+#[derive(Debug, Default)]
+pub struct Faults {
+    faults: Vec<Fault>,
+    damages: Vec<Damage>,
+    /// By the folder of a collection: the files with faults from before its current pass, which this pass has not found.
+    unconfirmed: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
+    /// The replicas of further groups in the last round, by folder.
+    replicas: BTreeMap<PathBuf, Weak<Database>>,
+}
+
+impl Faults {
+    /// Adds the results of a sample of `databases`.
+    pub fn add(&mut self, found: &[Fault], passes: &Passes, databases: &[Db]) {
+        for (name, dir) in &passes.begun {
+            let faults = self.faults.iter().filter(|fault| fault.collection.as_ref() == Some(name));
+            let damaged = self.damages.iter().filter(|damage| !damage.is_repaired);
+            // A pass does not read the rendered files.
+            let is_read = |file: &&PathBuf| {
+                file.starts_with(dir) && file.extension().is_none_or(|ending| ending != "toml")
+            };
+            let damaged = damaged.map(|damage| &damage.file).filter(is_read);
+            let files = faults.map(|fault| &fault.file).chain(damaged).cloned().collect();
+            self.unconfirmed.insert(dir.clone(), files);
+        }
+        for fault in found {
+            self.unconfirmed.values_mut().for_each(|files| drop(files.take(&fault.file)));
+            self.note(fault);
+        }
+        for dir in &passes.ended {
+            for file in self.unconfirmed.remove(dir).unwrap_or_default() {
+                self.end(&file, databases);
+            }
+        }
+        self.unconfirmed.retain(|_, files| !files.is_empty());
+    }
+
+    /// Logs a fault and keeps it, unless an earlier pass has found it.
+    fn note(&mut self, fault: &Fault) {
+        let place = |fault: &Fault| (fault.file.clone(), fault.offset);
+        if self.faults.iter().any(|known| place(known) == place(fault)) {
+            return;
+        }
+        let (file, what) = (fault.file.display(), &fault.what);
+        tracing::error!(%file, offset = fault.offset, block = fault.block, "{what}");
+        if self.faults.len() < FAULTS_MAX {
+            self.faults.push(fault.clone());
+        }
+    }
+
+    /// Forgets the faults of a file that is right now. A file that was repaired stays in the list of these.
+    fn end(&mut self, file: &Path, databases: &[Db]) {
+        self.faults.retain(|fault| fault.file != *file);
+        for damages in databases.iter().map(|db| db.database().shard.env.pool.damages()) {
+            if damages.list().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
+                tracing::info!(file = %file.display(), "a complete verification finds no fault any more");
+                damages.forget(|damaged| damaged == file);
+            }
+        }
+    }
+
+    /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas that have
+    /// ended: their files are gone, or are verified again.
+    pub fn follow(&mut self, databases: &[Db]) {
+        let envs = || databases.iter().map(|db| (db.database(), &db.database().shard.env));
+        let replicas =
+            envs().skip(1).map(|(database, env)| (env.dir.clone(), Arc::downgrade(database)));
+        for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
+            if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
+                self.faults.retain(|fault| !fault.file.starts_with(&dir));
+            }
+        }
+        for (database, env) in envs() {
+            // The files of a collection that has moved to another group are deleted.
+            let state = database.shard.snapshot();
+            self.faults.retain(|fault| !state.is_discarded(&env.dir, &fault.file));
+        }
+        let damages: Vec<Damage> = envs().flat_map(|(_, env)| env.pool.damages().list()).collect();
+        for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
+            let (file, what) = (damage.file.display(), &damage.what);
+            match damage.is_repaired {
+                true => {
+                    tracing::warn!(%file, "the damaged file was repaired; check the disk and the memory");
+                    self.faults.retain(|fault| fault.file != damage.file);
+                }
+                false => tracing::error!(%file, offset = damage.offset, "{what}"),
+            }
+        }
+        self.damages = damages;
+    }
+
+    /// The text of the alert about repaired files.
+    pub fn repaired(&self) -> Option<String> {
+        let repaired = || self.damages.iter().filter(|damage| damage.is_repaired);
+        let last = repaired().next_back()?;
+        Some(format!(
+            "{} damaged files were repaired since the start, the last one: {}; check the disk and the memory of this \
+             machine",
+            repaired().count(),
+            last.file.display()
+        ))
+    }
+
+    /// The text of the alert about open faults.
+    pub fn complaint(&self) -> Option<String> {
+        let damage = self.damages.iter().find(|damage| !damage.is_repaired);
+        let first = self.faults.first().map(|fault| (&fault.file, &fault.what));
+        let (file, what) = first.or(damage.map(|damage| (&damage.file, &damage.what)))?;
+        let (file, count) = (file.display(), self.faults.len().max(1));
+        Some(format!("{count} faults, the first in {file}: {what}; run blockdb verify"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faults_of_a_replica_are_forgotten_when_it_leaves_the_node() {
+        let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let databases = folders.each_ref().map(|folder| Db::open(folder.path()).unwrap());
+        let mut faults = Faults::default();
+        faults.follow(&databases);
+        faults.note(&Fault {
+            file: databases[1].database().shard.env.dir.join("deleted"),
+            offset: None,
+            collection: None,
+            block: None,
+            seq: None,
+            what: "the file is missing".to_owned(),
+        });
+        faults.follow(&databases);
+        assert!(faults.complaint().is_some());
+        faults.follow(&databases[..1]);
+        assert_eq!(faults.complaint(), None);
+    }
+}
