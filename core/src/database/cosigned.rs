@@ -80,7 +80,7 @@ impl Database {
     }
 
     /// Returns the last checkpoint of the collection `name` that witnesses have cosigned.
-    pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+    pub fn last_witnessed(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
         self.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         match self.shard.signing.note_of(&self.shard, &view)? {

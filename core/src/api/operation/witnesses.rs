@@ -108,7 +108,7 @@ impl Operation for LastCosigned {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<Signed> {
-        let note = on.database.last_cosigned(&self.collection)?;
+        let note = on.database.last_witnessed(&self.collection)?;
         Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
 }
