@@ -25,7 +25,7 @@ export interface CollectionInfo {
   /** Hash of the newest block header, hexadecimal; `null` before the first block. */
   head: string | null
   /** Its settings. */
-  settings: Required<Omit<Settings, 'personalKeys' | 'endedField'>> & Pick<Settings, 'endedField'>
+  settings: Required<Omit<Settings, 'personalKeys' | 'endedField'>> & Pick<Settings, 'personalKeys' | 'endedField'>
   /** The current schema. */
   schema: {
     /** The version, from 1. Each record stores the version it was checked against. */
@@ -166,16 +166,90 @@ export interface SubjectReport {
       /** The number of erased records. */
       records: number
     }[]
-    /** The number of records that a retention rule or a legal hold still protects. */
+    /**
+     * The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
+     */
     retained: number
     /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
     isRemoved: boolean
+    /** In a dry run, the number of records that would be erased. */
+    erasable: number
+    /** When the minimum age ends for the last protected record. `null` if only legal holds protect records. */
+    retainedUntil: Timestamp | null
+    /**
+     * The number of revisions that stay because they do not name the person, although another revision of their key
+     * does or did. They can contain an earlier address of the person, or be about another person.
+     */
+    otherRevisions: number
+    /**
+     * The first 100 keys of these revisions, except for keys that contain the subject. Empty if the caller may not read
+     * the collection.
+     */
+    otherRevisionKeys: string[]
+    /** The number of records that stay because they contain the subject in another letter case. */
+    otherCase: number
+    /**
+     * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
+     */
+    lastingKeys: number
   }[]
   /**
    * Collections that were not searched, because no field of their schema is marked with `x-subject`. Dropped
-   * collections whose documents are still in the files follow as `NAME (dropped)`.
+   * collections whose documents are still in the files follow as `NAME (dropped)`. Damaged leaves and versions of a
+   * schema that cannot be read are listed in the same form.
    */
   notSearched: string[]
+  /**
+   * `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
+   * them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this reason.
+   */
+  outcome: string
+  /** Whether the call has only counted. The report then describes what an erasure would do. */
+  isDryRun: boolean
+  /** The number of records about the person that this call has found, including the protected ones. */
+  found: number
+  /**
+   * The number of revisions that do not name the person, but that this call has erased too, because they precede an
+   * erased revision of a personal key.
+   */
+  earlierRevisions: number
+  /**
+   * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+   */
+  on: string[]
+}
+
+/** A page of the records about a person. */
+export interface SubjectExport {
+  /** The records, ordered by collection and position. Each revision is a record. */
+  records: {
+    /** The name of the collection. */
+    collection: string
+    /** The key. */
+    key: string
+    /** The position in the log of the collection. */
+    seq: number
+    /** The revision of the key, from 1. */
+    revision: number
+    /** The commit time. */
+    timestamp: Timestamp
+    /** The document as JSON text, so that large integers are exact in all languages. */
+    documentJson: string
+  }[]
+  /** Present if there are more records. Repeat the call with this cursor to get them. */
+  cursor: string | null
+  /**
+   * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+   */
+  on: string[]
+  /** What was not searched, as in the report of an erasure. Only on the first page. */
+  notSearched: string[]
+  /** The number of further revisions of the same keys that do not name the person. Only on the first page. */
+  otherRevisions: number
+  /**
+   * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
+   */
+  otherCase: number
 }
 
 /** A legal hold. */
@@ -208,7 +282,10 @@ export interface DueRecords {
 
 /** What has expired by the clock. */
 export interface ExpiryReport {
-  /** The number of records that are older than the setting `retainMaxDays`, without those under a legal hold. */
+  /**
+   * The number of records that are older than the setting `retainMaxDays`, or whose erasure a rule has postponed. Those
+   * that a rule still protects are not counted.
+   */
   records: number
   /** The number of dropped collections whose retention time is over. */
   droppedCollections: number
@@ -326,6 +403,7 @@ export const TIMES = new Set([
   'last_changed_at',
   'made_at',
   'next_at',
+  'retained_until',
   'set_at',
   'time',
   'timestamp',

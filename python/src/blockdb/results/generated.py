@@ -69,6 +69,8 @@ class SettingsInfo:
     """Days for which nobody can erase a record."""
     retain_max_days: int = 0
     """Days after which records are erased by themselves; 0 means never."""
+    personal_keys: bool = False
+    """True if an erasure removes the key too."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -243,7 +245,23 @@ class SubjectReportFields:
     not_searched: list[str]
     """Collections that were not searched, because no field of their schema is marked with
     `x-subject`. Dropped collections whose documents are still in the files follow as `NAME
-    (dropped)`."""
+    (dropped)`. Damaged leaves and versions of a schema that cannot be read are listed in the same
+    form."""
+    outcome: str | None = None
+    """`erased` if no record names the person any more. `partly_retained` or `retained` if rules
+    protect some or all of them. `not_found` if no record has matched. `repeated` if none has
+    matched, but earlier erasures have this reason."""
+    is_dry_run: bool = False
+    """Whether the call has only counted. The report then describes what an erasure would do."""
+    found: int = 0
+    """The number of records about the person that this call has found, including the protected
+    ones."""
+    earlier_revisions: int = 0
+    """The number of revisions that do not name the person, but that this call has erased too,
+    because they precede an erased revision of a personal key."""
+    on: list[str] = field(default_factory=list)
+    """The collections to which the search was limited, by the arguments or by the rights of the
+    caller. Empty for all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -255,10 +273,28 @@ class ErasedFrom:
     erasures: list[ErasureEntry]
     """The erasures in its log. Each is a leaf that can be proved."""
     retained: int
-    """The number of records that a retention rule or a legal hold still protects."""
+    """The number of records that a retention rule or a legal hold still protects. They are erased
+    when the rule ends."""
     is_removed: bool
     """Whether no file of this node contains the documents any more. Otherwise they are removed in
     the background."""
+    erasable: int = 0
+    """In a dry run, the number of records that would be erased."""
+    retained_until: datetime | None = None
+    """When the minimum age ends for the last protected record. `None` if only legal holds protect
+    records."""
+    other_revisions: int = 0
+    """The number of revisions that stay because they do not name the person, although another
+    revision of their key does or did. They can contain an earlier address of the person, or be
+    about another person."""
+    other_revision_keys: list[str] = field(default_factory=list)
+    """The first 100 keys of these revisions, except for keys that contain the subject. Empty if the
+    caller may not read the collection."""
+    other_case: int = 0
+    """The number of records that stay because they contain the subject in another letter case."""
+    lasting_keys: int = 0
+    """The number of keys that name the person and stay in the log, because the collection does not
+    have personal keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -271,6 +307,45 @@ class ErasureEntry:
     """Its commit time."""
     records: int
     """The number of erased records."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SubjectExport:
+    """A page of the records about a person."""
+
+    records: list[SubjectRecord]
+    """The records, ordered by collection and position. Each revision is a record."""
+    cursor: str | None
+    """Present if there are more records. Repeat the call with this cursor to get them."""
+    on: list[str]
+    """The collections to which the search was limited, by the arguments or by the rights of the
+    caller. Empty for all."""
+    not_searched: list[str]
+    """What was not searched, as in the report of an erasure. Only on the first page."""
+    other_revisions: int
+    """The number of further revisions of the same keys that do not name the person. Only on the
+    first page."""
+    other_case: int
+    """The number of records that contain the subject in another letter case, and were left out.
+    Only on the first page."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SubjectRecord:
+    """A record about a person."""
+
+    collection: str
+    """The name of the collection."""
+    key: str
+    """The key."""
+    seq: int
+    """The position in the log of the collection."""
+    revision: int
+    """The revision of the key, from 1."""
+    timestamp: datetime
+    """The commit time."""
+    document_json: str
+    """The document as JSON text, so that large integers are exact in all languages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -310,8 +385,8 @@ class ExpiryReport:
     """What has expired by the clock."""
 
     records: int
-    """The number of records that are older than the setting `retain_max_days`, without those under
-    a legal hold."""
+    """The number of records that are older than the setting `retain_max_days`, or whose erasure a
+    rule has postponed. Those that a rule still protects are not counted."""
     dropped_collections: int
     """The number of dropped collections whose retention time is over."""
     clock_at: datetime

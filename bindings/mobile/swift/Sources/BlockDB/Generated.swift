@@ -57,6 +57,8 @@ public struct SettingsInfo: Codable, Hashable, Sendable {
     public let retainMinDays: Int64
     /// Days after which records are erased by themselves; 0 means never.
     public let retainMaxDays: Int64
+    /// True if an erasure removes the key too.
+    public let personalKeys: Bool?
 }
 
 /// A version of a collection's schema.
@@ -193,8 +195,22 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     /// The collections whose schema marks the subject, in alphabetical order.
     public let collections: [ErasedFrom]
     /// Collections that were not searched, because no field of their schema is marked with `x-subject`. Dropped
-    /// collections whose documents are still in the files follow as `NAME (dropped)`.
+    /// collections whose documents are still in the files follow as `NAME (dropped)`. Damaged leaves and versions of a
+    /// schema that cannot be read are listed in the same form.
     public let notSearched: [String]
+    /// `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
+    /// them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this
+    /// reason.
+    public let outcome: String?
+    /// Whether the call has only counted. The report then describes what an erasure would do.
+    public let isDryRun: Bool?
+    /// The number of records about the person that this call has found, including the protected ones.
+    public let found: Int64?
+    /// The number of revisions that do not name the person, but that this call has erased too, because they precede an
+    /// erased revision of a personal key.
+    public let earlierRevisions: Int64?
+    /// The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+    public let on: [String]?
 }
 
 /// What was erased from one collection.
@@ -203,10 +219,24 @@ public struct ErasedFrom: Codable, Hashable, Sendable {
     public let collection: String
     /// The erasures in its log. Each is a leaf that can be proved.
     public let erasures: [ErasureEntry]
-    /// The number of records that a retention rule or a legal hold still protects.
+    /// The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
     public let retained: Int64
     /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
     public let isRemoved: Bool
+    /// In a dry run, the number of records that would be erased.
+    public let erasable: Int64?
+    /// When the minimum age ends for the last protected record. `nil` if only legal holds protect records.
+    public let retainedUntil: String?
+    /// The number of revisions that stay because they do not name the person, although another revision of their key
+    /// does or did. They can contain an earlier address of the person, or be about another person.
+    public let otherRevisions: Int64?
+    /// The first 100 keys of these revisions, except for keys that contain the subject. Empty if the caller may not
+    /// read the collection.
+    public let otherRevisionKeys: [String]?
+    /// The number of records that stay because they contain the subject in another letter case.
+    public let otherCase: Int64?
+    /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
+    public let lastingKeys: Int64?
 }
 
 /// One erasure in the log of a collection.
@@ -217,6 +247,39 @@ public struct ErasureEntry: Codable, Hashable, Sendable {
     public let time: String
     /// The number of erased records.
     public let records: Int64
+}
+
+/// A page of the records about a person.
+public struct SubjectExport: Codable, Hashable, Sendable {
+    /// The records, ordered by collection and position. Each revision is a record.
+    public let records: [SubjectRecord]
+    /// Present if there are more records. Repeat the call with this cursor to get them.
+    public let cursor: String?
+    /// The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+    public let on: [String]
+    /// What was not searched, as in the report of an erasure. Only on the first page.
+    public let notSearched: [String]
+    /// The number of further revisions of the same keys that do not name the person. Only on the first page.
+    public let otherRevisions: Int64
+    /// The number of records that contain the subject in another letter case, and were left out. Only on the first
+    /// page.
+    public let otherCase: Int64
+}
+
+/// A record about a person.
+public struct SubjectRecord: Codable, Hashable, Sendable {
+    /// The name of the collection.
+    public let collection: String
+    /// The key.
+    public let key: String
+    /// The position in the log of the collection.
+    public let seq: Int64
+    /// The revision of the key, from 1.
+    public let revision: Int64
+    /// The commit time.
+    public let timestamp: String
+    /// The document as JSON text, so that large integers are exact in all languages.
+    public let documentJson: String
 }
 
 /// A legal hold.
@@ -248,7 +311,8 @@ public struct DueRecords: Codable, Hashable, Sendable {
 
 /// What has expired by the clock.
 public struct ExpiryReport: Codable, Hashable, Sendable {
-    /// The number of records that are older than the setting `retainMaxDays`, without those under a legal hold.
+    /// The number of records that are older than the setting `retainMaxDays`, or whose erasure a rule has postponed.
+    /// Those that a rule still protects are not counted.
     public let records: Int64
     /// The number of dropped collections whose retention time is over.
     public let droppedCollections: Int64

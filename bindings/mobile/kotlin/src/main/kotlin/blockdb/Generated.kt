@@ -66,6 +66,8 @@ data class SettingsInfo(
     val retainMinDays: Long = 0,
     /** Days after which records are erased by themselves; 0 means never. */
     val retainMaxDays: Long = 0,
+    /** True if an erasure removes the key too. */
+    val personalKeys: Boolean = false,
 )
 
 /** A version of a collection's schema. */
@@ -227,9 +229,28 @@ data class SubjectReport(
     override val collections: List<ErasedFrom>,
     /**
      * Collections that were not searched, because no field of their schema is marked with `x-subject`. Dropped
-     * collections whose documents are still in the files follow as `NAME (dropped)`.
+     * collections whose documents are still in the files follow as `NAME (dropped)`. Damaged leaves and versions of a
+     * schema that cannot be read are listed in the same form.
      */
     val notSearched: List<String>,
+    /**
+     * `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
+     * them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this reason.
+     */
+    val outcome: String? = null,
+    /** Whether the call has only counted. The report then describes what an erasure would do. */
+    val isDryRun: Boolean = false,
+    /** The number of records about the person that this call has found, including the protected ones. */
+    val found: Long = 0,
+    /**
+     * The number of revisions that do not name the person, but that this call has erased too, because they precede an
+     * erased revision of a personal key.
+     */
+    val earlierRevisions: Long = 0,
+    /**
+     * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+     */
+    val on: List<String> = emptyList(),
 ) : SubjectReportMembers
 
 /** What was erased from one collection. */
@@ -239,10 +260,32 @@ data class ErasedFrom(
     val collection: String,
     /** The erasures in its log. Each is a leaf that can be proved. */
     val erasures: List<ErasureEntry>,
-    /** The number of records that a retention rule or a legal hold still protects. */
+    /**
+     * The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
+     */
     val retained: Long,
     /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
     val isRemoved: Boolean,
+    /** In a dry run, the number of records that would be erased. */
+    val erasable: Long = 0,
+    /** When the minimum age ends for the last protected record. `null` if only legal holds protect records. */
+    val retainedUntil: String? = null,
+    /**
+     * The number of revisions that stay because they do not name the person, although another revision of their key
+     * does or did. They can contain an earlier address of the person, or be about another person.
+     */
+    val otherRevisions: Long = 0,
+    /**
+     * The first 100 keys of these revisions, except for keys that contain the subject. Empty if the caller may not read
+     * the collection.
+     */
+    val otherRevisionKeys: List<String> = emptyList(),
+    /** The number of records that stay because they contain the subject in another letter case. */
+    val otherCase: Long = 0,
+    /**
+     * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
+     */
+    val lastingKeys: Long = 0,
 )
 
 /** One erasure in the log of a collection. */
@@ -254,6 +297,44 @@ data class ErasureEntry(
     val time: String,
     /** The number of erased records. */
     val records: Long,
+)
+
+/** A page of the records about a person. */
+@Serializable
+data class SubjectExport(
+    /** The records, ordered by collection and position. Each revision is a record. */
+    val records: List<SubjectRecord>,
+    /** Present if there are more records. Repeat the call with this cursor to get them. */
+    val cursor: String?,
+    /**
+     * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
+     */
+    val on: List<String>,
+    /** What was not searched, as in the report of an erasure. Only on the first page. */
+    val notSearched: List<String>,
+    /** The number of further revisions of the same keys that do not name the person. Only on the first page. */
+    val otherRevisions: Long,
+    /**
+     * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
+     */
+    val otherCase: Long,
+)
+
+/** A record about a person. */
+@Serializable
+data class SubjectRecord(
+    /** The name of the collection. */
+    val collection: String,
+    /** The key. */
+    val key: String,
+    /** The position in the log of the collection. */
+    val seq: Long,
+    /** The revision of the key, from 1. */
+    val revision: Long,
+    /** The commit time. */
+    val timestamp: String,
+    /** The document as JSON text, so that large integers are exact in all languages. */
+    val documentJson: String,
 )
 
 /** A legal hold. */
@@ -290,7 +371,10 @@ data class DueRecords(
 /** What has expired by the clock. */
 @Serializable
 data class ExpiryReport(
-    /** The number of records that are older than the setting `retainMaxDays`, without those under a legal hold. */
+    /**
+     * The number of records that are older than the setting `retainMaxDays`, or whose erasure a rule has postponed.
+     * Those that a rule still protects are not counted.
+     */
     val records: Long,
     /** The number of dropped collections whose retention time is over. */
     val droppedCollections: Long,
