@@ -77,7 +77,7 @@ impl Endpoint {
             Kind::Other
         } else if any(|it| it.is_feed) {
             Kind::Feed
-        } else if any(|it| matches!(it.needs, Needs::One(Read | Follow) | Needs::Anywhere(Read))) {
+        } else if any(|it| matches!(it.needs, Needs::One(Read | Follow))) {
             Kind::Read
         } else {
             Kind::Other

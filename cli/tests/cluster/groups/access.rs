@@ -106,4 +106,19 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
     }
     let audit = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
     assert_eq!(audit.find(doc! { "operation": "add_groups" }).unwrap().count().unwrap(), 1);
+
+    // The groups that erase the records about a person do not know the caller, and still keep to its tenant.
+    let all = cluster.options.connect(&cluster.urls()).unwrap();
+    for name in ["acme.a", "acme.b", "other"] {
+        let collection = all.collection(name);
+        collection.set_schema(&doc! { "properties": { "id": { "x-subject": true } } }).unwrap();
+        collection.insert(doc! { "id": "ada" }).unwrap();
+    }
+    let officer =
+        ok("--output table token create officer --role eraser --role reader --tenant acme");
+    let officer = ConnectOptions::new().token(&officer).ca(&ca).connect(&cluster.url(2)).unwrap();
+    let found = |db: &Db| db.export_subject("ada", &Default::default()).unwrap().records.len();
+    assert_eq!((found(&officer), found(&all)), (2, 3));
+    assert_eq!(officer.erase_subject("ada", "request 1").unwrap().records(), 2);
+    assert_eq!((found(&officer), found(&all)), (0, 1));
 }

@@ -27,13 +27,12 @@ fn a_person_is_found_in_all_groups_and_a_postponed_erasure_moves_with_its_collec
         let collection = stage.db.create_collection(name, options()).unwrap();
         collection.insert(("1", doc! { "first": "ada" })).unwrap();
     }
-    stage.ok("tenant set acme");
     assert_eq!(objects(&stage.ok("export --subject ada")).len(), 4);
-    let preview = stage.run("erase --subject ada --tenant acme");
+    let preview = stage.run("erase --subject ada --on 'acme.*'");
     assert!(preview.status == 2 && preview.stdout.contains("Would erase:     3"), "{preview:?}");
 
     users.hold("case 7", &["2"], None).unwrap();
-    let report = stage.ok("--output json erase --subject ada --tenant acme --reason r-1 --yes");
+    let report = stage.ok("--output json erase --subject ada --on 'acme.*' --reason r-1 --yes");
     assert_eq!(objects(&report)[0]["outcome"], "partly_retained");
     stage.ok("cluster move acme.users --to 1");
     users.release_confirmed("case 7").unwrap();

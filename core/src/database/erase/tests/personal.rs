@@ -233,7 +233,7 @@ fn an_erasure_of_a_person_takes_the_earlier_revisions_of_a_personal_key_along() 
     letters.hold("case 7", &[], Some(&doc! { "customer": "bob" })).unwrap();
     let report = db.erase_subject("ada", "request 1").unwrap();
     assert_eq!((report.records(), report.collections[0].retained), (2, 1));
-    letters.release("case 7").unwrap();
+    letters.release_confirmed("case 7").unwrap();
     let report = db.erase_subject("ada", "request 1").unwrap();
     assert_eq!((report.records(), report.collections[0].retained), (4, 0));
     assert_eq!(letters.history("l").unwrap().len(), 1, "the newest revision is about another one");
