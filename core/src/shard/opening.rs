@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::collection::CollectionId;
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::LedgerPosition;
@@ -52,7 +53,7 @@ impl Opening {
     /// Whether files, such as signed checkpoints, can be newer than the state. A replica that was killed does not know up
     /// to which entry its log is committed, until a leader answers.
     pub fn lacks_entries(&self) -> bool {
-        self.lacks_entries.load(Ordering::Acquire)
+        self.lacks_entries.load(Ordering::Acquire) && !bug!("verify_before_replay")
     }
 
     /// Notes that the state contains all entries that this replica had applied before it was opened.

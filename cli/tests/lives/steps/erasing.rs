@@ -52,7 +52,8 @@ pub fn destroy<T>(
     }
     require!(life.may_doubt, "no rule protects the records, but: {error}");
     life.confirm_clock()?;
-    match life.model.logs[name].live().any(&is_meant) {
+    let has_any = life.model.logs[name].live().any(&is_meant);
+    match has_any {
         true => destroy(life, name, is_meant, is_held, act),
         false => Ok(None),
     }
