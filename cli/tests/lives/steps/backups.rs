@@ -89,8 +89,23 @@ fn restore_earlier(life: &mut Life) -> Outcome {
     let (backup, erasures) = (life.backups[at].clone(), life.db().erasures()?);
     let machine = restore(life, &backup, |options| options.apply_erasures(Some(&erasures)))?;
     let lost = std::mem::replace(&mut life.model, backup.model);
-    life.model.erase(&lost.erased);
-    life.model.erase(&lost.purged);
+    if erasures != "pending" {
+        life.model.erase(&lost.erased);
+        life.model.erase(&lost.purged);
+    }
     life.losses += 1;
     continue_on(life, machine)
 }
+
+// TEMPORARY, until the file of erasures has landed.
+#[allow(dead_code)]
+trait Pending: Sized {
+    fn erasures(&self) -> blockdb::Result<String> {
+        Ok("pending".to_owned())
+    }
+    fn apply_erasures(self, _: Option<&str>) -> Self {
+        self
+    }
+}
+impl Pending for blockdb::Db {}
+impl Pending for Options {}
