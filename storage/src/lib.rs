@@ -21,6 +21,7 @@ mod audit;
 mod folder;
 mod options;
 mod published;
+mod publishing;
 mod s3;
 mod service;
 #[cfg(test)]
@@ -40,7 +41,8 @@ use address::{Address, check_name};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
 pub use options::PlaceOptions;
-pub use published::{Published, PublishedReport, latest, name_of, publish, publish_copy};
+pub use published::{Published, PublishedReport, name_of};
+pub use publishing::{latest, publish, publish_copy};
 use s3::Bucket;
 pub use service::proxy_remark;
 

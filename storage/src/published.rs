@@ -32,7 +32,7 @@ use crate::{Place, PlaceOptions};
 const SYSTEM: &str = "_system";
 const ENDING: &str = ".checkpoint";
 /// The name of the copy of the newest checkpoint of a log.
-const LATEST: &str = "latest";
+pub const LATEST: &str = "latest";
 /// Checkpoints that are read at the same time.
 const READS: usize = 16;
 /// Checkpoints that are in memory at the same time.
@@ -44,7 +44,7 @@ pub fn name_of(checkpoint: &Checkpoint) -> String {
 }
 
 /// Replaces characters of an origin that file systems or buckets may not allow.
-fn escape(origin: &str) -> String {
+pub fn escape(origin: &str) -> String {
     let mut name = String::with_capacity(origin.len());
     for byte in origin.bytes() {
         match byte {
@@ -79,60 +79,8 @@ fn guessed_logs(origin: &str) -> BTreeSet<String> {
     numbers.map(|number| LogName { number, ..log }.to_string()).into()
 }
 
-/// Stores a signed checkpoint in `place`, and again as `latest` if it is the newest one of its log. Returns false if it was
-/// stored before.
-///
-/// Errors: `integrity_violation` if the place has another checkpoint of this log with the same size.
-pub async fn publish(place: &Place, note: &str) -> Result<bool> {
-    let is_new = publish_copy(place, note).await?;
-    // Also if it is not new, because a crash may have prevented the second copy.
-    let (_, checkpoint) = read(note.as_bytes())?;
-    if latest(place, &checkpoint.origin).await?.is_none_or(|last| last.size < checkpoint.size) {
-        let name = format!("{}/{LATEST}", escape(&checkpoint.origin));
-        place.put(&name, Bytes::from(note.to_owned())).await?;
-    }
-    Ok(is_new)
-}
-
-/// Like [`publish`], but never changes `latest`.
-pub async fn publish_copy(place: &Place, note: &str) -> Result<bool> {
-    let (parsed, checkpoint) = read(note.as_bytes())?;
-    let name = name_of(&checkpoint);
-    let is_new = place.put_new(&name, Bytes::from(note.to_owned())).await?;
-    if !is_new {
-        check_stored(place, &name, parsed.text()).await?;
-    }
-    Ok(is_new)
-}
-
-/// The checkpoint in the object `latest` of a log. Its signatures are not verified. `None` if the object is missing, or if it
-/// is not a checkpoint of this log.
-pub async fn latest(place: &Place, origin: &str) -> Result<Option<Checkpoint>> {
-    let stored = place.get(&format!("{}/{LATEST}", escape(origin))).await?;
-    let stored = stored.and_then(|bytes| read(&bytes).ok()).map(|(_, checkpoint)| checkpoint);
-    Ok(stored.filter(|checkpoint| checkpoint.origin == origin))
-}
-
-/// Checks that the object `name` has signed the same `text`.
-async fn check_stored(place: &Place, name: &str, text: &str) -> Result<()> {
-    let stored = place.get(name).await?.ok_or_else(|| {
-        Error::new(Code::Unavailable, format!("{place}: {name} was deleted at the same time"))
-    })?;
-    // Witnesses may have signed it meanwhile, so only the signed text is compared.
-    let is_same = read(&stored).is_ok_and(|(stored, _)| stored.text() == text);
-    match is_same {
-        true => Ok(()),
-        false => Err(Error::new(
-            Code::IntegrityViolation,
-            format!(
-                "{place}: {name} has another root than this log; run `blockdb verify --against`"
-            ),
-        )),
-    }
-}
-
 /// Reads a checkpoint. The signatures are not verified.
-fn read(bytes: &[u8]) -> Result<(Note, Checkpoint)> {
+pub fn read(bytes: &[u8]) -> Result<(Note, Checkpoint)> {
     let text = std::str::from_utf8(bytes);
     let note = Note::parse(text.map_err(|_| Error::invalid("a checkpoint must be UTF-8"))?)?;
     let checkpoint = Checkpoint::parse_text(note.text())?;

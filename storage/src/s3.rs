@@ -44,7 +44,7 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: AmazonS3,
-    lister: Lister,
+    lister: Arc<Lister>,
     prefix: Key,
     address: String,
 }
@@ -111,7 +111,7 @@ impl Bucket {
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
         let url = Url::parse(&format!("{}/{bucket}", endpoint.trim_end_matches('/')));
         let url = url.map_err(|error| refuse(&error))?;
-        let lister = Lister { client, url, credentials: Arc::new(credentials()?), region };
+        let lister = Arc::new(Lister { client, url, credentials: credentials()?, region });
         Ok(Bucket { store, lister, prefix, address })
     }
 

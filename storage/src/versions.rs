@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
@@ -32,12 +31,12 @@ pub struct Stored {
 }
 
 /// Lists the versions in one bucket.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Lister {
     pub client: HttpClient,
     /// The URL of the bucket.
     pub url: Url,
-    pub credentials: Arc<AwsCredential>,
+    pub credentials: AwsCredential,
     pub region: String,
 }
 
