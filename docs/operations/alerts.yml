@@ -73,6 +73,10 @@ groups:
         expr: blockdb_alert{alert="witness"} == 1
         labels: { severity: warning }
         annotations: { summary: "a witness refuses checkpoints of {{ $labels.instance }}, or does not answer; /health/ready names it" }
+      - alert: BlockDBOtherHistory
+        expr: blockdb_alert{alert="other_history"} == 1
+        labels: { severity: critical }
+        annotations: { summary: "a witness has signed another history than that of {{ $labels.instance }}; /health/ready says what to do" }
       - alert: BlockDBPublish
         expr: blockdb_alert{alert="publish"} == 1
         labels: { severity: warning }

@@ -93,6 +93,7 @@ def told(value: Any) -> Any:
         shown = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
         if isinstance(value, results.Checked):
             del shown["origin"]
+            shown["replaces"] = value.replaces is not None
         return {name: told(each) for name, each in shown.items()}
     if isinstance(value, dict):
         return {name: told(each) for name, each in value.items()}

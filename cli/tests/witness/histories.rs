@@ -203,7 +203,7 @@ fn a_restore_that_has_lost_nothing_raises_no_alarm() {
 }
 
 #[test]
-fn the_original_goes_on_when_its_owners_give_up_a_trial_restore() {
+fn the_original_continues_when_its_owners_give_up_a_trial_restore() {
     let watched = Watched::new();
     watched.shell.ok("blockdb backup backup");
     watched.restore("backup");

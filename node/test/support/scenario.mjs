@@ -151,6 +151,7 @@ export class Play {
           since: null,
           ...info({ ...checked, record: null }),
           record: record(checked.record),
+          replaces: 'replaces' in checked,
         }
       }
       case 'unpack':

@@ -111,6 +111,8 @@ pub fn checked(checked: Checked) -> Value {
     shown.insert("cose", checked.cose);
     shown.insert("block", checked.block.map_or(Value::Null, |block| (block as i64).into()));
     shown.insert("since", checked.since.map_or(Value::Null, Value::from));
+    // The sentence contains the id of the database.
+    shown.insert("replaces", checked.replaces.is_some());
     shown.into()
 }
 

@@ -96,6 +96,7 @@ final class Play {
                     "size": .int(checked.size), "witnesses": .int(checked.witnesses),
                     "body_matches": .bool(checked.bodyMatches), "cose": .string(checked.cose),
                     "block": checked.block.map(Value.int) ?? .null, "since": checked.since.map(Value.string) ?? .null,
+                    "replaces": .bool(checked.replaces != nil),
                 ])
         case "unpack":
             // `unpack` returns a dictionary. Scenarios list the files in this order.

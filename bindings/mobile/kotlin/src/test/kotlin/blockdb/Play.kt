@@ -166,7 +166,7 @@ private fun shown(value: Any?): Any? = when (value) {
     is Checked -> mapOf(
         "collection" to value.collection, "record" to shown(value.record), "size" to value.size,
         "witnesses" to value.witnesses, "body_matches" to value.bodyMatches, "cose" to value.cose,
-        "block" to value.block, "since" to value.since,
+        "block" to value.block, "since" to value.since, "replaces" to (value.replaces != null),
     )
     // A record that a list of operations has read. A record written by the same list has no sequence number yet.
     is Map<*, *> -> if ("document" in value && "revision" in value) mapOf("seq" to 0L) + value.filterKeys { it in OWN } else value
