@@ -93,7 +93,8 @@ fn a_withheld_document_is_a_contradiction_for_a_monitor_and_does_not_reach_its_c
     let server = serve(&shell);
     let ran = monitor(&shell, &server.url, "--copy copy");
     assert!(ran.status == 3 && ran.stderr.contains("no erasure in the signed log"), "{ran:?}");
-    shell.ok("blockdb --db again restore copy && blockdb --db again verify");
+    let ran = shell.run("blockdb --db again restore copy");
+    assert!(ran.stderr.contains("there is no backup in copy"), "{ran:?}");
 
     let shell = database(None);
     let server = serve(&shell);

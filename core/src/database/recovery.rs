@@ -92,8 +92,9 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         Some(copied) => Some(made_of_copy(dir, copied, options.read_only)?),
     };
     let is_closed = !beside_writer && log::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
-    let is_untouched = is_closed && restart.clean;
-    if !options.read_only && (!is_untouched || is_member) {
+    // The first node of a cluster keeps the restart point of its last close as a single database while it writes.
+    let is_untouched = is_closed && restart.clean && !is_member;
+    if !options.read_only && !is_untouched {
         sync_names(vfs, dir)?;
     }
     let crew = crew_for(options, &restart);

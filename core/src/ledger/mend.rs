@@ -112,7 +112,7 @@ impl Mending<'_> {
         let (mut index, mut last) = (SparseIndex::default(), None::<BlockHead>);
         let (mut offset, mut is_whole) = (HEADER_BYTES as u64, true);
         while offset < stop {
-            let rest = self.window.file_bytes() - offset;
+            let rest = self.window.file_bytes().saturating_sub(offset);
             if limit.is_none() && rest == footer_bytes(index.len()) {
                 break;
             }
