@@ -15,5 +15,9 @@ pub struct VerifiedLeaf {
     pub opening: Option<([u8; 16], Bytes)>,
 }
 
-/// An iterator over the leaves of a range, in batches. It ends after the first error.
+/// Limit of the later leaves that are searched for an erasure before an empty batch is returned.
+pub const SEARCHED_AT_ONCE: u64 = 16_384;
+
+/// An iterator over the leaves of a range, in batches. It ends after the first error. An empty batch shows that the
+/// search for the erasure of a missing document has made progress.
 pub type VerifiedLeaves = Box<dyn Iterator<Item = Result<Vec<VerifiedLeaf>>> + Send>;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 
-use blockdb::api::leaves::VerifiedLeaf;
+use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
 use blockdb::database::mirror::Mirror;
 use blockdb::proof::{Progress, VerifierKeys};
@@ -175,7 +175,10 @@ impl Running<'_> {
                 let body = |leaf: &VerifiedLeaf| {
                     leaf.opening.as_ref().map_or(0, |(_, body)| body.len() as u64)
                 };
-                let bytes: u64 = leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum();
+                let bytes: u64 = match leaves.is_empty() {
+                    true => SEARCHED_AT_ONCE * LEAF_BYTES,
+                    false => leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum(),
+                };
                 for verified in leaves {
                     if self
                         .copy

@@ -9,6 +9,7 @@ use blockdb_proto::v1;
 use bytes::Bytes;
 use tonic::Streaming;
 
+use self::erased::Search;
 pub(super) use self::erased::Searched;
 use crate::api::engine::Records;
 use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
@@ -171,6 +172,7 @@ fn begin(
         remote: remote.share(),
         trust: trust.clone(),
         is_paused: false,
+        search: None,
         name: name.to_owned(),
         checkpoint,
         collection: None,
@@ -223,6 +225,7 @@ struct Scan {
     trust: Arc<Trust>,
     /// Whether the stream was closed for a search for erasures, and has to be requested again.
     is_paused: bool,
+    search: Option<Search>,
     name: String,
     checkpoint: Checkpoint,
     /// The collection id, which must be the same in all leaves.
@@ -237,7 +240,7 @@ struct Scan {
 impl Scan {
     /// Verifies the leaves of the next message.
     fn verify<'m>(&mut self, message: &'m v1::ProvenLeaves) -> Result<Vec<Opened<'m>>> {
-        if message.first_seq != self.next_seq {
+        if message.first_seq != self.next_seq || message.leaves.is_empty() {
             return Err(violation(format!("leaf {} is missing", self.next_seq)));
         }
         if message.leaves.len() as u64 > self.end_seq - self.next_seq {
@@ -299,7 +302,7 @@ impl Scan {
     }
 
     fn fetch(&mut self) -> Result<Option<v1::ProvenLeaves>> {
-        if std::mem::take(&mut self.is_paused) && self.next_seq < self.end_seq {
+        if self.is_paused && self.message.is_none() && self.next_seq < self.end_seq {
             *self = self.again(self.next_seq, self.end_seq)?;
         }
         if let Some(message) = self.message.take() {
@@ -323,8 +326,13 @@ impl Scan {
         let message = self.fetch().transpose()?;
         let run = message.and_then(|message| {
             let leaves = self.verify(&message)?;
-            suspension::blocking(|| self.explain(&leaves))?;
-            read(&self.name, leaves)
+            if suspension::blocking(|| self.explain(&leaves))? {
+                return read(&self.name, leaves);
+            }
+            // The next call continues the search for this message.
+            drop(leaves);
+            (self.next_seq, self.message) = (message.first_seq, Some(message));
+            Ok(Vec::new())
         });
         if run.is_err() {
             (self.stream, self.is_paused) = (None, false);

@@ -6,12 +6,11 @@
 use std::ops::Range;
 
 use super::{Opened, Scan, newest};
+use crate::api::leaves::SEARCHED_AT_ONCE;
 use crate::api::omissions::{ProvenErasures, refuse_withheld};
 use crate::error::Result;
 use crate::proof::{LeafKind, Positions};
 
-/// Leaves of one request of a search.
-const SEARCHED_AT_ONCE: u64 = 16_384;
 /// Checkpoints that are requested before a missing document counts as withheld. In a cluster, the node that signs can
 /// apply an erasure a moment after the node that was read.
 const CHECKPOINTS_MAX: usize = 3;
@@ -35,16 +34,58 @@ impl Searched {
     }
 }
 
+/// A search that has not found all erasures of a message yet.
+pub(super) struct Search {
+    searched: Searched,
+    /// The size of the last checkpoint that was requested, and the number of these requests.
+    size: u64,
+    checkpoints: usize,
+}
+
 impl Scan {
-    /// Fails unless an erasure leaf names each of the verified `leaves` that has no document.
-    pub(super) fn explain(&mut self, leaves: &[Opened<'_>]) -> Result<()> {
+    /// Whether an erasure leaf names each of the verified `leaves` that has no document. Returns false after one step of
+    /// a search, which the next call with the same leaves continues. Fails if the log has no such leaf.
+    pub(super) fn explain(&mut self, leaves: &[Opened<'_>]) -> Result<bool> {
         let lacking = leaves
             .iter()
             .filter(|(leaf, opening)| opening.is_none() && leaf.kind != LeafKind::BlockHeader);
         let mut missing = Positions::from_runs(lacking.map(|(leaf, _)| (leaf.seq, leaf.seq)));
         if missing.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
+        let mut search = match self.search.take() {
+            Some(search) => search,
+            None => self.begin_search(leaves)?,
+        };
+        search.searched.erasures.explain(&mut missing);
+        if missing.is_empty() {
+            *self.remote.searched.lock() = Some(search.searched);
+            return Ok(true);
+        }
+        // The search can take longer than a server waits for a client that does not read.
+        (self.stream, self.is_paused) = (None, true);
+        while search.searched.leaves.end >= search.size {
+            if search.checkpoints == CHECKPOINTS_MAX {
+                return refuse_withheld(&self.name, &missing).map(|()| true);
+            }
+            let verified = newest(&self.remote, &self.name, &self.trust)?;
+            self.check_same_log(verified.checkpoint())?;
+            (search.size, search.checkpoints) =
+                (verified.checkpoint().size, search.checkpoints + 1);
+        }
+        let first_seq = search.searched.leaves.end;
+        let end_seq = search.size.min(first_seq + SEARCHED_AT_ONCE);
+        let mut ahead = self.again(first_seq, end_seq)?;
+        while let Some(message) = ahead.fetch()? {
+            search.searched.add(&ahead.verify(&message)?)?;
+        }
+        search.searched.leaves.end = end_seq;
+        self.search = Some(search);
+        Ok(false)
+    }
+
+    /// Begins after `leaves`, or where the last search in this log has ended.
+    fn begin_search(&self, leaves: &[Opened<'_>]) -> Result<Search> {
         let origin = &self.checkpoint.origin;
         let known = self.remote.searched.lock().take().filter(|known| known.origin == *origin);
         let mut searched = known.unwrap_or_else(|| Searched {
@@ -56,32 +97,6 @@ impl Scan {
             searched.leaves = self.next_seq..self.next_seq;
         }
         searched.add(leaves)?;
-        searched.erasures.explain(&mut missing);
-        for _ in 0..CHECKPOINTS_MAX {
-            if !missing.is_empty() {
-                self.search(&mut searched, &mut missing)?;
-            }
-        }
-        *self.remote.searched.lock() = Some(searched);
-        refuse_withheld(&self.name, &missing)
-    }
-
-    /// Continues a search until nothing is `missing`, or up to the current end of the log.
-    fn search(&mut self, searched: &mut Searched, missing: &mut Positions) -> Result<()> {
-        // The search can take longer than a server waits for a client that does not read.
-        (self.stream, self.is_paused) = (None, true);
-        let verified = newest(&self.remote, &self.name, &self.trust)?;
-        self.check_same_log(verified.checkpoint())?;
-        let size = verified.checkpoint().size;
-        while !missing.is_empty() && searched.leaves.end < size {
-            let end_seq = size.min(searched.leaves.end + SEARCHED_AT_ONCE);
-            let mut ahead = self.again(searched.leaves.end, end_seq)?;
-            while let Some(message) = ahead.fetch()? {
-                searched.add(&ahead.verify(&message)?)?;
-            }
-            searched.leaves.end = end_seq;
-            searched.erasures.explain(missing);
-        }
-        Ok(())
+        Ok(Search { searched, size: 0, checkpoints: 0 })
     }
 }
