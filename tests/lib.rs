@@ -13,6 +13,7 @@
 //! | `groups` | A transaction over several groups is applied completely or not at all, and a collection that moves keeps its writes, receipts, feed and results of requests, under lost and late messages, crashes and changes of leaders. |
 //! | `erasure` | After the erasure of a person, no file of the database and of its next backup contains the erased texts, also if crashes interrupt the erasure. |
 //! | `retention` | Records are destroyed only by a time that the database trusts, and a change of rules shows their number first. |
+//! | `removal` | Erased documents leave the files when a database is closed or opened, and a restore with a file of erasures does not bring them back. One erasure rewrites a small part of its collection. |
 //! | `tamper` | Any single flipped byte in any file of a closed database is reported with the name of the file. So are exchanged, cut and earlier parts of encrypted files. |
 //! | `kill` (in `cli/tests`) | `kill -9` of the real command loses no acknowledged write. |
 //! | `processes` (in `cli/tests`) | If the process that serves a shared folder is killed, the others lose nothing and do nothing twice. |

@@ -11,9 +11,9 @@ use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
     access, aggregate, backup, bench, check, checkpoint, collections, configure, create, describe,
-    drop, encrypt, erase, expire, export, export_tlog, find, hold, import, index, key, manual,
-    prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn, verifier_key,
-    verify, watch, write,
+    drop, encrypt, erase, erasures, expire, export, export_tlog, find, hold, import, index, key,
+    manual, prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn,
+    verifier_key, verify, watch, write,
 };
 use crate::output::Format;
 
@@ -252,6 +252,8 @@ It needs no database and removes its temporary files.")]
     Drop(drop::Drop),
     /// Erase documents for ever, by key or by person
     Erase(erase::Erase),
+    /// Print the positions of erased records, as a file for restore
+    Erasures(erasures::Erasures),
     /// Manage legal holds, and see which records expire soon
     Hold(hold::Hold),
     /// Confirm the clock, and erase expired records now

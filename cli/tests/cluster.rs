@@ -21,6 +21,8 @@ mod conformance;
 mod copying;
 #[path = "cluster/dev.rs"]
 mod dev;
+#[path = "cluster/erasing.rs"]
+mod erasing;
 #[path = "cluster/groups/mod.rs"]
 mod groups;
 #[path = "cluster/leader.rs"]

@@ -85,6 +85,7 @@ pub use collection::query::{Aggregate, Aggregation, Period};
 pub use database::backup::BackupReport;
 pub use database::encrypt::EncryptionStatus;
 pub use database::erase::EraseOptions;
+pub use database::erasure_file::AppliedErasures;
 pub use database::expire::ExpiryReport;
 pub use database::export_tlog::TlogExport;
 pub use database::keep::Keep;

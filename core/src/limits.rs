@@ -16,6 +16,11 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 pub const BATCH_RECORDS_MAX: usize = 100_000;
 /// The reason of an erasure. It stays in the log for ever.
 pub const ERASURE_REASON_BYTES_MAX: usize = 1024;
+/// Size of the first segments of a ledger before compression, in bytes. Erasing one record rewrites its segment.
+pub const LEDGER_SEGMENT_BYTES: u64 = 8 << 20;
+/// How long a leader keeps log entries with erased documents for a node that lacks them, in seconds. A machine restarts
+/// within this time, so its node need not copy all data again.
+pub const ERASURE_WAIT_S_DEFAULT: u32 = 900;
 /// Legal holds of a collection.
 pub const HOLDS_MAX: usize = 100;
 /// Keys in a legal hold.

@@ -276,6 +276,11 @@ export class Database<M extends Mode = 'async'> {
     return this.#ask('backup', readInfo<BackupReport>, () => [textOf('folder', folder)], options)
   }
 
+  /** Returns the positions of all erased records, as a text for the option `erasures` of `restore`. It names nobody. */
+  erasures(options: Waiting = {}): Answer<M, string> {
+    return this.#perform('erasures', options, undefined, 'text')
+  }
+
   /** Returns whether the files are encrypted, and how many are not yet. */
   encryption(options: Waiting = {}): Answer<M, EncryptionStatus> {
     return this.#perform('encryption', options)

@@ -119,6 +119,8 @@ export interface RestoreOptions {
   at?: Date | string
   /** The last block to restore, by collection. */
   blocks?: { [collection: string]: number }
+  /** The text that `db.erasures()` has returned. These records are erased again. */
+  erasures?: string
 }
 
 /** @internal */
@@ -129,11 +131,12 @@ export function restoreOn<M extends Mode>(
   options: RestoreOptions & Waiting,
 ): Answer<M, RestoreReport> {
   const args = () => {
-    checkOptions(options, 'blocks', 'at')
+    checkOptions(options, 'blocks', 'at', 'erasures')
     return [
       textOf('backup', backup),
       textOf('folder', folder),
       placeOf(options.at),
+      options.erasures,
       ...Object.entries(options.blocks ?? {}).flat(),
     ]
   }

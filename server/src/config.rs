@@ -158,6 +158,9 @@ settings! {
         /// How much of its log the leader keeps in MiB while another node lacks entries. A node that lacks deleted entries copies
         /// all data again.
         start log_mb: u32 = 1024;
+        /// How long the leader keeps erased documents in its log while another node lacks these entries, in seconds. After that,
+        /// the node has to copy all data again.
+        start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
     }
     /// Witnesses, which cosign the checkpoints of all collections. See `docs/verification.md`.
     witness: WitnessSettings {

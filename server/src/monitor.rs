@@ -10,6 +10,7 @@
 mod alerts;
 mod checks;
 mod faults;
+pub(crate) mod removals;
 mod report;
 mod sample;
 
@@ -76,7 +77,9 @@ impl Monitor {
         report.repaired = self.sampler.repaired();
         report.oldest_check = self.sampler.oldest().cloned();
         if let Some(cluster) = &running.cluster {
-            cluster.notes().set_problems(report.problems());
+            let mut problems = report.problems();
+            problems.extend(removals::problem(&running.databases(), &config));
+            cluster.notes().set_problems(problems);
         }
         let figures = self.figures(running, &report);
         report.alerts = judge(&figures, &config.alerts);

@@ -158,20 +158,22 @@ pub fn connect_database(
 }
 
 /// Creates a database in the folder `path` from a backup. `blocks` maps collections to the last block to restore. `at` is the
-/// time of an earlier state.
+/// time of an earlier state. `erasures` is the text of a file of erasures.
 #[uniffi::export]
 pub fn restore_database(
     backup: &str,
     path: &str,
     blocks: std::collections::HashMap<String, i64>,
     at: Option<String>,
+    erasures: Option<String>,
 ) -> Result<String> {
     let blocks: Vec<(&str, u64)> = blocks
         .iter()
         .map(|(name, block)| Ok((name.as_str(), natural("block", *block)?)))
         .collect::<Result<_>>()?;
     let time = at.as_deref().map(Timestamp::parse).transpose()?;
-    json(&Options::new().restore_given(backup, path, &blocks, time)?)
+    let options = Options::new().apply_erasures(erasures.as_deref());
+    json(&options.restore_given(backup, path, &blocks, time)?)
 }
 
 /// Rebuilds everything that is derived from the ledgers. The database in `path` must be closed.

@@ -162,12 +162,14 @@ pub fn restore(
     path: Arg<PathBuf>,
     blocks: Arg<Vec<(String, u64)>>,
     at: Option<&Bound<'_, PyAny>>,
+    erasures: Arg<Option<String>>,
     awaited: Arg<bool>,
 ) -> Given {
     let time = time("at", at)?;
     Style::of(awaited.0).call(py, None, move || {
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
-        told(&Options::new().restore_given(&backup.0, &path.0, &blocks, time)?)
+        let options = Options::new().apply_erasures(erasures.0.as_deref());
+        told(&options.restore_given(&backup.0, &path.0, &blocks, time)?)
     })
 }
 

@@ -21,6 +21,7 @@ pub mod dev;
 pub mod drop;
 pub mod encrypt;
 pub mod erase;
+pub mod erasures;
 pub mod expire;
 pub mod export;
 pub mod export_tlog;
@@ -78,6 +79,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Describe(args) => args.run(cli, output),
         Command::Drop(args) => args.run(cli, output),
         Command::Erase(args) => args.run(cli, output),
+        Command::Erasures(args) => args.run(cli, output),
         Command::Hold(args) => args.run(cli, output),
         Command::Expire(args) => args.run(cli, output),
         Command::Insert(args) => args.run(cli, output),

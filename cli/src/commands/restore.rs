@@ -33,6 +33,9 @@ pub struct Restore {
     /// Last block to restore of a collection; can be repeated
     #[arg(long = "block", value_name = "NAME=ID", value_parser = parse_block)]
     blocks: Vec<(String, u64)>,
+    /// Erase the records again that this output of `blockdb erasures` lists
+    #[arg(long, value_name = "FILE")]
+    erasures: Option<PathBuf>,
 }
 
 fn parse_block(text: &str) -> Result<(String, u64), &'static str> {
@@ -68,6 +71,10 @@ impl Restore {
                 &format!("nothing is signed until the signing keys are back in {keys}"),
             );
         }
+        if let Some(applied) = &report.erasures {
+            note(cli.output, &format!("records that were erased again: {}", applied.records));
+            applied.not_applied.iter().for_each(|sentence| note(cli.output, sentence));
+        }
         if report.collections.is_empty() {
             note(cli.output, "the backup has no collections of this time");
         }
@@ -86,7 +93,16 @@ impl Restore {
         to: &Path,
         at: Option<Timestamp>,
     ) -> blockdb::Result<RestoreReport> {
-        let options = cli.writing()?;
+        let read = |file: &PathBuf| {
+            std::fs::read_to_string(file).map_err(|error| {
+                Error::invalid(format!(
+                    "cannot read the file of erasures {}: {error}",
+                    file.display()
+                ))
+            })
+        };
+        let erasures = self.erasures.as_ref().map(read).transpose()?;
+        let options = cli.writing()?.apply_erasures(erasures.as_deref());
         let times = options.backup_times(from)?;
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();

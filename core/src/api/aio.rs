@@ -116,6 +116,8 @@ impl Db {
         export_subject(subject: by_ref str, options: by_ref SubjectOptions) -> SubjectExport;
         /// [`crate::Db::expire`]
         expire(confirm: by_value bool) -> ExpiryReport;
+        /// [`crate::Db::erasures`]
+        erasures() -> String;
         /// [`crate::Db::stats`]
         stats() -> DatabaseStats;
         /// [`crate::Db::encryption`]

@@ -68,6 +68,13 @@ impl Collection {
 }
 
 impl Db {
+    /// Returns the file of erasures: the collections and positions of erased records, without keys and reasons. With
+    /// [`Options::apply_erasures`](crate::Options::apply_erasures), the restore of an older backup erases them again.
+    pub fn erasures(&self) -> Result<String> {
+        let erasures = operation::erasure::Erasures {};
+        operation::perform(&*self.engine, &erasures, &Control::default()).map(|file| file.text)
+    }
+
     /// Counts the records that are older than `retain_max_days`, and the dropped collections whose retention time is over.
     /// With `confirm`, the caller states that the clock is right. This ends the database's doubt about it, and they are
     /// erased now.

@@ -169,6 +169,8 @@ struct Erasing {
     first_kept: u64,
     /// The last such entry.
     last: u64,
+    /// The first entry that may be kept for other nodes. The time limit for earlier ones is over.
+    first_for_others: u64,
 }
 
 impl<C: GroupTypes, W> Consensus<C, W> {
@@ -184,9 +186,11 @@ impl<C: GroupTypes, W> Consensus<C, W> {
             .map(|(_, last)| last.as_ref().map_or(0, |last| last.index + 1))
             .min();
         let first_to_keep = |bytes_max| self.log.first_to_keep(bytes_max);
-        let earliest = first_to_keep(self.behind_bytes_max.max(self.log_bytes_max));
-        // Entries with erased documents are kept only for nodes that lack them.
-        let latest = first_to_keep(self.log_bytes_max).max(self.erasing.lock().last + 1);
+        // Entries with erased documents are kept only for nodes that lack them, and only for some time.
+        let Erasing { last, first_for_others, .. } = *self.erasing.lock();
+        let earliest =
+            first_to_keep(self.behind_bytes_max.max(self.log_bytes_max)).max(first_for_others);
+        let latest = first_to_keep(self.log_bytes_max).max(last + 1);
         let first = first_lacking.map_or(latest, |lacking| lacking.min(latest).max(earliest));
         first.saturating_sub(1)
     }
@@ -212,8 +216,13 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
 
     fn begin_erasure(&self) -> Result<u64> {
         let (first_kept, last) = self.log.begin_new_file()?;
-        *self.erasing.lock() = Erasing { first_kept, last };
+        let mut erasing = self.erasing.lock();
+        *erasing = Erasing { first_kept, last, ..*erasing };
         Ok(last)
+    }
+
+    fn stop_keeping(&self, index: u64) {
+        self.erasing.lock().first_for_others = index + 1;
     }
 
     fn has_erased(&self) -> Result<bool> {

@@ -79,6 +79,7 @@ pub fn send(
         };
         for entry in entries.iter().filter(|entry| !entry.is_dir && belongs(&folder, &entry.name)) {
             send_file(vfs, &env.dir, &folder.join(&entry.name), give)?;
+            shard.erasure.note_copying(env.host.clock.monotonic_us());
         }
     }
     let bytes = restart.encode(env.database_id, SHARD).into();

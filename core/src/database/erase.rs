@@ -1,11 +1,13 @@
 //! Erasure of single records. Their documents disappear for ever, while their leaves and all proofs stay.
 
+use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::database::subjects::Subject;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::shard::removal::finish_erasures;
+use crate::shard::state::View;
 use crate::transaction::{self, Caller, Chosen, ErasedRevisions};
 
 /// Options of an erasure.
@@ -27,7 +29,7 @@ pub struct ErasedRecords {
     pub records: u64,
     /// The position of the leaf that orders it. `None` if all records were erased before.
     pub seq: Option<u64>,
-    /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
     pub is_removed: bool,
 }
 
@@ -51,13 +53,66 @@ impl Database {
         }
         let (chosen, reason) = (Chosen::Revisions(options.revisions), options.reason.trim());
         let logged =
-            transaction::erase(&self.shard, &self.locks, &view, keys, chosen, reason, caller)?;
-        let is_removed = match options.in_background {
-            true => false,
-            false => finish_erasures(&self.shard, view.core.id)?,
+            transaction::erase(&self.shard, &self.locks, &view, keys, chosen, reason, caller);
+        let logged = match logged {
+            Err(error) if error.code() == Code::NotFound && !options.in_background => {
+                return Err(self.finish_earlier(&view, error)?);
+            }
+            logged => logged?,
+        };
+        let id = view.core.id;
+        let is_removed = !options.in_background && {
+            let is_removed_here = finish_erasures(&self.shard, id)?;
+            self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
         };
         Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
     }
+
+    /// Completes the removals of earlier calls before `missing` is returned. An erased personal key is missing too, and the
+    /// caller takes this error as the proof that nothing is left of it.
+    fn finish_earlier(&self, view: &View, missing: Error) -> Result<Error> {
+        let ids = [view.core.id];
+        if view.core.erasures.load().leaves.is_empty() {
+            return Ok(missing);
+        }
+        if !self.shard.has_removed(&ids) {
+            finish_erasures(&self.shard, view.core.id)?;
+        }
+        if !view.core.has_personal_keys {
+            return Ok(missing);
+        }
+        Ok(match self.unconfirmed_nodes(&ids)?.as_deref() {
+            None => missing,
+            Some([]) => {
+                missing.note("all nodes have removed the erased documents of this collection")
+            }
+            Some(nodes) => missing.note(describe_unconfirmed(nodes)),
+        })
+    }
+
+    /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these collections
+    /// is in their files. `None` without a cluster.
+    pub(super) fn unconfirmed_nodes(&self, ids: &[CollectionId]) -> Result<Option<Vec<u64>>> {
+        let Some(others) = self.other_groups() else { return Ok(None) };
+        // A node keeps its log until the records in it are in blocks, and only the leader ends blocks.
+        match self.shard.seal_all() {
+            // The answers of the nodes show whether the next leader has done it.
+            Err(error) if error.code() == Code::NotLeader => {}
+            sealed => sealed?,
+        }
+        let applied = self.shard.snapshot().applied;
+        others.unconfirmed_nodes(self.shard.env.group, applied, ids).map(Some)
+    }
+}
+
+/// Names the nodes that have not confirmed a removal.
+pub(super) fn describe_unconfirmed(nodes: &[u64]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    format!(
+        "these nodes have not confirmed that erased documents have left their files: {}. See `blockdb cluster status`, and \
+         repeat the erasure later",
+        nodes.join(", ")
+    )
 }
 
 pub(super) fn check_reason(reason: &str) -> Result<()> {

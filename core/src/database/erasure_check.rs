@@ -115,3 +115,15 @@ impl ErasureCheck {
         Ok(())
     }
 }
+
+/// Names the erasures of a collection whose removal is not complete. This is not a fault, because it is the usual state for
+/// some seconds after an erasure.
+pub(super) fn unremoved(view: &View) -> Option<String> {
+    let leaves = view.unremoved_erasures();
+    let (name, count, first) = (&view.descriptor.name, leaves.len(), leaves.first()?);
+    Some(format!(
+        "{name}: erased documents may still be in the files (waiting erasures: {count}, the first at seq {first}). A \
+         server removes them within seconds, and so does the next command that writes, such as `blockdb seal {name}`. \
+         This needs free disk space and undamaged files"
+    ))
+}

@@ -20,6 +20,7 @@ mod cosigned;
 pub mod encrypt;
 pub mod erase;
 mod erasure_check;
+pub mod erasure_file;
 pub mod expire;
 pub mod export_tlog;
 mod folder_check;
@@ -255,6 +256,7 @@ impl Database {
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);
         self.shard.purges.finish(&self.shard)?;
+        self.shard.complete_removals()?;
         let name = options.log_name.as_deref();
         // A database that never signs gets no keys, because keys would promise signatures that
         // never come.
@@ -339,7 +341,7 @@ impl Database {
         self.shard.env.progress.notify();
     }
 
-    /// Seals and signs pending records, ends the log and releases the lock. If thousands of
+    /// Seals and signs pending records, removes erased documents, ends the log and releases the lock. If thousands of
     /// collections have changed, some work is left to the next open. A second call does nothing.
     /// While the database has other handles, this only syncs.
     pub fn close(&self) -> Result<()> {
@@ -433,6 +435,8 @@ impl Database {
         self.stop_workers();
         shard.write_blocks()?;
         shard.signing.sign_unsigned(shard, deadline_us())?;
+        // After the signatures, because this has no time limit, and the process may be killed.
+        shard.complete_removals()?;
         shard.tables.flush_at_close(shard, deadline_us())?;
         shard.rendering.render_at_close(shard.context(), deadline_us())?;
         shard.sealer.close_log(shard, deadline_us())

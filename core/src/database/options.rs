@@ -39,6 +39,8 @@ pub struct Options {
     pub(crate) encrypts: bool,
     /// Whether a read-only open expects that another process writes, even if the folder is not locked at this moment.
     pub(crate) assumes_writer: bool,
+    /// The file of erasures that a restore applies.
+    pub(crate) erasures: Option<Arc<str>>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
     /// Whether the files of the database are in memory.
@@ -68,6 +70,7 @@ impl Default for Options {
             group: 0,
             encrypts: false,
             assumes_writer: false,
+            erasures: None,
             guest_server: None,
             is_in_memory: false,
             crew: None,

@@ -48,6 +48,11 @@ pub trait OtherGroups: Debug + Send + Sync {
 
     /// Lets the leader of group 0 log a time stamp of the collection `id`.
     fn record_timestamp(&self, id: CollectionId, stamp: KeptStamp) -> Result<()>;
+
+    /// Asks all nodes whether they have removed the documents that `group` has erased from these collections, up to its entry
+    /// `applied`. Waits for some seconds. Returns the nodes that have not confirmed it.
+    fn unconfirmed_nodes(&self, group: u32, applied: u64, ids: &[CollectionId])
+    -> Result<Vec<u64>>;
 }
 
 impl Database {

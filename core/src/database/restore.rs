@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::collection::render::hex;
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::copy::{Copy, take_folder};
+use crate::database::erasure_file::{AppliedErasures, ErasureFile};
 use crate::database::recovery::SHARD;
 use crate::database::{Database, Options, states};
 use crate::disk::Vfs;
@@ -29,6 +30,9 @@ use crate::shard::state::collection_not_found;
 pub struct RestoreReport {
     /// The live collections, sorted by name.
     pub collections: Vec<RestoredCollection>,
+    /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasures: Option<AppliedErasures>,
 }
 
 /// One collection as it was restored.
@@ -103,6 +107,13 @@ pub fn restore_at(
 }
 
 impl Options {
+    /// Lets a restore erase the records again that a file of erasures lists. `file` is the text that
+    /// [`Db::erasures`](crate::Db::erasures) has returned. Their documents are never written into the new folder.
+    pub fn apply_erasures(mut self, file: Option<&str>) -> Self {
+        self.erasures = file.map(Into::into);
+        self
+    }
+
     /// [`restore`] with these options. The new logs are signed if the signing keys are available.
     pub fn restore(
         &self,
@@ -153,6 +164,8 @@ impl Options {
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
         let (database_id, whole) = load_backup(&*self.host.vfs, backup)?;
+        let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
+        let file = file.transpose()?;
         let promised = match time {
             None => whole.clone(),
             Some(time) => states::at(&*self.host.vfs, backup, database_id, &whole, time)?,
@@ -186,13 +199,28 @@ impl Options {
         for (id, promised) in &promised.collections {
             let from = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.
-            let is_purged_since = is_purged(&newest, id) && !is_purged(&descriptors, id);
+            let is_dropped = descriptors.get(id).is_some_and(|each| each.status == Status::Dropped);
+            let is_purged_by_file =
+                is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
+            let is_purged_since =
+                (is_purged(&newest, id) || is_purged_by_file) && !is_purged(&descriptors, id);
             let end_seq = match is_purged_since {
                 true => from.position().end_seq,
                 false => ends.get(id).copied().unwrap_or(promised.end_seq),
             };
-            let copied = target.grow(*id, Default::default(), &from, end_seq)?;
             let descriptor = descriptors.get(id).filter(|_| *id != database_id);
+            let mut listed = Positions::default();
+            if let Some(file) = &file {
+                let applied = report.erasures.get_or_insert_default();
+                if is_purged_by_file {
+                    applied.records += from.position().records;
+                } else if let Some(descriptor) = descriptor.filter(|_| !is_purged_since) {
+                    listed = file.due(descriptor, &from, end_seq, applied)?;
+                    // Documents of hidden records are not copied.
+                    from.hide(&listed);
+                }
+            }
+            let copied = target.grow(*id, Default::default(), &from, end_seq)?;
             let status = match is_purged_since {
                 true => Some(Status::Purged),
                 false => descriptor.map(|each| each.status),
@@ -213,6 +241,10 @@ impl Options {
                 if !lost.is_empty() {
                     next.lost_erasures.insert(*id, lost);
                 }
+            }
+            if !listed.is_empty() {
+                next.removed.entry(*id).or_insert(0);
+                next.lost_erasures.entry(*id).or_default().add(&listed);
             }
             if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
                 report.collections.push(RestoredCollection {

@@ -10,6 +10,8 @@ mod identifier;
 mod report;
 mod search;
 
+use std::cell::RefCell;
+
 use crate::database::Database;
 use crate::database::erase::check_reason;
 use crate::document::Timestamp;
@@ -44,15 +46,25 @@ impl Database {
     ) -> Result<SubjectReport> {
         self.check_writable()?;
         check_reason(reason)?;
-        self.report_subject(query, reason.trim(), |view, found| {
+        let searched = RefCell::new(Vec::new());
+        let mut report = self.report_subject(query, reason.trim(), |view, found| {
             self.erase_found(view, found, reason.trim(), actor)?;
+            searched.borrow_mut().push(view.core.id);
             let is_removed = match finish_erasures(&self.shard, view.core.id) {
                 // The damaged file is reported by `verify`.
                 Err(error) if error.code() == Code::Corrupt => false,
                 removed => removed?,
             };
             Ok((Positions::default(), is_removed))
-        })
+        })?;
+        let searched = searched.into_inner();
+        if !searched.is_empty()
+            && let Some(nodes) = self.unconfirmed_nodes(&searched)?
+        {
+            report.collections.iter_mut().for_each(|each| each.is_removed = nodes.is_empty());
+            report.unconfirmed_nodes = nodes;
+        }
+        Ok(report)
     }
 
     /// Returns the report of [`Database::erase_subject`] without erasing anything.

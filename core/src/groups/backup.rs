@@ -144,4 +144,15 @@ impl OtherGroups for Weak<Hub> {
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {
         self.upgrade().map(|hub| hub.counted.of(tenant, except)).unwrap_or_default()
     }
+
+    fn unconfirmed_nodes(
+        &self,
+        group: u32,
+        applied: u64,
+        ids: &[CollectionId],
+    ) -> Result<Vec<u64>> {
+        self.upgrade()
+            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
+            .unconfirmed_nodes(group, applied, ids)
+    }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::hub::{Hub, Replica};
 use super::wire::{decode, encode, unreadable};
 use super::{
-    backup, branch_calls, cut, feed, gathering, mover, outcome, places, purging, settling, survey,
-    timestamps, usage,
+    backup, branch_calls, cut, feed, gathering, mover, outcome, places, purging, removed, settling,
+    survey, timestamps, usage,
 };
 use crate::database::Database;
 use crate::disk::fields::Field;
@@ -112,6 +112,7 @@ pub fn may_wait(name: &str) -> bool {
     use super::outcome::Run;
     [Count::NAME, Read::NAME, Search::NAME, Write::NAME, Get::NAME, Perform::NAME, Run::NAME]
         .contains(&name)
+        || name == removed::HasRemoved::NAME
 }
 
 impl Hub {
@@ -161,6 +162,7 @@ impl Hub {
             mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
             outcome { Run Outcome }
             places { Version Locate Reach IsDropped }
+            removed { HasRemoved }
             settling { Decide Resolve }
             survey { Report HandOver }
             timestamps { RecordTimestamp }

@@ -17,6 +17,7 @@ use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
 use crate::api::operation::collections::CreateCollection;
 use crate::api::operation::database::{StatsOfDatabase, Verify};
+use crate::api::operation::erasure::Erasures;
 use crate::api::operation::expiry::Expire;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::api::operation::{Execution, Operation};
@@ -82,6 +83,7 @@ impl Guardable for Spread {
             Some(name) => hub.in_group_of(name, |group| hub.call(group, &perform))?,
             None if path == Expire::FACTS.path() => hub.expire(&perform)?,
             None if path == Verify::FACTS.path() => hub.verify(&perform, execution.control())?,
+            None if path == Erasures::FACTS.path() => hub.erasures(&perform)?,
             None if path == StatsOfDatabase::FACTS.path() => hub.stats(&perform)?,
             None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform, guard)?,
             None if path == ExportSubject::FACTS.path() => hub.export_subject(&perform, guard)?,

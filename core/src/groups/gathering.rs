@@ -13,9 +13,11 @@ use crate::api::embedded::Embedded;
 use crate::api::engine::{CollectionInfos, Engine};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::database::Verify;
+use crate::api::operation::erasure::ErasureText;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::api::operation::{self, Control, Operation};
 use crate::api::record::Record;
+use crate::database::erasure_file::ErasureFile;
 use crate::database::expire::ExpiryReport;
 use crate::database::stats::DatabaseStats;
 use crate::database::subjects::{SubjectExport, SubjectReport};
@@ -209,6 +211,16 @@ impl Hub {
             whole.add(&from_json(json)?);
         }
         to_json(&whole)
+    }
+
+    /// Returns one file with the erasures of all groups.
+    pub(super) fn erasures(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let texts = parts.iter().map(|json| Ok(from_json::<ErasureText>(json)?.text));
+        let texts = texts.collect::<Result<Vec<String>>>()?;
+        let (root, others) = texts.split_first().expect("group 0 is among them");
+        to_json(&ErasureText { text: ErasureFile::join(root, others)? })
     }
 
     /// Verifies all groups, one after the other, or the log that a checkpoint or a receipt names.

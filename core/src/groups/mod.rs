@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `hub.rs`, `links.rs`, `calls.rs`, `wire.rs` | calls to the leader of a group |
 //! | `places.rs` | finding a collection in the directory (`shard/directory.rs`) |
-//! | `engine.rs`, `gathering.rs`, `feed.rs`, `backup.rs`, `usage.rs`, `timestamps.rs` | operations on the whole database |
+//! | `engine.rs`, `gathering.rs`, `feed.rs`, `backup.rs`, `usage.rs`, `timestamps.rs`, `removed.rs` | operations on the whole database |
 //! | `coordinator.rs`, `commit.rs`, `outcome.rs` | a transaction on the node of its client |
 //! | `branches.rs`, `branch_calls.rs`, `cut.rs`, `settling.rs` | its parts on the leaders of the groups |
 //! | `mover.rs` | moving a collection (`shard/moving.rs`) |
@@ -45,6 +45,7 @@ mod places;
 pub mod plan;
 mod purging;
 mod raft;
+mod removed;
 pub mod replicas;
 mod settling;
 mod steward;

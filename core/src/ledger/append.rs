@@ -74,7 +74,7 @@ impl Store {
     ) -> Result<()> {
         let end = view.end;
         let bytes = end.segment_raw_bytes.saturating_add(block.tally.raw_bytes);
-        if view.tail.is_some() && bytes > self.options().segment_bytes {
+        if view.tail.is_some() && bytes > self.options().segment_bytes_max(end.segment) {
             self.finish_tail(&mut view, appender)?;
         }
         if view.tail.is_none() {

@@ -73,6 +73,7 @@ use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
+use crate::limits::LEDGER_SEGMENT_BYTES;
 use crate::proof::{BlockHeader, Hash, Positions};
 use crate::table::cache::{BlockCache, CacheKey};
 
@@ -96,8 +97,8 @@ const FRAME_BYTES_MAX: usize = 32 << 10;
 /// Options for new data. Existing data contains its own parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedgerOptions {
-    /// Uncompressed length (encoded leaves and bodies) after which a new segment begins. It must be
-    /// equal on all replicas, so that their segments contain the same blocks.
+    /// Uncompressed length (encoded leaves and bodies) after which a new segment begins. The segments of a
+    /// long ledger are larger ([`LedgerOptions::segment_bytes_max`]).
     pub segment_bytes: u64,
     /// Length of a frame before compression, at most 32 KiB.
     pub frame_bytes: usize,
@@ -108,7 +109,20 @@ pub struct LedgerOptions {
 impl Default for LedgerOptions {
     fn default() -> Self {
         let compression = Compression::Lz4;
-        LedgerOptions { segment_bytes: 256 << 20, frame_bytes: 4 << 10, compression }
+        LedgerOptions { segment_bytes: LEDGER_SEGMENT_BYTES, frame_bytes: 4 << 10, compression }
+    }
+}
+
+impl LedgerOptions {
+    /// The uncompressed length of segment `number`. An erasure rewrites a whole segment, so they are small. But reads
+    /// are slower if a ledger has more files than can be open, so they grow after the first gigabyte.
+    pub fn segment_bytes_max(&self, number: u32) -> u64 {
+        self.segment_bytes.saturating_mul(match number {
+            ..=48 => 1,
+            49..=96 => 2,
+            97..=112 => 8,
+            _ => 32,
+        })
     }
 }
 

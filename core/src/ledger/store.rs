@@ -33,8 +33,8 @@ use crate::host::sync::{Mutex, MutexGuard};
 use crate::table::cache::{BlockCache, CacheKey};
 use crate::table::filter;
 
-/// Number of files in [`Store::files`].
-const FILES_MAX: usize = 16;
+/// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most files.
+const FILES_MAX: usize = 128;
 
 /// A segment file that was read lately. The pool may have closed it since.
 #[derive(Debug)]

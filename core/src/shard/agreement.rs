@@ -65,6 +65,9 @@ pub trait Agreement: Send + Sync {
         Ok(0)
     }
 
+    /// Reports that the entries up to `index` must be removed even if other nodes lack them.
+    fn stop_keeping(&self, _index: u64) {}
+
     /// Whether no file of the replicated log on this node contains the entries of the last
     /// [`Agreement::begin_erasure`] any more.
     fn has_erased(&self) -> Result<bool> {

@@ -360,7 +360,9 @@ impl Core {
     /// Whether the memtable has to be flushed.
     pub(super) fn memtable_is_full(&self, env: &Environment, settings: &Settings) -> bool {
         let own = self.memtable_counted.load(Ordering::Relaxed);
-        own >= settings.flush_bytes.min(env.tuning.flush_bytes_max)
+        // The erasure of a personal key rewrites all tables of its flush, until a compaction has divided them.
+        let bytes_max = env.tuning.flush_bytes_max / if self.has_personal_keys { 2 } else { 1 };
+        own >= settings.flush_bytes.min(bytes_max)
     }
 
     /// Replaces the size of the memtables in the total that is compared with the memory budget.

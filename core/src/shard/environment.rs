@@ -49,7 +49,7 @@ pub struct Tuning {
     pub log_bytes_max: u64,
     /// Size of a log segment, in bytes.
     pub log_segment_bytes: u64,
-    /// Size of a ledger segment before compression, in bytes.
+    /// Size of the first segments of a ledger before compression, in bytes.
     pub ledger_segment_bytes: u64,
     /// Size of a ledger frame before compression, in bytes. A point read decompresses one frame.
     pub frame_bytes: usize,
@@ -74,7 +74,7 @@ impl Tuning {
             file_handles_max: 200,
             log_bytes_max,
             log_segment_bytes: log_bytes_max / 4,
-            ledger_segment_bytes: 256 << 20,
+            ledger_segment_bytes: crate::limits::LEDGER_SEGMENT_BYTES,
             frame_bytes: 4 << 10,
             table_bytes_max,
             flush_bytes_max: (memory_bytes / 8).max(64 << 10),

@@ -223,6 +223,12 @@ fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Op
     Ok(next_seq)
 }
 
+/// Whether an erasure has the reason that expiry gives.
+pub(crate) fn is_reason_of_expiry(reason: &str) -> bool {
+    let days = reason.strip_prefix("older than ").and_then(|rest| rest.strip_suffix(" days"));
+    days.is_some_and(|days| days.parse::<u64>().is_ok())
+}
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;

@@ -296,6 +296,13 @@ fn table_options(env: &Environment, view: &View, is_index: bool) -> TableOptions
     TableOptions { omitted, ..options }
 }
 
+/// Returns the size of tables that an erasure rewrites. They are a sixteenth of the usual size, unless `set` would have more
+/// than about 32 of them.
+fn erasable_bytes_max(usual_bytes: u64, set: &TableSet) -> u64 {
+    let all_bytes: u64 = set.tables().map(|table| table.meta().file_bytes).sum();
+    (all_bytes / 32).clamp(usual_bytes / 16, usual_bytes)
+}
+
 fn write_memtable(
     env: &Environment,
     view: &View,
@@ -369,7 +376,11 @@ pub(super) fn compact(
         true => Vec::new(),
         false => {
             check_space(env, core, &inputs)?;
-            let options = table_options(env, view, index.is_some());
+            let mut options = table_options(env, view, index.is_some());
+            // More tables on level 0 would slow reads and writes.
+            if job.level_to > 0 && (index.is_some() || core.has_personal_keys) {
+                options.table_bytes_max = erasable_bytes_max(options.table_bytes_max, &set);
+            }
             let mut take_number = || core.next_table(env);
             table::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
         }

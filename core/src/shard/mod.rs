@@ -48,7 +48,7 @@ pub mod entry;
 pub mod environment;
 pub mod epoch;
 pub mod erase;
-mod expiry;
+pub(crate) mod expiry;
 pub mod find;
 pub mod flusher;
 pub mod group_log;
@@ -90,6 +90,7 @@ pub mod times;
 pub mod trace;
 pub mod two_phase;
 mod unreadable;
+pub mod unremoved;
 pub mod workers;
 
 use std::sync::Arc;

@@ -12,8 +12,8 @@
 //! A new table of an index never gets entries of erased records (`flusher.rs`). So only tables that are older than the
 //! erasure have to be written again. If keys are personal, the same is true of the tables that map keys to records.
 //!
-//! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment of 100 MB is
-//! written again for one document as for a thousand.
+//! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment is written again for
+//! one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -52,6 +52,8 @@ pub(crate) struct Removals {
     later: Mutex<BTreeMap<CollectionId, u64>>,
     /// Those that a table worker has to process now.
     ready: Mutex<BTreeSet<CollectionId>>,
+    /// All of them, each with the time since which it waits. This includes those that wait for the repair of a file.
+    since_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
 impl Removals {
@@ -73,9 +75,30 @@ impl Removals {
     /// Notes that files of a collection contain documents of erased records.
     pub fn note(&self, env: &Environment, id: CollectionId) {
         if !env.read_only {
-            self.add(id, env.host.clock.monotonic_us() + GATHER_US);
+            let now_us = env.host.clock.monotonic_us();
+            self.since_us.lock().entry(id).or_insert(now_us);
+            self.add(id, now_us + GATHER_US);
             env.work.notify();
         }
+    }
+
+    /// Returns the collections whose files may contain erased documents.
+    pub(super) fn waiting(&self) -> Vec<CollectionId> {
+        self.since_us.lock().keys().copied().collect()
+    }
+
+    /// Returns for each of them since when it waits, in monotonic microseconds.
+    pub(super) fn waiting_since_us(&self) -> Vec<u64> {
+        self.since_us.lock().values().copied().collect()
+    }
+
+    /// Notes that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
+    fn note_done(&self, env: &Environment, core: &Core) {
+        let mut since_us = self.since_us.lock();
+        match core.removals.lock().is_empty() {
+            true => since_us.remove(&core.id),
+            false => since_us.insert(core.id, env.host.clock.monotonic_us()),
+        };
     }
 
     /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again, in
@@ -98,14 +121,10 @@ impl Removals {
         let Some(id) = self.ready.lock().pop_first() else { return Ok(false) };
         let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
         match remove_documents(shard, id, cancel) {
-            Ok(Removed::Nothing) => {}
-            Ok(Removed::All) => shard.erasure.note_due(),
+            Ok(Removed::Nothing | Removed::All) => {}
             Ok(Removed::Later) => again(),
             // The damaged file keeps its documents. The next opening tries again.
-            Err(error) if error.code() == Code::Corrupt => {
-                shard.env.pool.damages().note(&error);
-                shard.erasure.note_due();
-            }
+            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().note(&error),
             Err(error) => {
                 again();
                 shard.env.work.notify();
@@ -222,7 +241,7 @@ impl Core {
 
 /// The result of an attempt to remove documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Removed {
+pub(super) enum Removed {
     /// There was nothing to do.
     Nothing,
     /// No table and no segment has them any more.
@@ -235,7 +254,7 @@ enum Removed {
 type FoundTable = (Option<Arc<Index>>, u8, u32);
 
 /// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
-/// false if other nodes of the cluster may still need the log entries. They are removed later, in the background.
+/// false if the log may still contain them, as that of a cluster does. Then they are removed later, in the background.
 ///
 /// Returns `corrupt` if damaged files keep some documents.
 pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
@@ -249,7 +268,11 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     let removed = shard
         .env
         .wait_for_workers("erased documents to be removed", look, || shard.run_background())?;
-    let is_erased = shard.erasure.erase_log(shard)?;
+    let is_erased = match shard.is_replica() {
+        // If a repeated call began a new removal from the log, no call could find it complete.
+        true => shard.erasure.erase_if_due(shard).map(|()| false)?,
+        false => shard.erasure.erase_log(shard)?,
+    };
     removed.map(|()| is_erased).map_err(|error| {
         error.note(
             "the records are erased, but a damaged file still contains some of their documents",
@@ -257,11 +280,25 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     })
 }
 
-/// Removes erased documents from tables and ledger.
-fn remove_documents(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
+/// Removes erased documents from tables and ledger, and notes that the log is next.
+pub(super) fn remove_documents(
+    shard: &Shard,
+    id: CollectionId,
+    cancel: &AtomicBool,
+) -> Result<Removed> {
+    let removed = remove_from_files(shard, id, cancel);
+    // Damaged files keep their documents, but the log must not.
+    if removed.as_ref().is_err_and(|error| error.code() == Code::Corrupt) {
+        shard.erasure.note_due();
+    }
+    removed
+}
+
+fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
     let state = shard.snapshot();
     let view = state.collections.get(&id);
     let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
+        shard.removals.since_us.lock().remove(&id);
         return Ok(Removed::Nothing);
     };
     let core = &view.core;
@@ -269,7 +306,10 @@ fn remove_documents(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Res
     let waiting = core.removals.lock().clone();
     let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
-    let Some(last) = due.last() else { return Ok(Removed::Nothing) };
+    let Some(last) = due.last() else {
+        shard.removals.note_done(&shard.env, core);
+        return Ok(Removed::Nothing);
+    };
     // Blocks that end from now on have no documents of erased records.
     if !core.pending.is_below_floor(last) && shard.leads() {
         shard.seal(id)?;
@@ -292,7 +332,10 @@ fn remove_documents(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Res
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
     drop(shard.sealer.lock());
+    // In this order, so that the removal never looks complete before the log is clean.
+    shard.erasure.note_due();
     core.removals.lock().drain(..waiting.len());
+    shard.removals.note_done(&shard.env, core);
     Ok(Removed::All)
 }
 

@@ -194,6 +194,8 @@ export class Play {
         return info(await db.backup(dir))
       case 'collections':
         return new Many(info(await db.collections(options)))
+      case 'erasures':
+        return db.erasures()
       case 'verifier_key':
         return db.verifierKey()
       default:

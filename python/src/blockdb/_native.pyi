@@ -88,6 +88,7 @@ def restore(
     path: _Path,
     blocks: list[tuple[str, int]],
     at: datetime | str | None,
+    erasures: str | None,
     awaited: bool,
 ) -> str: ...
 def repair(path: _Path, collection: str | None, awaited: bool) -> str: ...

@@ -362,6 +362,14 @@ class Database:
         answer = self._perform("expire", confirm=flag("confirm", confirm))
         return results.read(results.ExpiryReport, answer)
 
+    def erasures(self) -> str:
+        """Returns the positions of all erased records, as a text for `restore`. It names nobody.
+
+        >>> db.erasures().splitlines()[0]
+        'blockdb erasures 1'
+        """
+        return read_field(str, "text", self._perform("erasures"))
+
     def encryption(self) -> results.EncryptionStatus:
         """Returns whether the files are encrypted, and how many are not yet.
 
@@ -500,17 +508,20 @@ def restore(
     blocks: Mapping[str, int] | None = None,
     *,
     at: datetime | str | None = None,
+    erasures: str | None = None,
 ) -> results.RestoreReport:
     """Creates a database in the folder `path` from a backup.
 
     `blocks` maps collections to the last block to restore. With `at`, the whole database is
-    restored as the last backup until this time found it.
+    restored as the last backup until this time found it. `erasures` is a text that
+    `Database.erasures` has returned: these records are erased again.
 
     >>> _ = db.backup("./copy")
     >>> blockdb.restore("./copy", "./again").collections[0].records
     2
     """
-    told = _native.restore(backup, path, list((blocks or {}).items()), at, awaited=False)
+    chosen = list((blocks or {}).items())
+    told = _native.restore(backup, path, chosen, at, erasures, awaited=False)
     return results.read(results.RestoreReport, told)
 
 

@@ -146,6 +146,7 @@ impl Cluster {
             if log.group() == GROUP { peers } else { peers.sharing(lines.clone()) }
         };
         let peers = network(&common.other_lines);
+        shard.set_erasure_wait_s(settings.erasure_wait_s);
         let start = Start {
             number: identity.node,
             config: consensus::config(&timing)?,

@@ -22,6 +22,7 @@ use crate::access::{Access, Counts};
 use crate::app::App;
 use crate::config::Config;
 use crate::groups::{self, Replicas};
+use crate::monitor::removals;
 
 /// The label for the sum of the smaller collections.
 const OTHERS: &str = "(others)";
@@ -113,6 +114,11 @@ impl Collector for Figures {
             of_groups.push((db.database().shard.env.group.to_string(), part));
         }
         self.database(&mut page, &whole)?;
+        let waiting = removals::waiting(&databases);
+        let about = "Collections and logs whose files may still contain erased documents";
+        page.gauge("removals_waiting", about, waiting.count)?;
+        let about = "How long the oldest removal of erased documents has waited";
+        page.gauge("removal_wait_seconds", about, waiting.oldest_ms / 1000)?;
         counters(&mut page, &of_groups, databases.len() > 1)?;
         self.tenants(&mut page)?;
         collections(&mut page, &self.collections(&databases))

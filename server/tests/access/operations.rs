@@ -21,6 +21,7 @@ database.drop_collection      - - - - - +
 database.erase_subject        - - - - - +
 database.export_subject       + + - - - -
 database.expire               - - - - - +
+database.erasures             - - - - - +
 database.run                  + + + + + +
 database.begin                + + + + + +
 database.changes              + + + + + +
@@ -138,6 +139,7 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "database.verify" => db.verify(&Default::default(), &|_, _| {}).map(drop),
         "database.stats" => db.stats().map(drop),
         "database.backup" => db.backup(served.dir.path().join(fresh("backup"))).map(drop),
+        "database.erasures" => db.erasures().map(drop),
         "database.encryption" => db.encryption().map(drop),
         "database.encrypt" => db.encrypt().map(drop),
         "database.rotate_master_key" => {

@@ -133,7 +133,8 @@ impl<'a> Play<'a> {
             "restore" => {
                 let (from, to) = (a.needed("from"), a.needed("to"));
                 let time = a.text("at").as_deref().map(Timestamp::parse).transpose()?;
-                let report = Options::new().restore_given(from, to, &[], time)?;
+                let options = Options::new().apply_erasures(a.text("erasures").as_deref());
+                let report = options.restore_given(from, to, &[], time)?;
                 Ok(Answer::One((report.collections.len() as i64).into()))
             }
             other => panic!("the module has no {other}"),
@@ -205,6 +206,7 @@ impl<'a> Play<'a> {
             "encryption" => Answer::of(&db.encryption()?),
             "encrypt" => Answer::of(&db.encrypt()?),
             "rotate_master_key" => Answer::of(&db.rotate_master_key()?),
+            "erasures" => Ok(Answer::One(db.erasures()?.into())),
             "verifier_key" => Ok(Answer::One(db.verifier_key()?.into())),
             "close" => db.close().map(|()| Answer::Nothing),
             other => panic!("databases have no {other}"),

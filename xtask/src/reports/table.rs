@@ -107,6 +107,7 @@ pub const REPORTS: &[Row] = &[
         Added("found"),
         Added("earlier_revisions"),
         Added("on"),
+        Added("unconfirmed_nodes"),
     ]),
     ("ErasedFrom", "eraseSubject.collections", &[
         INLINE,

@@ -124,10 +124,11 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
 fn restore(mut ask: Request<'_>) -> Result<Answer> {
     let (backup, dir) = (ask.text()?, ask.text()?);
     let time = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
+    let options = Options::new().apply_erasures(ask.optional(Request::text)?);
     let mut blocks = Vec::new();
     while ask.has_more() {
         blocks.push((ask.text()?, ask.number()?));
     }
-    let report = Options::new().restore_given(backup, dir, &blocks, time)?;
+    let report = options.restore_given(backup, dir, &blocks, time)?;
     Ok(Items::new().info(&report).into())
 }

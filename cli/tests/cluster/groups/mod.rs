@@ -1,6 +1,7 @@
 //! Tests clusters with several groups.
 
 mod access;
+mod erasing;
 mod isolation;
 mod light;
 mod moving;

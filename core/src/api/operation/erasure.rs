@@ -21,6 +21,7 @@ pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<Erase>(),
     Offer::generic::<EraseSubject>(),
     Offer::generic::<ExportSubject>(),
+    Offer::generic::<Erasures>(),
     Offer::generic::<SetHold>(),
     Offer::generic::<ReleaseHold>(),
     Offer::generic::<Holds>(),
@@ -57,7 +58,7 @@ pub struct Erased {
     pub records: u64,
     /// The position of the leaf that names them. Missing if there was nothing to erase.
     pub seq: Option<u64>,
-    /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
     pub is_removed: bool,
 }
 
@@ -295,5 +296,41 @@ impl Operation for Due {
         let due = on.database.due(&self.collection, self.days)?;
         let first_at = due.first_us.map(|time_us| Timestamp::from_micros(time_us).to_string());
         Ok(DueRecords { records: due.records, held: due.held, first_at })
+    }
+}
+
+/// Returns the file of erasures.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Erasures {}
+
+/// The file of erasures.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ErasureText {
+    /// Its content, which a restore can apply.
+    pub text: String,
+}
+
+impl Answer for ErasureText {}
+
+impl Operation for Erasures {
+    type Answer = ErasureText;
+
+    const FACTS: Facts = on_database(
+        "erasures",
+        "Returns the positions of all erased records, as a file that a restore can apply.",
+    )
+    .needs(Permission::Erase)
+    .http("GET /erasures")
+    .route_id("getErasures")
+    .command("erasures");
+
+    fn collection(&self) -> Option<&str> {
+        None
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ErasureText> {
+        Ok(ErasureText { text: on.database.erasure_file()? })
     }
 }

@@ -9,6 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::collection::render::hex;
+pub use crate::collection::render::unhex;
 use crate::document::{Document, Object, Timestamp};
 use crate::proof::Hash;
 
@@ -76,18 +77,6 @@ textual!(
     text => Timestamp::parse(text).ok().map(Timestamp::micros),
     json_schema!({ "type": "string", "format": "date-time" })
 );
-
-/// Reads a hash of 64 hexadecimal digits.
-pub fn unhex(text: &str) -> Option<Hash> {
-    let mut hash = Hash::default();
-    if text.len() != 2 * hash.len() || !text.is_ascii() {
-        return None;
-    }
-    for (byte, at) in hash.iter_mut().zip((0..).step_by(2)) {
-        *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
-    }
-    Some(hash)
-}
 
 impl JsonSchema for Document {
     fn schema_name() -> Cow<'static, str> {

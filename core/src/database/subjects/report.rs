@@ -5,6 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::database::erase::describe_unconfirmed;
+
 /// What was erased about a person. It does not name the person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -37,6 +39,9 @@ pub struct SubjectReport {
     /// The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
     #[serde(default)]
     pub on: Vec<String>,
+    /// The nodes of a cluster that have not confirmed that the erased documents have left their files.
+    #[serde(default)]
+    pub unconfirmed_nodes: Vec<u64>,
 }
 
 /// The result of an erasure by person in one word.
@@ -69,7 +74,7 @@ pub struct ErasedFrom {
     pub erasures: Vec<ErasureEntry>,
     /// The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
     pub retained: u64,
-    /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
     pub is_removed: bool,
     /// In a dry run, the number of records that would be erased.
     #[serde(default)]
@@ -129,6 +134,9 @@ impl SubjectReport {
         self.collections.sort_by(|a, b| a.collection.cmp(&b.collection));
         self.not_searched.extend(part.not_searched);
         self.not_searched.sort();
+        self.unconfirmed_nodes.extend(part.unconfirmed_nodes);
+        self.unconfirmed_nodes.sort_unstable();
+        self.unconfirmed_nodes.dedup();
         self.found += part.found;
         self.earlier_revisions += part.earlier_revisions;
         self.made_at = std::mem::take(&mut self.made_at).max(part.made_at);
@@ -174,6 +182,9 @@ impl fmt::Display for SubjectReport {
         }
         for collection in &self.collections {
             collection.write(f, self.is_dry_run)?;
+        }
+        if !self.unconfirmed_nodes.is_empty() {
+            writeln!(f, "\nNot complete: {}", describe_unconfirmed(&self.unconfirmed_nodes))?;
         }
         if !self.not_searched.is_empty() {
             let names = self.not_searched.join(", ");

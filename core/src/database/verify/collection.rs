@@ -4,7 +4,7 @@
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
 use crate::collection::render::hex;
 use crate::collection::{Descriptor, Status};
-use crate::database::erasure_check::ErasureCheck;
+use crate::database::erasure_check::{ErasureCheck, unremoved};
 use crate::database::pending_check::{HashedPending, PendingCheck};
 use crate::database::table_check::KeyCheck;
 use crate::database::{Database, index_check};
@@ -118,6 +118,7 @@ impl Database {
         if let Err(error) = self.note_lost_end(view, report) {
             add_error(name, &core.dir, error, &mut faults)?;
         }
+        report.not_checked.extend(unremoved(now));
         if live_tail {
             report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
         }

@@ -95,10 +95,11 @@ async def restore(
     blocks: Mapping[str, int] | None = None,
     *,
     at: datetime | str | None = None,
+    erasures: str | None = None,
 ) -> results.RestoreReport:
     """`blockdb.restore`"""
     chosen = list((blocks or {}).items())
-    told = await start(_native.restore, backup, path, chosen, at, awaited=True)
+    told = await start(_native.restore, backup, path, chosen, at, erasures, awaited=True)
     return results.read(results.RestoreReport, told)
 
 

@@ -36,6 +36,7 @@ class Database:
     stats = awaited(blockdb.Database.stats)
     backup = awaited(blockdb.Database.backup)
     expire = awaited(blockdb.Database.expire)
+    erasures = awaited(blockdb.Database.erasures)
     encryption = awaited(blockdb.Database.encryption)
     encrypt = awaited(blockdb.Database.encrypt)
     rotate_master_key = awaited(blockdb.Database.rotate_master_key)

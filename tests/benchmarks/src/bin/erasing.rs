@@ -1,6 +1,6 @@
 //! Erases many records of a large collection while writers continue: first with one call, then with one call for each
 //! record, whose documents are removed in the background. The program prints how long this takes, and how fast the
-//! writers are meanwhile.
+//! writers are meanwhile. Before that, it prints how many bytes the erasure of a single record writes (only on Linux).
 //!
 //! ```console
 //! $ cargo run --release --manifest-path tests/benchmarks/Cargo.toml --no-default-features --features blockdb \
@@ -45,6 +45,7 @@ fn main() -> Result<()> {
     events.create_index("by_n", &["n"], IndexOptions::default())?;
     events.insert_many((0..records).map(record))?;
     db.settle()?;
+    let alone = erase_single_records(&events, records, erased)?;
 
     let (phase, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
     let work: [Work; PHASES.len()] = Default::default();
@@ -85,7 +86,7 @@ fn main() -> Result<()> {
         println!("| {name} | {seconds:.2} | {rate:.0} | {longest_ms:.0} |");
     }
     let written: u64 = work.iter().map(|work| work.written.load(Ordering::Relaxed)).sum();
-    ensure!(events.count()? == records - 2 * erased + written, "the number of records is wrong");
+    ensure!(events.count()? == records - 2 * erased - alone + written, "the number of records is wrong");
     let report = db.verify(&Default::default(), &|_, _| {})?;
     ensure!(report.is_clean(), "verify found faults: {:?}", report.faults);
     Ok(db.close()?)
@@ -129,6 +130,30 @@ fn spread_keys(records: u64, erased: u64, part: u64) -> Vec<String> {
 
 fn options(in_background: bool) -> EraseOptions {
     EraseOptions { reason: "benchmark".to_owned(), in_background, ..EraseOptions::default() }
+}
+
+/// Bytes that this process has passed to the system for writing.
+fn written_bytes() -> Option<u64> {
+    let counters = std::fs::read_to_string("/proc/self/io").ok()?;
+    counters.lines().find_map(|line| line.strip_prefix("wchar: "))?.parse().ok()
+}
+
+/// Erases up to ten records, one by one, and prints the most bytes that one call has written. Returns their number.
+fn erase_single_records(events: &Collection, records: u64, erased: u64) -> Result<u64> {
+    // They are between the records of `spread_keys`.
+    let step = records / (2 * erased);
+    let count = if step > 1 && written_bytes().is_some() { erased.min(10) } else { 0 };
+    let mut bytes_max = 0;
+    for number in 0..count {
+        let key = key(number * (2 * erased / count) * step + 1);
+        let before = written_bytes().unwrap_or(0);
+        ensure!(events.erase(&[key.as_str()], &options(false))?.is_removed, "{key} is in a file");
+        bytes_max = bytes_max.max(written_bytes().unwrap_or(before) - before);
+    }
+    if count > 0 {
+        println!("Erasing one of {records} records writes up to {:.1} MB.", bytes_max as f64 / 1e6);
+    }
+    Ok(count)
 }
 
 /// Erases records with one call, which returns when no file has their documents any more.

@@ -275,6 +275,11 @@ public final class Database: Sendable {
         try report(await perform("encryption"))
     }
 
+    /// Returns the positions of all erased records, as a text for `restore`. It names nobody.
+    public func erasures() async throws -> String {
+        try partOf(await perform("erasures"), "text")
+    }
+
     /// Encrypts the files while the database is in use. New files are encrypted from now on. The others follow in the
     /// background, also after the next opening. The database must have been opened with a master key. A server uses its
     /// own.
@@ -331,13 +336,17 @@ public final class Database: Sendable {
     }
 
     /// Creates a database in the folder `to` from a backup. `blocks` maps collections to the last block to restore. With
-    /// `at`, the whole database is restored as the last backup until this time found it.
+    /// `at`, the whole database is restored as the last backup until this time found it. `erasures` is a text that
+    /// ``erasures()`` has returned: these records are erased again.
     @discardableResult
     public static func restore(
-        from backup: String, to path: String, blocks: [String: Int64] = [:], at time: Timestamp? = nil
+        from backup: String, to path: String, blocks: [String: Int64] = [:], at time: Timestamp? = nil,
+        erasures: String? = nil
     ) async throws -> RestoreReport {
         let word = time?.description
-        return try await away { try report(restoreDatabase(backup: backup, path: path, blocks: blocks, at: word)) }
+        return try await away {
+            try report(restoreDatabase(backup: backup, path: path, blocks: blocks, at: word, erasures: erasures))
+        }
     }
 
     /// Rebuilds tables, indexes and tiles from the ledgers. The database in `path` must be closed.

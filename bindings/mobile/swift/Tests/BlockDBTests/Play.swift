@@ -105,7 +105,8 @@ final class Play {
             return .values(known.filter { found[$0] != nil }.map(Value.string))
         case "restore":
             let time = a.text("at").flatMap { Timestamp($0) }
-            let report = try await Database.restore(from: a.text("from")!, to: a.text("to")!, at: time)
+            let report = try await Database.restore(
+                from: a.text("from")!, to: a.text("to")!, at: time, erasures: a.text("erasures"))
             return .value(.int(Int64(report.collections.count)))
         default: throw Unreadable(line: "the module has no \(operation)")
         }
@@ -161,6 +162,7 @@ final class Play {
         case "encryption": return .value(try told(try await db.encryption()))
         case "encrypt": return .value(try told(try await db.encrypt()))
         case "rotate_master_key": return .value(try told(try await db.rotateMasterKey()))
+        case "erasures": return .value(.string(try await db.erasures()))
         case "verifier_key": return .value(.string(try await db.verifierKey()))
         case "close":
             try await db.close()

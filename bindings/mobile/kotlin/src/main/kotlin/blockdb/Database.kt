@@ -168,6 +168,9 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     /** Returns whether the files are encrypted, and how many are not yet. */
     suspend fun encryption(): EncryptionStatus = away { blocking.encryption() }
 
+    /** Returns the positions of all erased records, as a text for [restore]. It names nobody. */
+    suspend fun erasures(): String = away { blocking.erasures() }
+
     /**
      * Encrypts the files while the database is in use. New files are encrypted from now on. The others follow in the
      * background, also after the next opening. The database must have been opened with a master key. A server uses its
@@ -284,13 +287,15 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         /**
          * Creates a database in the folder [to] from a backup. [blocks] maps collections to the last block to
          * restore. With [at], the whole database is restored as the last backup until this time found it.
+         * [erasures] is a text that [Database.erasures] has returned: these records are erased again.
          */
         suspend fun restore(
             from: String,
             to: String,
             blocks: Map<String, Long> = emptyMap(),
             at: Instant? = null,
-        ): RestoreReport = away { blockdb.sync.Database.restore(from, to, blocks, at) }
+            erasures: String? = null,
+        ): RestoreReport = away { blockdb.sync.Database.restore(from, to, blocks, at, erasures) }
 
         /** Rebuilds tables, indexes and tiles from the ledgers. The database in [path] must be closed. */
         suspend fun repair(path: String, collection: String? = null): RepairReport =

@@ -193,6 +193,9 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
     /** See [blockdb.Database.encryption]. */
     fun encryption(): EncryptionStatus = report(perform("encryption"))
 
+    /** See [blockdb.Database.erasures]. */
+    fun erasures(): String = report(partOf(perform("erasures"), "text"))
+
     /** See [blockdb.Database.encrypt]. */
     fun encrypt(): EncryptionStatus = report(perform("encrypt"))
 
@@ -262,7 +265,8 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             to: String,
             blocks: Map<String, Long> = emptyMap(),
             at: Instant? = null,
-        ): RestoreReport = report(crossing { restoreDatabase(from, to, blocks, at?.let { wordOf(it) }) })
+            erasures: String? = null,
+        ): RestoreReport = report(crossing { restoreDatabase(from, to, blocks, at?.let { wordOf(it) }, erasures) })
 
         /** See [blockdb.Database.repair]. */
         fun repair(path: String, collection: String? = null): RepairReport =

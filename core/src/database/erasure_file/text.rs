@@ -1,0 +1,93 @@
+//! The text of a file of erasures, as `docs/format/erasures.md` specifies it.
+
+use std::collections::BTreeSet;
+
+use super::{ErasureFile, ListedBlock, ListedCollection};
+use crate::collection::CollectionId;
+use crate::collection::render::{hex, unhex};
+use crate::error::{Error, Result};
+use crate::proof::Positions;
+
+const FIRST_LINE: &str = "blockdb erasures 1";
+
+impl ErasureFile {
+    pub(super) fn into_text(mut self) -> String {
+        self.collections.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        let mut lines = vec![FIRST_LINE.to_owned(), format!("database {}", self.database_id)];
+        for ListedCollection { id, name, is_purged, blocks } in &self.collections {
+            let word = if *is_purged { "purged" } else { "collection" };
+            lines.push(format!("{word} {id} {name}"));
+            for ListedBlock { id, hash, positions } in blocks {
+                let run = |(first, last): &(u64, u64)| match first == last {
+                    true => first.to_string(),
+                    false => format!("{first}-{last}"),
+                };
+                let runs: Vec<String> = positions.runs().iter().map(run).collect();
+                lines.push(format!("block {id} {} {}", hex(hash), runs.join(",")));
+            }
+        }
+        lines.push(last_line(&lines));
+        lines.join("\n") + "\n"
+    }
+
+    pub(super) fn parse(text: &str) -> Result<ErasureFile> {
+        let wrong = |what: String| {
+            Error::invalid(format!(
+                "the file of erasures {what}; use the unchanged output of `blockdb erasures`"
+            ))
+        };
+        let lines: Vec<&str> = text.lines().collect();
+        if lines.first() != Some(&FIRST_LINE) {
+            return Err(wrong(format!("does not begin with {FIRST_LINE:?}")));
+        }
+        // A changed digit would erase another record of the same block.
+        let checked = lines.split_last().filter(|(last, lines)| **last == last_line(lines));
+        let (_, lines) = checked.ok_or_else(|| wrong("is incomplete or was changed".to_owned()))?;
+        let invalid = |at: usize| wrong(format!("has an invalid line {}", at + 1));
+        let database = lines.get(1).and_then(|line| line.strip_prefix("database "));
+        let database_id = database.and_then(CollectionId::parse).ok_or_else(|| invalid(1))?;
+        let mut file = ErasureFile { database_id, collections: Vec::new() };
+        let mut ids = BTreeSet::new();
+        for (at, line) in lines.iter().enumerate().skip(2) {
+            file.add_line(line, &mut ids).ok_or_else(|| invalid(at))?;
+        }
+        Ok(file)
+    }
+
+    /// Returns `None` if the line is invalid. `ids` has the collections of earlier lines.
+    fn add_line(&mut self, line: &str, ids: &mut BTreeSet<CollectionId>) -> Option<()> {
+        let (word, rest) = line.split_once(' ')?;
+        let (id, rest) = rest.split_once(' ')?;
+        match word {
+            "collection" | "purged" => {
+                let id = CollectionId::parse(id).filter(|id| ids.insert(*id))?;
+                let (name, is_purged) = (rest.to_owned(), word == "purged");
+                self.collections.push(ListedCollection { id, name, is_purged, blocks: Vec::new() });
+            }
+            "block" => {
+                let blocks = &mut self.collections.last_mut()?.blocks;
+                let id = id.parse().ok().filter(|id| blocks.last().is_none_or(|it| it.id < *id))?;
+                let (hash, runs) = rest.split_once(' ')?;
+                let runs: Option<Vec<(u64, u64)>> = runs.split(',').map(parse_run).collect();
+                let positions = Positions::from_runs(runs?);
+                blocks.push(ListedBlock { id, hash: unhex(hash)?, positions });
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+fn parse_run(text: &str) -> Option<(u64, u64)> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+    (first <= last && last <= i64::MAX as u64).then_some((first, last))
+}
+
+/// The line with the checksum of `lines`.
+fn last_line(lines: &[impl AsRef<str>]) -> String {
+    let add = |crc: u32, line: &str| {
+        crc32c::crc32c_append(crc32c::crc32c_append(crc, line.as_bytes()), b"\n")
+    };
+    format!("end {:08x}", lines.iter().map(AsRef::as_ref).fold(0, add))
+}
