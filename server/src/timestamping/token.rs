@@ -3,33 +3,36 @@
 //! A token is a signed message (RFC 5652) that contains the hash of the stamped text and the time. Its signer also signs
 //! the hash of its own certificate (RFC 5816).
 
+mod algorithms;
+mod message;
+
 use std::time::Duration;
 
 use blockdb::proof::timestamp::{EarlierStamp, is_timestamp};
 use blockdb::proof::{Checkpoint, Note, NoteSignature, TlogProof};
 use blockdb::{Code, Error, Result, Timestamp};
-use cms::cert::CertificateChoices;
 use cms::cert::x509::Certificate;
-use cms::cert::x509::attr::Attributes;
 use cms::cert::x509::ext::Extensions;
 use cms::cert::x509::ext::pkix::ExtendedKeyUsage;
 use cms::cert::x509::spki::AlgorithmIdentifierOwned;
-use cms::content_info::ContentInfo;
-use cms::signed_data::{SignedData, SignerInfo};
-use der::asn1::{Any, GeneralizedTime, Int, ObjectIdentifier, OctetString};
+use der::asn1::{Any, AnyRef, GeneralizedTime, Int, ObjectIdentifier, OctetString};
 use der::{Decode, Encode, Sequence, Tagged};
 use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
-use webpki::ring as signatures;
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use x509_tsp::{Accuracy, MessageImprint, TimeStampReq, TimeStampResp, TspVersion};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime, alg_id};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use x509_tsp::{Accuracy, MessageImprint, TimeStampReq, TspVersion};
+
+use algorithms::{Original, supported};
+use message::Message;
 
 const ID_SHA1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.14.3.2.26");
 const ID_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.1");
 const ID_SHA384: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.2");
 const ID_SHA512: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.3");
-const ID_SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
+const ID_RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+const ID_RSA_PSS: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.10");
+const ID_POLICIES: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.32");
 const ID_TST_INFO: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.1.4");
 const ID_CONTENT_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.3");
 const ID_MESSAGE_DIGEST: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.4");
@@ -40,6 +43,11 @@ const ID_SIGNING_CERTIFICATE_V2: ObjectIdentifier =
 const ID_TIME_STAMPING: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.8");
 /// [`ID_TIME_STAMPING`] in DER without its head.
 const TIME_STAMPING: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x08];
+
+/// The beginning of a critical extension [`ID_POLICIES`] in DER. The last byte is the flag.
+const CRITICAL_POLICIES: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x20, 0x01, 0x01, 0xff];
+/// The length of an RSA key of 2,048 bits without its encoding.
+const RSA_KEY_BYTES_MIN: usize = 256;
 
 const NOT_VALID_THEN: &str = "the certificate of its signer was not valid at that time";
 
@@ -125,13 +133,7 @@ impl Request {
 
     /// Reads the answer. Returns the verified token.
     pub fn read(&self, answer: &[u8], authority: &Authority) -> Result<Vec<u8>> {
-        let answer = TimeStampResp::from_der(answer).map_err(|error| malformed(&error))?;
-        let refused = || {
-            let detail = format!("the authority refuses the request: {:?}", answer.status);
-            Error::new(Code::Unsupported, detail)
-        };
-        let token = answer.time_stamp_token.as_ref().ok_or_else(refused)?;
-        let token = token.to_der().map_err(internal)?;
+        let token = message::token_of(answer)?;
         let (_, info) = authority.open(&token, &self.text)?;
         match info.nonce.as_ref() == Some(&self.nonce) {
             true => Ok(token),
@@ -193,15 +195,9 @@ impl Authority {
     }
 
     fn open(&self, token: &[u8], text: &[u8]) -> Result<(Timestamp, Info)> {
-        let malformed = |error: der::Error| malformed(&error);
-        let content = ContentInfo::from_der(token).map_err(malformed)?;
-        if content.content_type != ID_SIGNED_DATA {
-            return Err(invalid("it is not a signed message"));
-        }
-        let content = content.content.to_der().map_err(malformed)?;
-        let data = SignedData::from_der(&content).map_err(malformed)?;
-        let signed = data.encap_content_info.econtent.as_ref();
-        let signed = signed.filter(|_| data.encap_content_info.econtent_type == ID_TST_INFO);
+        let message = Message::parse(token)?;
+        let signed = message.content.econtent.as_ref();
+        let signed = signed.filter(|_| message.content.econtent_type == ID_TST_INFO);
         let signed = signed.ok_or_else(|| invalid("the message has no time"))?.value();
         let info = Info::from_der(signed).map_err(malformed)?;
 
@@ -210,18 +206,10 @@ impl Authority {
         if imprint.hashed_message.as_bytes() != digest::digest(hash, text).as_ref() {
             return Err(invalid("it belongs to another checkpoint"));
         }
-        let [signer] = data.signer_infos.0.as_slice() else {
-            return Err(invalid("it must have one signature"));
-        };
-        let certificates = data.certificates.iter().flat_map(|all| all.0.iter());
-        let certificates = certificates.filter_map(|choice| match choice {
-            CertificateChoices::Certificate(certificate) => Some(certificate.to_der()),
-            CertificateChoices::Other(_) => None,
-        });
-        let certificates = certificates.map(|der| der.map(CertificateDer::from));
-        let mut certificates = certificates.collect::<Result<Vec<_>, _>>().map_err(malformed)?;
+        let mut certificates: Vec<_> =
+            message.certificates.iter().cloned().map(CertificateDer::from).collect();
         certificates.extend(self.certificates.iter().cloned());
-        let certificate = check_signature(signer, signed, &certificates)?;
+        let certificate = check_signature(&message, signed, &certificates)?;
 
         let time = time_of(&info.time).ok_or_else(|| invalid("its time is malformed"))?;
         self.check_certificate(certificate, &certificates, time)?;
@@ -236,10 +224,10 @@ impl Authority {
         others: &[CertificateDer<'_>],
         time: Duration,
     ) -> Result<()> {
-        let parsed = Certificate::from_der(certificate).map_err(|error| malformed(&error))?;
+        let parsed = Certificate::from_der(certificate).map_err(malformed)?;
         // RFC 3161 section 2.3: the only purpose, and critical.
         let purposes = parsed.tbs_certificate.get::<ExtendedKeyUsage>();
-        let purposes = purposes.map_err(|error| malformed(&error))?;
+        let purposes = purposes.map_err(malformed)?;
         let is_for_time_stamps =
             purposes.is_some_and(|(is_critical, all)| is_critical && all.0 == [ID_TIME_STAMPING]);
         if !is_for_time_stamps {
@@ -255,21 +243,50 @@ impl Authority {
         }
         let anchors = self.certificates.iter().map(anchor_from_trusted_cert);
         let anchors = anchors.collect::<Result<Vec<_>, _>>().map_err(|error| refused(&error))?;
-        let signer = EndEntityCert::try_from(certificate).map_err(|error| refused(&error))?;
+        let mut originals = Vec::new();
+        let certificate = with_any_policy(certificate, &mut originals)?;
+        let others = others.iter().map(|other| with_any_policy(other, &mut originals));
+        let others = others.collect::<Result<Vec<_>>>()?;
+        let algorithms = supported(&originals);
+        let algorithms: Vec<_> =
+            algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
+        let signer = EndEntityCert::try_from(&certificate).map_err(|error| refused(&error))?;
         let time = UnixTime::since_unix_epoch(time);
         // The certificates between the signer and the authority need not name a purpose.
         let usage = KeyUsage::required_if_present(TIME_STAMPING);
-        let path = signer.verify_for_usage(
-            ALL_VERIFICATION_ALGS,
-            &anchors,
-            others,
-            time,
-            usage,
-            None,
-            None,
-        );
+        let path = signer.verify_for_usage(&algorithms, &anchors, &others, time, usage, None, None);
         path.map(drop).map_err(|error| refused(&error))
     }
+}
+
+/// Returns the certificate with policies that are not critical, and notes in `originals` what its issuer has signed.
+///
+/// webpki refuses this extension if it is critical. The user accepts any policy of the authority, and then the extension
+/// restricts nothing (RFC 5280 section 6.1). Critical constraints on policies are still refused.
+fn with_any_policy(
+    der: &CertificateDer<'_>,
+    originals: &mut Vec<Original>,
+) -> Result<CertificateDer<'static>> {
+    let mut changed = der.to_vec();
+    let windows = der.windows(CRITICAL_POLICIES.len()).enumerate();
+    let places: Vec<usize> =
+        windows.filter(|(_, it)| *it == CRITICAL_POLICIES).map(|(at, _)| at).collect();
+    let has_extension = || {
+        let parsed = Certificate::from_der(der).ok().and_then(|it| it.tbs_certificate.extensions);
+        parsed.is_some_and(|all| all.iter().any(|it| it.extn_id == ID_POLICIES && it.critical))
+    };
+    // If these bytes appear once, they are that extension and not a part of a key or a name.
+    if let [at] = places[..]
+        && has_extension()
+    {
+        changed[at + CRITICAL_POLICIES.len() - 1] = 0;
+        let signed = |der: &[u8]| -> Result<Vec<u8>> {
+            let first = message::sequence(der)?.first().copied().unwrap_or(AnyRef::NULL);
+            first.to_der().map_err(malformed)
+        };
+        originals.push((signed(&changed)?, signed(der)?));
+    }
+    Ok(changed.into())
 }
 
 /// The time since 1970. RFC 3161 section 2.4.2 allows any number of digits after the seconds.
@@ -297,57 +314,78 @@ fn latest(time: Duration, info: &Info) -> Timestamp {
     Timestamp::from_micros(i64::try_from(latest).unwrap_or(i64::MAX))
 }
 
-/// Verifies the signature of the message `signed`. Returns the certificate of the signer.
+/// Verifies the signature of the content `signed`. Returns the certificate of the signer.
 fn check_signature<'c>(
-    signer: &SignerInfo,
+    message: &Message<'_>,
     signed: &[u8],
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
-    let hash = digest_of(&signer.digest_alg.oid)?;
-    let attributes = signer.signed_attrs.as_ref();
-    let attributes = attributes.ok_or_else(|| invalid("it has no signed attributes"))?;
-    let digest = OctetString::from_der(&attribute(attributes, ID_MESSAGE_DIGEST)?);
-    let content_type = ObjectIdentifier::from_der(&attribute(attributes, ID_CONTENT_TYPE)?);
+    let hash = digest_of(&message.digest.oid)?;
+    let digest = OctetString::from_der(&message.attribute(ID_MESSAGE_DIGEST)?);
+    let content_type = ObjectIdentifier::from_der(&message.attribute(ID_CONTENT_TYPE)?);
     let is_its = digest.is_ok_and(|it| it.as_bytes() == digest::digest(hash, signed).as_ref());
     if !is_its || content_type != Ok(ID_TST_INFO) {
         return Err(invalid("its signature is for another message"));
     }
-    let certificate = signer_of(attributes, certificates)?;
-    let message = attributes.to_der().map_err(|error| malformed(&error))?;
-    let key = EndEntityCert::try_from(certificate).map_err(|error| refused(&error))?;
-    let algorithms: &[&dyn SignatureVerificationAlgorithm] = match signer.digest_alg.oid {
-        ID_SHA256 => &[
-            signatures::RSA_PKCS1_2048_8192_SHA256,
-            signatures::ECDSA_P256_SHA256,
-            signatures::ECDSA_P384_SHA256,
-        ],
-        ID_SHA384 => &[
-            signatures::RSA_PKCS1_2048_8192_SHA384,
-            signatures::ECDSA_P256_SHA384,
-            signatures::ECDSA_P384_SHA384,
-        ],
-        ID_SHA512 => &[signatures::RSA_PKCS1_2048_8192_SHA512, signatures::ED25519],
-        _ => return Err(unsupported(&signer.digest_alg.oid)),
-    };
-    let holds = |algorithm: &&dyn SignatureVerificationAlgorithm| {
-        key.verify_signature(*algorithm, &message, signer.signature.as_bytes()).is_ok()
-    };
-    match algorithms.iter().any(holds) {
-        true => Ok(certificate),
-        false => Err(invalid("its signature is wrong")),
+    let certificate = signer_of(message, certificates)?;
+    let key = Certificate::from_der(certificate)
+        .map_err(malformed)?
+        .tbs_certificate
+        .subject_public_key_info;
+    let (kind, bytes) = (content_of(&key.algorithm)?, key.subject_public_key.raw_bytes());
+    if [ID_RSA, ID_RSA_PSS].contains(&key.algorithm.oid) && bytes.len() < RSA_KEY_BYTES_MIN {
+        return Err(unsupported("an RSA key of less than 2,048 bits"));
     }
+
+    // A token can name only the kind of its key as the algorithm. So the key and the hash decide.
+    let (pss, others) = match message.digest.oid {
+        ID_SHA256 => (alg_id::RSA_PSS_SHA256, vec![alg_id::RSA_PKCS1_SHA256, alg_id::ECDSA_SHA256]),
+        ID_SHA384 => (alg_id::RSA_PSS_SHA384, vec![alg_id::RSA_PKCS1_SHA384, alg_id::ECDSA_SHA384]),
+        _ => (
+            alg_id::RSA_PSS_SHA512,
+            vec![alg_id::RSA_PKCS1_SHA512, alg_id::ECDSA_SHA512, alg_id::ED25519],
+        ),
+    };
+    let is_pss = message.algorithm.oid == ID_RSA_PSS || key.algorithm.oid == ID_RSA_PSS;
+    let signatures = if is_pss { vec![pss] } else { others };
+    let all = supported(&[]);
+    let fits = all.iter().find(|it| {
+        *it.public_key_alg_id() == kind[..] && signatures.contains(&it.signature_alg_id())
+    });
+    let Some(algorithm) = fits else {
+        let curve = key
+            .algorithm
+            .parameters
+            .as_ref()
+            .and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
+        let (key, hash) = (curve.unwrap_or(key.algorithm.oid), message.digest.oid);
+        return Err(unsupported(&format!("a key of the type {key} with the hash {hash}")));
+    };
+    let holds = |form: &Vec<u8>| algorithm.verify_signature(bytes, form, message.signature).is_ok();
+    if message.signed_forms()?.iter().any(holds) {
+        return Ok(certificate);
+    }
+    if message.algorithm.oid == ID_RSA_PSS && content_of(&message.algorithm)? != *pss {
+        return Err(unsupported("RSA-PSS with a salt or a mask that does not match its hash"));
+    }
+    Err(invalid("its signature is wrong"))
+}
+
+/// An algorithm in DER without the head of its sequence, as webpki compares it.
+fn content_of(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>> {
+    Ok(Any::encode_from(algorithm).map_err(malformed)?.value().to_vec())
 }
 
 /// The certificate whose hash the signer has signed.
 fn signer_of<'c>(
-    attributes: &Attributes,
+    message: &Message<'_>,
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
-    let (attribute, default) = match attribute(attributes, ID_SIGNING_CERTIFICATE_V2) {
+    let (attribute, default) = match message.attribute(ID_SIGNING_CERTIFICATE_V2) {
         Ok(attribute) => (attribute, ID_SHA256),
-        Err(_) => (attribute(attributes, ID_SIGNING_CERTIFICATE)?, ID_SHA1),
+        Err(_) => (message.attribute(ID_SIGNING_CERTIFICATE)?, ID_SHA1),
     };
-    let ids = SigningCertificate::from_der(&attribute).map_err(|error| malformed(&error))?;
+    let ids = SigningCertificate::from_der(&attribute).map_err(malformed)?;
     let id = ids.certificates.first().ok_or_else(|| invalid("it does not name its signer"))?;
     let algorithm = id.algorithm.as_ref().map_or(default, |algorithm| algorithm.oid);
     let hash = match algorithm {
@@ -361,26 +399,18 @@ fn signer_of<'c>(
     found.ok_or_else(|| invalid("the certificate of its signer is missing"))
 }
 
-/// The only value of a signed attribute, in DER.
-fn attribute(attributes: &Attributes, oid: ObjectIdentifier) -> Result<Vec<u8>> {
-    let mut found = attributes.iter().filter(|attribute| attribute.oid == oid);
-    match (found.next().map(|attribute| attribute.values.as_slice()), found.next()) {
-        (Some([value]), None) => value.to_der().map_err(|error| malformed(&error)),
-        _ => Err(invalid(&format!("it needs one signed attribute {oid}"))),
-    }
-}
-
 fn digest_of(oid: &ObjectIdentifier) -> Result<&'static digest::Algorithm> {
     match *oid {
         ID_SHA256 => Ok(&SHA256),
         ID_SHA384 => Ok(&SHA384),
         ID_SHA512 => Ok(&SHA512),
-        _ => Err(unsupported(oid)),
+        _ => Err(unsupported(&format!("the hash {oid}"))),
     }
 }
 
-fn unsupported(oid: &ObjectIdentifier) -> Error {
-    let detail = format!("the time stamp uses the algorithm {oid}, which is not supported");
+fn unsupported(what: &str) -> Error {
+    let detail =
+        format!("the time stamp uses {what}, which is not supported; use another authority");
     Error::new(Code::Unsupported, detail)
 }
 
@@ -388,7 +418,7 @@ fn invalid(why: &str) -> Error {
     Error::new(Code::IntegrityViolation, format!("invalid time stamp: {why}"))
 }
 
-fn malformed(error: &der::Error) -> Error {
+fn malformed(error: der::Error) -> Error {
     invalid(&format!("it is malformed: {error}"))
 }
 
@@ -400,6 +430,21 @@ fn refused(error: &webpki::Error) -> Error {
         }
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             invalid("another authority has signed it")
+        }
+        // A trusted certificate has the name of the issuer, but another kind of key.
+        webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(found)
+            if supported(&[])
+                .iter()
+                .any(|it| *it.public_key_alg_id() == found.public_key_algorithm_id[..]) =>
+        {
+            invalid("another authority has signed it")
+        }
+        webpki::Error::UnsupportedSignatureAlgorithmContext(_)
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            unsupported("a certificate with an unknown signature algorithm")
+        }
+        webpki::Error::UnsupportedCriticalExtension => {
+            unsupported("a certificate with an unknown critical extension")
         }
         _ => invalid(&format!("the certificate of its signer is refused: {error}")),
     }

@@ -59,19 +59,32 @@ pub fn openssl(folder: &Path, arguments: &str) {
 impl Tsa {
     /// The signer's certificate is valid between two times.
     pub fn new(from: &str, until: &str) -> Self {
+        Tsa::with(KEY, "sha256", "", (from, until))
+    }
+
+    /// Both keys are made with the options `key` of `openssl req`, and both sign with the hash `digest`. `extension` is a line for
+    /// both certificates.
+    pub fn with(key: &str, digest: &str, extension: &str, (from, until): (&str, &str)) -> Self {
+        let config = CONFIG
+            .replace("signer_digest = sha256", &format!("signer_digest = {digest}"))
+            .replace("default_md = sha256", &format!("default_md = {digest}"))
+            .replace("keyUsage = critical, ", &format!("{extension}\nkeyUsage = critical, "));
         let folder = tempfile::tempdir().unwrap();
-        for (name, text) in
-            [("openssl.cnf", CONFIG), ("index.txt", ""), ("serial", "01\n"), ("tsa.serial", "01\n")]
-        {
+        for (name, text) in [
+            ("openssl.cnf", config.as_str()),
+            ("index.txt", ""),
+            ("serial", "01\n"),
+            ("tsa.serial", "01\n"),
+        ] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
         let run = |arguments: &str| openssl(folder.path(), arguments);
         run(&format!(
-            "req -x509 -config openssl.cnf -extensions authority {KEY} -keyout ca.key -out ca.pem -days 3650 \
+            "req -x509 -config openssl.cnf -extensions authority {key} -keyout ca.key -out ca.pem -days 3650 \
              -subj /CN=authority"
         ));
         run(&format!(
-            "req -new -config openssl.cnf {KEY} -keyout tsa.key -out tsa.csr -subj /CN=signer"
+            "req -new -config openssl.cnf {key} -keyout tsa.key -out tsa.csr -subj /CN=signer"
         ));
         run(&format!(
             "ca -batch -notext -config openssl.cnf -extensions signer -cert ca.pem -keyfile ca.key -in tsa.csr \

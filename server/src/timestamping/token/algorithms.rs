@@ -1,0 +1,121 @@
+//! The signature algorithms of tokens and their certificates. ring has RSA, Ed25519 and four pairs of a curve and a hash.
+//! RustCrypto has the other pairs.
+
+use ecdsa::signature::hazmat::PrehashVerifier;
+use ring::digest::{self, SHA256, SHA384, SHA512};
+use rustls::pki_types::{
+    AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
+};
+use webpki::{ALL_VERIFICATION_ALGS, ring as provided};
+
+/// `id-ecPublicKey` with the curves `brainpoolP256r1` and `brainpoolP384r1` (RFC 5639 section 4.1), in DER without the head of
+/// the sequence.
+const BRAINPOOL_P256: AlgorithmIdentifier = AlgorithmIdentifier::from_slice(
+    b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x09\x2b\x24\x03\x03\x02\x08\x01\x01\x07",
+);
+const BRAINPOOL_P384: AlgorithmIdentifier = AlgorithmIdentifier::from_slice(
+    b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x09\x2b\x24\x03\x03\x02\x08\x01\x01\x0b",
+);
+/// `id-RSASSA-PSS` without parameters: an RSA key that is only for PSS (RFC 4055 section 1.2).
+const RSA_FOR_PSS: AlgorithmIdentifier =
+    AlgorithmIdentifier::from_slice(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a");
+
+/// Verifies an ECDSA signature. The arguments are the key, the hash of the message, and the signature in DER.
+type Curve = fn(&[u8], &[u8], &[u8]) -> ecdsa::Result<()>;
+
+macro_rules! curve {
+    ($curve:ty) => {
+        |key: &[u8], hash: &[u8], signature: &[u8]| {
+            let signature = ecdsa::Signature::<$curve>::from_der(signature)?;
+            ecdsa::VerifyingKey::<$curve>::from_sec1_bytes(key)?.verify_prehash(hash, &signature)
+        }
+    };
+}
+
+/// Signed bytes of a certificate as the verifier of paths gets them, and as they were signed.
+pub type Original = (Vec<u8>, Vec<u8>);
+
+/// One kind of key with one kind of signature.
+#[derive(Debug)]
+pub struct Algorithm<'a> {
+    key: AlgorithmIdentifier,
+    signature: AlgorithmIdentifier,
+    verifier: Verifier,
+    originals: &'a [Original],
+}
+
+#[derive(Debug)]
+enum Verifier {
+    Ring(&'static dyn SignatureVerificationAlgorithm),
+    Ecdsa(Curve, &'static digest::Algorithm),
+}
+
+/// All supported algorithms. They verify the second part of each of `originals` in place of the first.
+pub fn supported(originals: &[Original]) -> Vec<Algorithm<'_>> {
+    let of_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
+        let (signature, verifier) = (algorithm.signature_alg_id(), Verifier::Ring(algorithm));
+        Algorithm { key, signature, verifier, originals }
+    };
+    let mut all: Vec<_> =
+        ALL_VERIFICATION_ALGS.iter().map(|it| of_ring(it.public_key_alg_id(), *it)).collect();
+    for pss in [
+        provided::RSA_PSS_2048_8192_SHA256_LEGACY_KEY,
+        provided::RSA_PSS_2048_8192_SHA384_LEGACY_KEY,
+        provided::RSA_PSS_2048_8192_SHA512_LEGACY_KEY,
+    ] {
+        // A key for PSS can also name the parameters of its signatures.
+        all.extend([RSA_FOR_PSS, pss.signature_alg_id()].map(|key| of_ring(key, pss)));
+    }
+    let curves: [(AlgorithmIdentifier, Curve); 5] = [
+        (alg_id::ECDSA_P256, curve!(p256::NistP256)),
+        (alg_id::ECDSA_P384, curve!(p384::NistP384)),
+        (alg_id::ECDSA_P521, curve!(p521::NistP521)),
+        (BRAINPOOL_P256, curve!(bp256::BrainpoolP256r1)),
+        (BRAINPOOL_P384, curve!(bp384::BrainpoolP384r1)),
+    ];
+    let hashes = [
+        (alg_id::ECDSA_SHA256, &SHA256),
+        (alg_id::ECDSA_SHA384, &SHA384),
+        (alg_id::ECDSA_SHA512, &SHA512),
+    ];
+    for (key, curve) in curves {
+        for (signature, hash) in hashes {
+            if !all.iter().any(|known| known.key == key && known.signature == signature) {
+                all.push(Algorithm {
+                    key,
+                    signature,
+                    verifier: Verifier::Ecdsa(curve, hash),
+                    originals,
+                });
+            }
+        }
+    }
+    all
+}
+
+impl SignatureVerificationAlgorithm for Algorithm<'_> {
+    fn verify_signature(
+        &self,
+        key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let original = self.originals.iter().find(|(shown, _)| shown == message);
+        let message = original.map_or(message, |(_, signed)| signed.as_slice());
+        match self.verifier {
+            Verifier::Ring(algorithm) => algorithm.verify_signature(key, message, signature),
+            Verifier::Ecdsa(curve, hash) => {
+                curve(key, digest::digest(hash, message).as_ref(), signature)
+                    .map_err(|_| InvalidSignature)
+            }
+        }
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.key
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.signature
+    }
+}

@@ -1,0 +1,151 @@
+//! The structure of an answer (RFC 3161 section 2.4.2) and of its token (RFC 5652 section 5).
+//!
+//! Only the parts that a verification needs are decoded. Authorities send sets that are not sorted, certificates that appear
+//! twice, and attribute certificates. The types of the crate `cms` refuse or reorder these.
+
+use blockdb::{Code, Error, Result};
+use cms::cert::x509::spki::AlgorithmIdentifierOwned;
+use cms::signed_data::EncapsulatedContentInfo;
+use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier, OctetStringRef};
+use der::{Decode, Encode, Reader, SliceReader, Tag, TagNumber, Tagged};
+
+use super::{invalid, malformed};
+
+const ID_SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
+/// The tag of the content of a message, of its certificates, and of the signed attributes.
+const FIRST_OPTION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+
+/// The bits of `PKIFailureInfo`.
+const FAILURES: [(usize, &str); 8] = [
+    (0, "it does not accept the algorithm"),
+    (2, "it does not permit the request"),
+    (5, "the request has a wrong format"),
+    (14, "its source of time is not available"),
+    (15, "it does not accept the policy"),
+    (16, "it does not accept an extension"),
+    (17, "additional information is not available"),
+    (25, "its system has failed"),
+];
+
+/// A signed message with one signer.
+#[derive(Debug)]
+pub struct Message<'a> {
+    pub content: EncapsulatedContentInfo,
+    /// The X.509 certificates in DER.
+    pub certificates: Vec<Vec<u8>>,
+    pub digest: AlgorithmIdentifierOwned,
+    /// The signed attributes, in the order in which they were received.
+    attributes: Vec<AnyRef<'a>>,
+    pub algorithm: AlgorithmIdentifierOwned,
+    pub signature: &'a [u8],
+}
+
+/// The members of a sequence or a set.
+pub fn members(outer: AnyRef<'_>) -> Result<Vec<AnyRef<'_>>> {
+    let (mut reader, mut all) = (SliceReader::new(outer.value()).map_err(malformed)?, Vec::new());
+    while !reader.is_finished() {
+        all.push(reader.decode().map_err(malformed)?);
+    }
+    Ok(all)
+}
+
+/// The members of the sequence in `der`.
+pub fn sequence(der: &[u8]) -> Result<Vec<AnyRef<'_>>> {
+    let outer = AnyRef::from_der(der).map_err(malformed)?;
+    outer.tag().assert_eq(Tag::Sequence).map_err(malformed)?;
+    members(outer)
+}
+
+fn incomplete() -> Error {
+    invalid("it is malformed: a part is missing")
+}
+
+/// Returns the token of an answer. Fails unless the status is 0 (granted) or 1 (granted with modifications).
+pub fn token_of(answer: &[u8]) -> Result<Vec<u8>> {
+    let answer = sequence(answer)?;
+    let info = members(*answer.first().ok_or_else(incomplete)?)?;
+    let (status, details) = info.split_first().ok_or_else(incomplete)?;
+    let status: u8 = status.decode_as().map_err(malformed)?;
+    if status <= 1 {
+        return answer.get(1).ok_or_else(incomplete)?.to_der().map_err(malformed);
+    }
+    let mut why = format!("the authority refuses the request with the status {status}");
+    for detail in details {
+        if detail.tag() == Tag::BitString {
+            let bits: BitStringRef<'_> = detail.decode_as().map_err(malformed)?;
+            let set = FAILURES.iter().filter(|(bit, _)| bits.bits().nth(*bit) == Some(true));
+            set.for_each(|(_, failure)| why += &format!(": {failure}"));
+        } else {
+            for text in members(*detail)? {
+                why += &format!(": {:?}", String::from_utf8_lossy(text.value()));
+            }
+        }
+    }
+    Err(Error::new(Code::Unsupported, why))
+}
+
+impl<'a> Message<'a> {
+    pub fn parse(token: &'a [u8]) -> Result<Self> {
+        let [kind, content] = sequence(token)?[..] else { return Err(incomplete()) };
+        if kind.decode_as::<ObjectIdentifier>() != Ok(ID_SIGNED_DATA)
+            || content.tag() != FIRST_OPTION
+        {
+            return Err(invalid("it is not a signed message"));
+        }
+        let data = sequence(content.value())?;
+        let [_version, _digests, content, ref options @ .., signers] = data[..] else {
+            return Err(incomplete());
+        };
+        let mut certificates = Vec::new();
+        for set in options.iter().filter(|option| option.tag() == FIRST_OPTION) {
+            // Other kinds of certificates have other tags.
+            for certificate in members(*set)?.iter().filter(|it| it.tag() == Tag::Sequence) {
+                certificates.push(certificate.to_der().map_err(malformed)?);
+            }
+        }
+        let [signer] = members(signers)?[..] else {
+            return Err(invalid("it must have one signature"));
+        };
+        let signer = members(signer)?;
+        let [_version, _id, digest, attributes, algorithm, signature, ..] = signer[..] else {
+            return Err(invalid("it has no signed attributes"));
+        };
+        attributes.tag().assert_eq(FIRST_OPTION).map_err(malformed)?;
+        Ok(Message {
+            content: content.decode_as().map_err(malformed)?,
+            certificates,
+            digest: digest.decode_as().map_err(malformed)?,
+            attributes: members(attributes)?,
+            algorithm: algorithm.decode_as().map_err(malformed)?,
+            signature: signature.decode_as::<OctetStringRef<'a>>().map_err(malformed)?.as_bytes(),
+        })
+    }
+
+    /// The only value of a signed attribute, in DER.
+    pub fn attribute(&self, oid: ObjectIdentifier) -> Result<Vec<u8>> {
+        let mut values = Vec::new();
+        for attribute in &self.attributes {
+            let [kind, set] = members(*attribute)?[..] else { return Err(incomplete()) };
+            if kind.decode_as::<ObjectIdentifier>() == Ok(oid) {
+                values.extend(members(set)?);
+            }
+        }
+        match values[..] {
+            [value] => value.to_der().map_err(malformed),
+            _ => Err(invalid(&format!("it needs one signed attribute {oid}"))),
+        }
+    }
+
+    /// The bytes that the signer may have signed: the attributes as they were received, and sorted as DER requires.
+    pub fn signed_forms(&self) -> Result<Vec<Vec<u8>>> {
+        let each = self.attributes.iter().map(Encode::to_der);
+        let mut each = each.collect::<der::Result<Vec<_>>>().map_err(malformed)?;
+        let set = |each: &[Vec<u8>]| AnyRef::new(Tag::Set, &each.concat())?.to_der();
+        let mut forms = vec![set(&each).map_err(malformed)?];
+        if !each.is_sorted() {
+            each.sort();
+            forms.push(set(&each).map_err(malformed)?);
+        }
+        Ok(forms)
+    }
+}
