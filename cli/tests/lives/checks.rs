@@ -30,6 +30,10 @@ pub fn records(life: &mut Life) -> Outcome {
     if !missing.is_empty() {
         life.note(format!("the records {missing:?} have gone by a rule or an earlier request"));
         life.count("gone by a rule");
+        for log in life.model.logs.values() {
+            let old = log.live().filter(|entry| log.may_expire(entry, life.now_us));
+            life.model.expired.extend(old.map(|it| it.number).filter(|it| missing.contains(it)));
+        }
         life.model.erase(&missing);
     }
     Ok(())

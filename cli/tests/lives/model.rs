@@ -19,6 +19,8 @@ pub struct Model {
     pub logs: BTreeMap<String, Log>,
     /// The numbers of all records that were erased or have expired.
     pub erased: BTreeSet<u64>,
+    /// The erased records that can have expired. A file of erasures does not list these.
+    pub expired: BTreeSet<u64>,
     /// The numbers of all records whose collections were purged.
     pub purged: BTreeSet<u64>,
     /// The numbers of records that no file of the database may contain any more.
@@ -131,8 +133,12 @@ impl Log {
 
     /// Whether the record can disappear without a further request.
     pub fn may_lose(&self, entry: &Entry, now_us: i64) -> bool {
-        let may_expire = self.max_days > 0 && entry.may_be_older(self.max_days, now_us);
-        (may_expire || entry.fate == Fate::Requested) && !self.must_keep(entry, now_us)
+        let has_cause = self.may_expire(entry, now_us) || entry.fate == Fate::Requested;
+        has_cause && !self.must_keep(entry, now_us)
+    }
+
+    pub fn may_expire(&self, entry: &Entry, now_us: i64) -> bool {
+        self.max_days > 0 && entry.may_be_older(self.max_days, now_us)
     }
 
     /// Whether a round of expiry must erase the record.

@@ -1,5 +1,6 @@
 //! Backups, and restores with and without a loss.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb::disk::simulated::SimDisk;
@@ -89,12 +90,28 @@ fn restore_earlier(life: &mut Life) -> Outcome {
     let (backup, erasures) = (life.backups[at].clone(), life.db().erasures()?);
     let machine = restore(life, &backup, |options| options.apply_erasures(Some(&erasures)))?;
     let lost = std::mem::replace(&mut life.model, backup.model);
-    if erasures != "pending" {
-        life.model.erase(&lost.erased);
-        life.model.erase(&lost.purged);
-    }
     life.losses += 1;
-    continue_on(life, machine)
+    continue_on(life, machine)?;
+
+    let mut gone = BTreeSet::new();
+    for (name, log) in &life.model.logs {
+        let found = checks::by_number(life.db().collection(name).changes(None, None)?)?;
+        // A dropped collection is purged after some days, and the file lists it from then on.
+        let is_dropped = lost.logs.get(name).is_none_or(|later| later.number != log.number);
+        for number in log.live().map(|entry| entry.number) {
+            let has_expired = lost.expired.contains(&number) && !lost.purged.contains(&number);
+            let is_listed = lost.erased.contains(&number) || lost.purged.contains(&number);
+            if is_listed && !has_expired && erasures != "pending" {
+                gone.insert(number);
+            } else if (has_expired || is_dropped) && !found.contains_key(&number) {
+                gone.insert(number);
+                life.model.expired.insert(number);
+            }
+        }
+    }
+    life.model.erase(&gone);
+    life.model.removed.extend(gone);
+    Ok(())
 }
 
 // TEMPORARY, until the file of erasures has landed.
