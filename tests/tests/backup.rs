@@ -502,6 +502,24 @@ fn a_crash_at_every_step_of_a_backup_leaves_the_one_before_or_the_new_one() {
 }
 
 #[test]
+fn the_first_backup_into_a_folder_can_be_run_again_after_a_crash_at_every_step() {
+    let machine = machine(7);
+    let db = filled(&machine, 6);
+    let moments = moments(&machine, || {
+        db.backup(BACKUP).expect("a backup");
+    });
+    for (at, left) in images(&machine, moments) {
+        if let Err(error) = left.options().restore(BACKUP, "/early", &[]) {
+            assert_eq!(error.code(), Code::NotFound, "moment {at}: {error}");
+        }
+        let backed_up = left.open().expect("opens").backup(BACKUP);
+        backed_up.unwrap_or_else(|error| panic!("moment {at}: {error}"));
+        left.options().restore(BACKUP, RESTORED, &[]).expect("restores");
+        assert_eq!(keys_of(&restored(&left)), 6, "moment {at}");
+    }
+}
+
+#[test]
 fn a_crash_at_every_step_of_a_restore_is_run_again_or_finished_by_an_opening() {
     let machine = machine(8);
     filled(&machine, 25).backup(BACKUP).expect("a backup");

@@ -88,6 +88,7 @@ impl Database {
             encryption.inherit_keys(&env.dir, dir)?;
         }
         let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        copy.begin_backup(&before, env.database_id)?;
         let mut report = BackupReport::default();
         let (cut, collections) = self.copy_one_state(dir, &copy, &before, &mut report)?;
         let mut next = RestartPoint {

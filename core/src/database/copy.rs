@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::Positions;
-use crate::shard::restart::RestartPoint;
+use crate::shard::restart::{Copied, RestartPoint};
 use crate::table::BlockCache;
 
 /// Limit of open files. They are closed when the copy is dropped.
@@ -165,6 +165,16 @@ impl Copy {
         let folder = self.dir.join("collections");
         self.vfs.sync_dir(&folder).during("sync folder", &folder)?;
         restart.store(&*self.vfs, &self.dir, database_id, SHARD)
+    }
+
+    /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
+    /// backup would look like a damaged database, and no backup could use the folder again.
+    pub fn begin_backup(&self, found: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        if found.copied.is_some() {
+            return Ok(());
+        }
+        let empty = RestartPoint { copied: Some(Copied::Backup), ..RestartPoint::default() };
+        self.store(&empty, database_id)
     }
 }
 

@@ -79,6 +79,7 @@ impl Mirror {
             // An earlier call may have begun the folder without a master key.
             encryption.begin(dir, true)?;
         }
+        mirror.copy.begin_backup(&mirror.restart, database_id)?;
         Ok(mirror)
     }
 
@@ -89,6 +90,7 @@ impl Mirror {
         encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
         let mirror = Mirror::take(env.host.clone(), dir, env.database_id)?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
+        mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
         Ok(mirror)
     }
 

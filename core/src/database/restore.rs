@@ -293,6 +293,15 @@ impl Options {
 
 pub(super) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, RestartPoint)> {
     match RestartPoint::load(vfs, dir, SHARD)? {
+        Some((_, point))
+            if point.copied == Some(Copied::Backup) && point.collections.is_empty() =>
+        {
+            let detail = format!(
+                "there is no backup in {}, because the first one is not complete; run it again",
+                dir.display()
+            );
+            Err(Error::new(Code::NotFound, detail))
+        }
         Some((id, point)) if point.copied == Some(Copied::Backup) => Ok((id, point)),
         Some(_) => Err(Error::invalid(format!("{} is a database, not a backup", dir.display()))),
         None => {

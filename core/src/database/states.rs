@@ -28,9 +28,10 @@ impl Database {
     pub fn backup_times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
         let env = &self.shard.env;
         let vfs = &*env.host.vfs;
-        match RestartPoint::load(vfs, dir, SHARD)? {
-            None => Ok(Vec::new()),
-            found => times(vfs, dir, &check_own(found, env.database_id, dir)?),
+        let newest = check_own(RestartPoint::load(vfs, dir, SHARD)?, env.database_id, dir)?;
+        match newest.collections.is_empty() {
+            true => Ok(Vec::new()),
+            false => times(vfs, dir, &newest),
         }
     }
 }
