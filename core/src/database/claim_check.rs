@@ -2,16 +2,14 @@
 //! are checked first, by keys alone, as a client does. The signed roots are then compared with the
 //! ledger.
 
-use std::path::PathBuf;
-
 use crate::collection::Descriptor;
 use crate::database::Database;
 use crate::database::signature_check::{KnownKeys, Promise};
-use crate::database::verify::{ErasedBy, Fault, VerifyOptions, add_error};
+use crate::database::verify::{ErasedBy, Fault, VerifyOptions, VerifyReport, add_error};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::Slot;
-use crate::proof::history::second_history;
+use crate::proof::history::{replaced_log, second_history};
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt, decode_leaf,
 };
@@ -89,6 +87,11 @@ impl Claims {
     }
 }
 
+/// Whether two origins are those of different logs with one name.
+pub(super) fn is_other_log(one: &str, other: &str) -> bool {
+    one != other && LogName::of(one).name == LogName::of(other).name
+}
+
 /// The checkpoint and the receipt whose signatures are valid.
 pub(super) struct Held {
     checkpoints: Vec<(&'static str, Checkpoint)>,
@@ -101,15 +104,32 @@ impl Held {
         self.checkpoints.is_empty()
     }
 
-    /// The roots that the ledger of `view` must have.
-    pub fn roots(&self, view: &View) -> impl Iterator<Item = Promise> {
-        let file: PathBuf = view.core.dir.clone();
-        self.checkpoints.iter().map(move |(what, checkpoint)| Promise {
-            what,
-            file: file.clone(),
-            size: checkpoint.size,
-            root: checkpoint.root,
-        })
+    /// The roots that the ledger of `view` must have. A log that a line of the verifier keys accepts need not have those of
+    /// the earlier logs of its name.
+    pub fn roots(&self, view: &View, keys: &KnownKeys, report: &mut VerifyReport) -> Vec<Promise> {
+        let mut promises = Vec::new();
+        for (what, checkpoint) in &self.checkpoints {
+            let mut promise =
+                Promise::new(what, view.core.dir.clone(), checkpoint.size, checkpoint.root);
+            if let Some(origin) =
+                keys.origin(view).filter(|own| is_other_log(own, &checkpoint.origin))
+            {
+                let (given, own) = (LogName::of(&checkpoint.origin), LogName::of(&origin));
+                if keys.deciding.as_ref().is_some_and(|keys| keys.separates(given, own)) {
+                    let name = &view.descriptor.name;
+                    let why = format!("the verifier keys accept {own} in the place of {given}");
+                    report.not_checked.push(format!("{name}: {what}, because {why}"));
+                    continue;
+                }
+                let error = match given.number < own.number {
+                    true => second_history(checkpoint, &origin),
+                    false => replaced_log(&origin, &checkpoint.origin),
+                };
+                promise.of_other_log = Some(error.detail().to_owned());
+            }
+            promises.push(promise);
+        }
+        promises
     }
 
     /// Checks that the leaf of the receipt is in the log, byte for byte.

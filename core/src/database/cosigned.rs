@@ -158,7 +158,7 @@ impl Database {
         match self.verified(view, &note.text, keys) {
             Ok(_) => {
                 let Signed { size, root } = note.signed;
-                Ok(Some(Promise { what: "the cosigned checkpoint", file, size, root }))
+                Ok(Some(Promise::new("the cosigned checkpoint", file, size, root)))
             }
             Err(_) if keys.unreadable && !keys.are_pinned => Ok(None),
             Err(error) => {

@@ -60,6 +60,14 @@ pub(super) struct Promise {
     pub file: PathBuf,
     pub size: u64,
     pub root: Hash,
+    /// The fault if the ledger lacks this root, for a checkpoint of another log with the same name.
+    pub of_other_log: Option<String>,
+}
+
+impl Promise {
+    pub fn new(what: &'static str, file: PathBuf, size: u64, root: Hash) -> Self {
+        Promise { what, file, size, root, of_other_log: None }
+    }
 }
 
 /// The promises about one collection, and the data to check them.
@@ -193,16 +201,16 @@ impl Database {
             self.compare_with_memory(view, stored, remembered, faults, report);
         }
         if let Some(Signed { size, root }) = check.note {
-            check.promises.push(Promise { what: "the checkpoint", file: path, size, root });
+            check.promises.push(Promise::new("the checkpoint", path, size, root));
         }
         if let Some(Signed { size, root }) = remembered.filter(|_| check.note != remembered) {
             let file = RestartPoint::path(&self.shard.env.dir, self.shard.env.shard_number);
-            check.promises.push(Promise { what: "the last recorded signature", file, size, root });
+            check.promises.push(Promise::new("the last recorded signature", file, size, root));
         }
         if let Some(tombstone) = &view.descriptor.tombstone {
             let file = state.collections[&state.system].core.dir.clone();
             let (what, size, root) = ("the record of its drop", tombstone.size, tombstone.root);
-            check.promises.push(Promise { what, file, size, root });
+            check.promises.push(Promise::new(what, file, size, root));
         }
         check.promises.extend(self.cosigned_promise(view, keys, faults, report)?);
         Ok(check)
@@ -327,8 +335,10 @@ impl SignatureCheck {
         let end_seq = now.end_seq.max(view.core.ledger.position().end_seq);
         let mut signed_size = None;
         for promise in &self.promises {
-            let Promise { what, file, size, root } = promise;
-            let fault = |what: String| Fault::of_file(view, file.clone(), None, what);
+            let Promise { what, file, size, root, of_other_log } = promise;
+            let fault = |what: String| {
+                Fault::of_file(view, file.clone(), None, of_other_log.clone().unwrap_or(what))
+            };
             let own = *file == note_path(&view.core);
             let is_in_folder = file.starts_with(&view.core.dir);
             if *size > end_seq && is_in_folder && self.is_behind {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::database::Database;
-use crate::database::claim_check::{Claims, Held};
+use crate::database::claim_check::{Claims, Held, is_other_log};
 use crate::database::signature_check::KnownKeys;
 use crate::error::{Error, Result};
 use crate::host::supervision;
@@ -187,6 +187,10 @@ impl Database {
                     if is_asked(earlier, origin)? == Some(true) {
                         return Ok(Some(vec![earlier.clone()]));
                     }
+                }
+                // A restore has lost that log, or this is a copy from before it.
+                if run.keys.origin(view).is_some_and(|own| is_other_log(&own, origin)) {
+                    return Ok(Some(vec![view.clone()]));
                 }
                 let detail = format!(
                     "the checkpoint or receipt is of the log {origin:?}, which collection {name:?} of this database \

@@ -29,7 +29,7 @@ impl Database {
         // Read the signatures and the manifest first, so that the ledger contains everything to
         // which they refer.
         let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
-        signatures.promised(run.held.roots(view));
+        signatures.promised(run.held.roots(view, &run.keys, report));
         let (mut key_check, mut index_checks, mut erasures) = {
             let work = core.table_work.lock();
             let checks = index_check::checks(view, &work.manifest);
