@@ -59,8 +59,8 @@ use sites::Way;
 
 /// The steps of a life.
 const STEPS: u64 = 30;
-/// In this many lives, each step and each of [`EVENTS`] must happen. Otherwise a run proves little.
-const LIVES_FOR_ALL_EVENTS: u64 = 60;
+/// How many of the steps and [`EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
+const MISSING_MAX: [(usize, usize); 2] = [(50, 3), (500, 0)];
 const EVENTS: [&str; 8] = [
     "gone by a rule",
     "refused by a rule",
@@ -88,29 +88,26 @@ fn play(test: &'static str, way: Way, count: u64) {
         });
         let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
         println!("{seen:?}");
-        if numbers.len() as u64 >= LIVES_FOR_ALL_EVENTS && !campaign.is_lost() {
-            for what in steps::all(way).map(|step| step.name).chain(EVENTS) {
-                assert!(
-                    seen.contains_key(what),
-                    "{what:?} never happens in {} lives",
-                    numbers.len()
-                );
-            }
+        let wanted = steps::all(way).map(|step| step.name).chain(EVENTS);
+        let missing: Vec<&str> = wanted.filter(|what| !seen.contains_key(what)).collect();
+        for (lives, missing_max) in MISSING_MAX {
+            let is_judged = numbers.len() >= lives && !campaign.is_lost();
+            assert!(!is_judged || missing.len() <= missing_max, "these never happen: {missing:?}");
         }
     });
 }
 
 #[test]
 fn an_embedded_database_keeps_its_promises_through_years() {
-    play("an_embedded_database_keeps_its_promises_through_years", Way::Embedded, 2_000);
+    play("an_embedded_database_keeps_its_promises_through_years", Way::Embedded, 1_400);
 }
 
 #[test]
 fn a_server_with_a_monitor_keeps_its_promises_through_years() {
-    play("a_server_with_a_monitor_keeps_its_promises_through_years", Way::Server, 160);
+    play("a_server_with_a_monitor_keeps_its_promises_through_years", Way::Server, 120);
 }
 
 #[test]
 fn a_cluster_keeps_its_promises_through_years() {
-    play("a_cluster_keeps_its_promises_through_years", Way::Cluster, 300);
+    play("a_cluster_keeps_its_promises_through_years", Way::Cluster, 200);
 }

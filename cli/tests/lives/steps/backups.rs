@@ -101,7 +101,7 @@ fn restore_earlier(life: &mut Life) -> Outcome {
         for number in log.live().map(|entry| entry.number) {
             let has_expired = lost.expired.contains(&number) && !lost.purged.contains(&number);
             let is_listed = lost.erased.contains(&number) || lost.purged.contains(&number);
-            if is_listed && !has_expired && erasures != "pending" {
+            if is_listed && !has_expired {
                 gone.insert(number);
             } else if (has_expired || is_dropped) && !found.contains_key(&number) {
                 gone.insert(number);
@@ -113,16 +113,3 @@ fn restore_earlier(life: &mut Life) -> Outcome {
     life.model.removed.extend(gone);
     Ok(())
 }
-
-// TEMPORARY, until the file of erasures has landed.
-#[allow(dead_code)]
-trait Pending: Sized {
-    fn erasures(&self) -> blockdb::Result<String> {
-        Ok("pending".to_owned())
-    }
-    fn apply_erasures(self, _: Option<&str>) -> Self {
-        self
-    }
-}
-impl Pending for blockdb::Db {}
-impl Pending for Options {}
