@@ -21,7 +21,7 @@ use crate::shard::state::View;
 const DAY_US: i64 = 86_400_000_000;
 
 const OWN_CLOCK: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
-                         right, confirm it with `blockdb expire --yes`";
+                         right, `blockdb expire` shows what is due by it, and `blockdb expire --yes` confirms it";
 const OTHER_CLOCKS: &str = "the clock of this node shows a later time, but most nodes have not confirmed it. See \
                             `blockdb cluster status`, and try again";
 
