@@ -181,7 +181,7 @@ settings! {
         live endpoint: String = String::new();
         /// Region of the bucket. It replaces the one in `AWS_REGION`.
         live region: String = String::new();
-        /// Nobody can delete a copy for this number of days. The bucket must have object lock. 0 to set no retention.
+        /// Object lock keeps the stored version of a copy for this number of days. The bucket must have object lock. 0 to set no retention.
         live retain_days: u32 = 0;
         /// Interval at which new checkpoints are copied.
         live interval_ms: u32 = 30_000;
