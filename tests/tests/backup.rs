@@ -371,7 +371,7 @@ fn a_backup_has_the_purge_of_a_collection_that_is_purged_while_it_is_copied() {
 }
 
 #[test]
-fn proofs_made_before_hold_and_clients_accept_the_new_origin_and_notice_the_old_one() {
+fn proofs_made_before_hold_and_a_client_that_has_seen_lost_records_must_accept_the_new_origin() {
     let machine = machine(6);
     let db = filled(&machine, 20);
     let key = db.verifier_key().expect("a key");
@@ -413,6 +413,12 @@ fn proofs_made_before_hold_and_clients_accept_the_new_origin_and_notice_the_old_
         let report = copy.verify(&options, &|_, _| {}).expect("verify runs");
         assert_eq!(report.is_clean(), is_here, "{:?}", report.faults);
     }
+    let refused = copy.collection("things").get_verified("k3").expect_err("records were lost");
+    assert!(refused.detail().contains(&format!("`accept {origin}`")), "{refused}");
+    copy.close().expect("closes");
+    let accepted = format!("{key}\naccept {}", later_origin(&origin, "*"));
+    let copy =
+        machine.options().verifier_key(&accepted).state(STATE).open(RESTORED).expect("opens");
     let record = copy.collection("things").get_verified("k3").expect("the new origin is accepted");
     assert_eq!(record.revision, 1);
     // The old database used this name after the backup. Here it must name a different log.

@@ -93,14 +93,7 @@ impl Restore {
         to: &Path,
         at: Option<Timestamp>,
     ) -> blockdb::Result<RestoreReport> {
-        let read = |file: &PathBuf| {
-            std::fs::read_to_string(file).map_err(|error| {
-                Error::invalid(format!(
-                    "cannot read the file of erasures {}: {error}",
-                    file.display()
-                ))
-            })
-        };
+        let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = cli.writing()?.apply_erasures(erasures.as_deref());
         let times = options.backup_times(from)?;

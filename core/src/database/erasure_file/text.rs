@@ -36,7 +36,8 @@ impl ErasureFile {
                 "the file of erasures {what}; use the unchanged output of `blockdb erasures`"
             ))
         };
-        let lines: Vec<&str> = text.lines().collect();
+        // Editors and shells add byte-order marks, and empty lines at the end.
+        let lines: Vec<&str> = text.trim_start_matches('\u{FEFF}').trim_end().lines().collect();
         if lines.first() != Some(&FIRST_LINE) {
             return Err(wrong(format!("does not begin with {FIRST_LINE:?}")));
         }
