@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::collections::also_needs;
 use super::subjects::ExportSubject;
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
 use crate::access::{Guard, Permission};
 use crate::collection::descriptor::Hold;
 use crate::database::Database;
