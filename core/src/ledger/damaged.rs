@@ -5,7 +5,7 @@
 //! - The other frames of its block are rewritten as usual. Their checksums are right, but the block cannot be compared
 //!   with the tree.
 //!
-//! A segment keeps its documents if its last block cannot be found, or if a block with right checksums differs from the
+//! A segment keeps its documents if its file header, its trailer or the head of its last block is damaged, or if a block with right checksums differs from the
 //! tree. The latter is a sign of tampering, and the documents are the evidence.
 
 use super::block::{BlockBuilder, BlockHead, FrameKind, FrameRef, SlotRef};

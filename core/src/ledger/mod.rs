@@ -438,7 +438,11 @@ impl Ledger {
         };
         let mut is_corrected = false;
         for segment in segments {
-            is_corrected |= !self.store.mend(&segment)?.is_empty();
+            match self.store.mend(&segment) {
+                // The file is missing, or cannot be opened. This concerns only its collection.
+                Err(error) if error.code() == Code::Corrupt => {}
+                corrected => is_corrected |= !corrected?.is_empty(),
+            }
         }
         Ok(is_corrected)
     }

@@ -8,7 +8,6 @@ use std::thread;
 use super::*;
 use crate::cases::sample;
 use crate::disk::simulated::CrashMode;
-use crate::error::Code;
 use crate::proof::Positions;
 
 /// A ledger with several segments, the last one unfinished. Files show documents as they are.

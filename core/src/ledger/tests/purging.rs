@@ -110,7 +110,7 @@ fn a_purge_may_be_interrupted_anywhere() {
 }
 
 #[test]
-fn a_purge_refuses_blocks_that_differ_from_the_tiles_and_erases_the_other_segments() {
+fn a_purge_refuses_blocks_that_differ_from_the_tiles() {
     for (has_leaf_level, tiles, index) in
         [(true, "tiles/0.dat", 50), (false, "tiles/0.half.dat", 3)]
     {
@@ -124,13 +124,30 @@ fn a_purge_refuses_blocks_that_differ_from_the_tiles_and_erases_the_other_segmen
         for file in bench.disk.files() {
             assert!(file.extension() != Some("tmp".as_ref()), "{} is left", file.display());
         }
-        let last = ledger.read(position.end_seq - 2).expect("readable").expect("a leaf");
-        assert!(matches!(last.slot, Slot::Erased(_)), "{last:?}");
         bench.disk.flip(&path, offset, 1);
         let ledger = bench.open(position);
         ledger.purge_bodies().expect("repaired");
         assert_purged(&bench, &ledger, &hashes);
     }
+}
+
+#[test]
+fn a_purge_erases_the_segments_after_one_whose_header_is_damaged() {
+    let bench = Bench::new(20_000, 512);
+    let (ledger, position) = build(&bench);
+    let hashes = leaf_hashes(&ledger);
+    let damaged = ledger.store.segment_path(1);
+    let flip = || (40..44).for_each(|offset| bench.disk.flip(&damaged, offset, 1));
+    flip();
+    let ledger = bench.open(position);
+    ledger.purge_bodies().expect_err("damage");
+    let last = ledger.read(position.end_seq - 2).expect("readable").expect("a leaf");
+    assert!(matches!(last.slot, Slot::Erased(_)), "{last:?}");
+    // The damaged segment was not changed.
+    flip();
+    let ledger = bench.open(position);
+    ledger.purge_bodies().expect("repaired");
+    assert_purged(&bench, &ledger, &hashes);
 }
 
 #[test]

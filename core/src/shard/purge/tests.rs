@@ -19,7 +19,7 @@ fn open(disk: SimDisk, seed: u64) -> Db {
 }
 
 #[test]
-fn a_damaged_block_of_a_dropped_collection_prevents_neither_writes_nor_opening() {
+fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() {
     for purges_at_once in [true, false] {
         let disk = SimDisk::new();
         let db = open(disk.clone(), 1);
@@ -29,10 +29,9 @@ fn a_damaged_block_of_a_dropped_collection_prevents_neither_writes_nor_opening()
         db.settle().unwrap();
         let shard = &db.database().shard;
         let dir = shard.snapshot().by_name("dropped").unwrap().core.dir.clone();
-        // A purge cannot pass over the damaged head of the last block.
+        // A purge cannot pass over a damaged file header.
         let ledger = dir.join("blockchain_000001.dat");
-        let head = disk.read_file(&ledger).windows(4).rposition(|bytes| bytes == b"BLCK").unwrap();
-        (40..44).for_each(|at| disk.flip(&ledger, (head + at) as u64, 1));
+        (40..44).for_each(|at| disk.flip(&ledger, at, 1));
 
         match (purges_at_once, db.drop_collection("dropped", purges_at_once)) {
             (true, Err(error)) => {
