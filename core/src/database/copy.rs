@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::Positions;
-use crate::shard::restart::{Copied, RestartPoint};
+use crate::shard::restart::{self, RestartPoint};
 use crate::table::BlockCache;
 
 /// Limit of open files. They are closed when the copy is dropped.
@@ -173,7 +173,7 @@ impl Copy {
         if found.copied.is_some() {
             return Ok(());
         }
-        let empty = RestartPoint { copied: Some(Copied::Backup), ..RestartPoint::default() };
+        let empty = RestartPoint { copied: Some(restart::Copied::Backup), ..RestartPoint::default() };
         self.store(&empty, database_id)
     }
 }
