@@ -24,6 +24,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A process that is killed at the end of the test.
 struct Process(Child);
 
+impl Process {
+    /// Kills the process, and returns what it has logged since it was ready.
+    fn last_words(mut self) -> String {
+        self.0.kill().unwrap();
+        std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap()
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         // The process has ended already, unless the test failed.
@@ -39,7 +47,7 @@ fn start(shell: &Shell) -> (Process, String) {
     command.current_dir(shell.path("")).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut log = BufReader::new(child.stderr.take().unwrap());
-    let process = Process(child);
+    let mut process = Process(child);
     loop {
         let mut line = String::new();
         assert!(log.read_line(&mut line).unwrap() > 0, "the witness ended before it was ready");
@@ -47,7 +55,7 @@ fn start(shell: &Shell) -> (Process, String) {
         if let Some((_, address)) = line.split_once("127.0.0.1:") {
             let port: String = address.chars().take_while(char::is_ascii_digit).collect();
             // The witness logs little, and the pipe has space for it.
-            std::mem::forget(log);
+            process.0.stderr = Some(log.into_inner());
             return (process, format!("127.0.0.1:{port}"));
         }
     }

@@ -275,6 +275,16 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
 }
 
 #[test]
+fn a_witness_logs_the_signed_checkpoint_of_a_log_that_was_rolled_back() {
+    let watched = Watched::new();
+    watched.shell.ok("mv data original && mv old data");
+    let older = watched.shell.ok("blockdb checkpoint orders");
+    assert_eq!(watched.shell.run(&watched.ask).status, 3);
+    let (log, root) = (watched.witness.last_words(), older.lines().nth(2).unwrap());
+    assert!(log.contains("smaller than the cosigned one") && log.contains(root), "{log}");
+}
+
+#[test]
 fn a_server_whose_witness_has_signed_another_history_raises_a_critical_alert() {
     let watched = Watched::new();
     watched.shell.ok("mv data original && mv old data");
