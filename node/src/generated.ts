@@ -143,7 +143,10 @@ export interface EraseResult {
   records: number
   /** The position of the leaf that names them. `null` if there was nothing to erase. */
   seq: number | null
-  /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
+  /**
+   * Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+   * background.
+   */
   isRemoved: boolean
 }
 
@@ -170,7 +173,10 @@ export interface SubjectReport {
      * The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
      */
     retained: number
-    /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
+    /**
+     * Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+     * background.
+     */
     isRemoved: boolean
     /** In a dry run, the number of records that would be erased. */
     erasable: number
@@ -217,6 +223,8 @@ export interface SubjectReport {
    * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
    */
   on: string[]
+  /** The nodes of a cluster that have not confirmed that the erased documents have left their files. */
+  unconfirmedNodes: number[]
 }
 
 /** A page of the records about a person. */

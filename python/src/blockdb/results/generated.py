@@ -228,8 +228,8 @@ class EraseResult:
     seq: int | None
     """The position of the leaf that names them. `None` if there was nothing to erase."""
     is_removed: bool
-    """Whether no file of this node contains the documents any more. Otherwise they are removed in
-    the background."""
+    """Whether no file contains the documents any more, in a cluster on any node. Otherwise they are
+    removed in the background."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -262,6 +262,9 @@ class SubjectReportFields:
     on: list[str] = field(default_factory=list)
     """The collections to which the search was limited, by the arguments or by the rights of the
     caller. Empty for all."""
+    unconfirmed_nodes: list[int] = field(default_factory=list)
+    """The nodes of a cluster that have not confirmed that the erased documents have left their
+    files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -276,8 +279,8 @@ class ErasedFrom:
     """The number of records that a retention rule or a legal hold still protects. They are erased
     when the rule ends."""
     is_removed: bool
-    """Whether no file of this node contains the documents any more. Otherwise they are removed in
-    the background."""
+    """Whether no file contains the documents any more, in a cluster on any node. Otherwise they are
+    removed in the background."""
     erasable: int = 0
     """In a dry run, the number of records that would be erased."""
     retained_until: datetime | None = None

@@ -182,7 +182,8 @@ public struct EraseResult: Codable, Hashable, Sendable {
     public let records: Int64
     /// The position of the leaf that names them. `nil` if there was nothing to erase.
     public let seq: Int64?
-    /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+    /// background.
     public let isRemoved: Bool
 }
 
@@ -211,6 +212,8 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     public let earlierRevisions: Int64?
     /// The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
     public let on: [String]?
+    /// The nodes of a cluster that have not confirmed that the erased documents have left their files.
+    public let unconfirmedNodes: [Int64]?
 }
 
 /// What was erased from one collection.
@@ -221,7 +224,8 @@ public struct ErasedFrom: Codable, Hashable, Sendable {
     public let erasures: [ErasureEntry]
     /// The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
     public let retained: Int64
-    /// Whether no file of this node contains the documents any more. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+    /// background.
     public let isRemoved: Bool
     /// In a dry run, the number of records that would be erased.
     public let erasable: Int64?

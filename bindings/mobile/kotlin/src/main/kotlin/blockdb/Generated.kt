@@ -214,7 +214,10 @@ data class EraseResult(
     val records: Long,
     /** The position of the leaf that names them. `null` if there was nothing to erase. */
     val seq: Long?,
-    /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
+    /**
+     * Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+     * background.
+     */
     val isRemoved: Boolean,
 )
 
@@ -251,6 +254,8 @@ data class SubjectReport(
      * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
      */
     val on: List<String> = emptyList(),
+    /** The nodes of a cluster that have not confirmed that the erased documents have left their files. */
+    val unconfirmedNodes: List<Long> = emptyList(),
 ) : SubjectReportMembers
 
 /** What was erased from one collection. */
@@ -264,7 +269,10 @@ data class ErasedFrom(
      * The number of records that a retention rule or a legal hold still protects. They are erased when the rule ends.
      */
     val retained: Long,
-    /** Whether no file of this node contains the documents any more. Otherwise they are removed in the background. */
+    /**
+     * Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+     * background.
+     */
     val isRemoved: Boolean,
     /** In a dry run, the number of records that would be erased. */
     val erasable: Long = 0,
