@@ -154,6 +154,8 @@ const REFUSED: &str = "this receipt proves nothing; keep it, and ask its sender.
                        and the new verifier key";
 
 fn tell(error: &Error, advice: Option<&str>, format: Format) -> ExitCode {
+    // An error about a second history has its own advice, and no file is damaged.
+    let advice = advice.filter(|_| !error.detail().contains("`accept "));
     let mut stderr = std::io::stderr().lock();
     // If stderr is closed too, only the exit status reports the failure.
     let _ = match format {

@@ -26,6 +26,7 @@ mod s3;
 mod service;
 #[cfg(test)]
 mod tests;
+mod unrecovered;
 mod versions;
 mod web;
 

@@ -26,7 +26,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::versions::Stored;
 use crate::web::Web;
-use crate::{Place, PlaceOptions};
+use crate::{Place, PlaceOptions, unrecovered};
 
 /// The collection with settings, schemas and keys.
 const SYSTEM: &str = "_system";
@@ -70,6 +70,15 @@ fn logs_of_name<'a>(
     let similar =
         logs.range(name.to_owned()..).take_while(move |(other, _)| other.starts_with(name));
     similar.filter(move |(other, _)| LogName::of(other).name == name)
+}
+
+/// The reserved collections that the caller may see, such as the audit log.
+fn reserved(db: &Db) -> Result<Vec<blockdb::CollectionInfo>> {
+    match db.collections("_") {
+        // The report names the published logs that were not compared.
+        Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),
+        listed => listed,
+    }
 }
 
 /// The origins that are asked for where nothing can be listed: `origin`, the first log of its name, and its neighbours.
@@ -209,10 +218,10 @@ impl Published {
             None => VerifierKeys::parse(&db.verifier_key()?)?,
         };
         let names = match name {
-            Some(name) => vec![name.to_owned()],
+            Some(name) => BTreeSet::from([name.to_owned()]),
             None => {
-                let users = db.collections("")?.into_iter().map(|info| info.name);
-                users.chain([SYSTEM.to_owned()]).collect()
+                let all = db.collections("")?.into_iter().chain(reserved(db)?);
+                all.map(|info| info.name).chain([SYSTEM.to_owned()]).collect()
             }
         };
         let mut report = PublishedReport::default();
@@ -247,14 +256,13 @@ impl Published {
             }
         };
         for (origin, name) in &live {
-            let collection = db.collection(name);
             let before = report.checkpoints;
             for (published, objects) in logs_of_name(logs, origin) {
                 if let Some(why) = self.left_out(published, origin, &keys)? {
                     report.not_checked.push(why);
                     continue;
                 }
-                self.check_log(&collection, published == origin, objects, &keys, &evidence)?;
+                self.check_log(&db, name, published == origin, objects, &keys, &evidence)?;
                 report.logs += 1;
                 report.checkpoints += objects.len() as u64;
             }
@@ -276,7 +284,7 @@ impl Published {
         }
         if name.is_none() {
             report.not_checked.extend(logs.keys().filter(is_gone).map(|origin| {
-                format!("{origin}: published, but no collection has this name: it was dropped")
+                format!("{origin}: published, but no such collection is listed: it was dropped, or the token may not see it")
             }));
         }
         self.check_not_deleted(live.keys())?;
@@ -311,7 +319,7 @@ impl Published {
             return Err(replaced_log(&own, &published).note(format!("it is in {}", self.source)));
         }
         let is_accepted = other != log && keys.separates(other, log);
-        Ok(is_accepted.then(|| format!("{published}: you have accepted {own} instead")))
+        Ok(is_accepted.then(|| format!("{published}: you have accepted a later log instead")))
     }
 
     /// Finds the newest checkpoint of each of these logs.
@@ -337,27 +345,38 @@ impl Published {
     /// Compares one log with the published checkpoints of itself (`is_own`) or of an earlier log, the smallest first.
     fn check_log(
         &self,
-        collection: &Collection,
+        db: &Db,
+        name: &str,
         is_own: bool,
         objects: &[String],
         keys: &VerifierKeys,
         evidence: &Path,
     ) -> Result<()> {
+        let collection = &db.collection(name);
+        let is_contained = |note: &str| unrecovered::contains(db, name, note, keys);
         let signed = collection.last_checkpoint()?;
         let own = match &signed {
             Some(note) => verified(note, keys)?.checkpoint().clone(),
             None if !is_own => unsigned_state(collection)?,
             None => {
-                let (source, name) = (&self.source, collection.name());
-                let detail = format!(
-                    "the log of {name:?} has no signed checkpoint, but {source} has some: it was rolled back"
-                );
-                return Err(Error::new(Code::IntegrityViolation, detail));
+                for batch in objects.chunks(BATCH) {
+                    for (_, note) in self.read(batch)? {
+                        if !is_contained(&note)? {
+                            let source = &self.source;
+                            let detail = format!(
+                                "the log of {name:?} has no signed checkpoint, but {source} has some: it was rolled back"
+                            );
+                            return Err(Error::new(Code::IntegrityViolation, detail));
+                        }
+                    }
+                }
+                return Ok(());
             }
         };
         for batch in objects.chunks(BATCH) {
             for (object, note) in self.read(batch)? {
-                let contradiction = match contradiction(collection, &own, &note, keys, &object) {
+                let found = contradiction(collection, &own, &note, keys, &object, is_contained);
+                let contradiction = match found {
                     Ok(None) => continue,
                     Ok(Some(why)) => why,
                     Err(error) => return Err(error.note(format!("while checking {object}"))),
@@ -407,13 +426,14 @@ impl Published {
 }
 
 /// Why a published checkpoint and the log contradict each other; `None` if the log contains it. An error means that they cannot
-/// be compared.
+/// be compared. `is_contained` decides if the log has no proof.
 fn contradiction(
     collection: &Collection,
     shown: &Checkpoint,
     note: &str,
     keys: &VerifierKeys,
     object: &str,
+    is_contained: impl Fn(&str) -> Result<bool>,
 ) -> Result<Option<String>> {
     let published = verified(note, keys)?;
     let held = published.checkpoint();
@@ -425,6 +445,7 @@ fn contradiction(
         false => None,
         true => match collection.consistency(from, to) {
             Ok(proof) => Some(ConsistencyProof { held_size: held.size, ..proof }),
+            Err(error) if denies(error.code()) && is_contained(note)? => return Ok(None),
             Err(error) if denies(error.code()) && held.origin != shown.origin => {
                 return Ok(Some(second_history(held, &shown.origin).detail().to_owned()));
             }

@@ -432,7 +432,7 @@ fn proofs_made_before_hold_and_a_client_that_has_seen_lost_records_must_accept_t
 
     let refused = client(FOLDER).collection("things").get_verified("k3").expect_err("it is over");
     assert!(refused.code() == Code::IntegrityViolation, "{refused}");
-    assert!(refused.detail().contains("was seen since"), "{refused}");
+    assert!(refused.detail().contains("has been replaced by"), "{refused}");
 }
 
 /// Returns the origin of the first collection `name` in the same incarnation as `origin`.

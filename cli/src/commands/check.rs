@@ -252,8 +252,11 @@ fn remember(
     match (observed, missing) {
         (Ok(observed), _) => Ok(observed.progress),
         (Err(_), Some(held)) => {
-            let error = lacks_proof(checked, held, "CHECKPOINT");
-            Err(error.note(format!("{} contains this CHECKPOINT", state.display())).into())
+            Err(lacks_proof(checked, held, &quoted(&state.to_string_lossy())).into())
+        }
+        (Err(error), None) if trust.successor(&checked.origin).is_some() => {
+            let advice = "check a receipt that you have kept since before that without --state";
+            Err(Failure::of_receipt(error.note(advice)))
         }
         (Err(error), None) => Err(Failure::of_receipt(error)),
     }

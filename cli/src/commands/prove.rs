@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb::api::trust::{held_in_state, is_state};
 use blockdb::proof::{Checkpoint, Note, Receipt};
 use blockdb::{Code, Error, ProveOptions};
 use clap::Args;
@@ -32,7 +33,7 @@ pub struct Prove {
     /// Revision number; the newest revision by default
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
-    /// Checkpoint that the auditor has stored: add a proof that the log only grew since then
+    /// Checkpoint that the auditor has stored, or their state file: add a proof that the log only grew since then
     #[arg(long, value_name = "FILE")]
     since: Option<PathBuf>,
     /// Add the header of the record's block, and its proof
@@ -56,7 +57,7 @@ impl Prove {
             )
             .into());
         }
-        let since = self.since.as_deref().map(read_checkpoint).transpose()?;
+        let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
         let (revision, block, cose) = (self.revision, self.block, self.cose);
         let receipt = self.make(cli, &ProveOptions { revision, since, block, cose })?;
         let bytes = match output.format() {
@@ -68,6 +69,16 @@ impl Prove {
         let (key, shown) = (&self.key, path.display());
         note(cli.output, &format!("the receipt of {key:?}, {} bytes, is in {shown}", bytes.len()));
         Ok(())
+    }
+
+    /// The checkpoint in the file `path`. `None` for a state file without one of this collection, whose owner needs no proof.
+    fn held(&self, cli: &Cli, path: &Path) -> Outcome<Option<String>> {
+        let text = read_note_text(path)?;
+        if !is_state(&text) {
+            return Ok(Some(checked_checkpoint(text, path)?));
+        }
+        let origin = cli.open_to_read()?.collection(&self.name).origin()?;
+        Ok(held_in_state(&text, path, &origin)?)
     }
 
     fn make(&self, cli: &Cli, options: &ProveOptions) -> Outcome<Vec<u8>> {
@@ -96,8 +107,15 @@ impl Prove {
 /// Reads a stored checkpoint as text. Editors and shells may have changed the encoding, the line ends and the end of the
 /// file; this restores the original. The signatures are not checked here.
 pub fn read_checkpoint(path: &Path) -> blockdb::Result<String> {
+    checked_checkpoint(read_note_text(path)?, path)
+}
+
+fn read_note_text(path: &Path) -> blockdb::Result<String> {
     let text = input::read_text(path, "checkpoint")?;
-    let text = format!("{}\n", text.replace("\r\n", "\n").trim_end());
+    Ok(format!("{}\n", text.replace("\r\n", "\n").trim_end()))
+}
+
+fn checked_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
     let parsed = Note::parse(&text).and_then(|note| Checkpoint::parse_text(note.text()));
     match parsed {
         Ok(_) => Ok(text),

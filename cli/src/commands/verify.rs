@@ -90,7 +90,9 @@ impl Verify {
         match output.is_json() {
             true => output.object(&Shown { report: &report, published })?,
             false => {
-                print(output, &report)?;
+                let is_contradicted =
+                    compared.as_ref().is_err_and(|error| error.code() == Code::IntegrityViolation);
+                print(output, &report, is_contradicted)?;
                 published.map_or(Ok(()), |found| published::print(output, found))?;
             }
         }
@@ -149,7 +151,8 @@ fn again(cli: &Cli, at: &Interrupted) -> String {
     }
 }
 
-fn print(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
+/// Prints the report. `is_contradicted` says whether the comparison with published checkpoints has failed.
+fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> std::io::Result<()> {
     output.list(&report.collections, &HEADINGS, |each| {
         vec![
             each.name.clone(),
@@ -177,13 +180,14 @@ fn print(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
     let bytes: u64 = report.collections.iter().map(|each| each.bytes).sum();
     output.line(&format!(
         "{}: {} records and {} of documents in {} collections re-hashed in {:.2} s, {} records/s, {}",
-        if report.is_clean() { "clean" } else { "NOT CLEAN" },
+        if report.is_clean() && !is_contradicted { "clean" } else { "NOT CLEAN" },
         HumanCount(records),
         HumanBytes(bytes),
         report.collections.len(),
         report.seconds,
         HumanCount(report.records_per_second as u64),
         match report.faults.len() {
+            0 if is_contradicted => "but the published checkpoints contradict them".to_owned(),
             0 => "no fault".to_owned(),
             1 => "1 fault".to_owned(),
             count => format!("{count} faults"),

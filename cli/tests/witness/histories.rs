@@ -151,6 +151,7 @@ fn each_defence_refuses_a_restore_that_has_lost_records_until_its_owner_accepts_
     // The line accepts one log. It opens no way back, and none to a further history.
     watched.shell.ok("mv data accepted && cp -r original data");
     watched.insert_forged(3..4);
+    assert_eq!(watched.check("o-3", "--since state").status, 3);
     let statuses = watched.statuses("o-3");
     assert_eq!([statuses[0], statuses[2], statuses[3]], [3; 3]);
     watched.shell.ok("mv original first");
@@ -213,6 +214,8 @@ fn the_original_continues_when_its_owners_give_up_a_trial_restore() {
     watched.insert_forged(3..4);
     assert_eq!(watched.shell.run(&watched.ask).status, 3);
     let watched_line = advised_line(&watched.monitor(""));
+    assert_eq!(advised_line(&watched.shell.run(&watched.ask)), watched_line);
+    assert_eq!(advised_line(&watched.check("o-3", "--since state")), watched_line);
     assert!(watched_line.contains(" instead of "), "{watched_line}");
 
     let watched = watched.add_line(&watched_line);
@@ -221,6 +224,83 @@ fn the_original_continues_when_its_owners_give_up_a_trial_restore() {
     assert_eq!(watched.statuses("o-3"), [0; 4]);
     watched.shell.ok("mv data original && mv trial data");
     assert_eq!((watched.shell.run(&watched.ask).status, watched.monitor("").status), (3, 3));
+}
+
+#[test]
+fn a_line_for_all_collections_allows_no_two_histories_of_a_later_collection() {
+    let watched = Watched::new();
+    watched.restore("backup");
+    let line = format!("accept {}", watched.origin().replace("/orders~", "/*~"));
+    let watched = watched.add_line(&line);
+    for (folder, status) in [("original", 3), ("data", 0)] {
+        let run = |command: &str| watched.shell.run(&format!("BLOCKDB_DB={folder} {command}"));
+        for command in ["create pay", "insert pay --key p '{}'", "prove pay p -o receipt"] {
+            assert_eq!(run(&format!("blockdb {command}")).status, 0);
+        }
+        assert_eq!(run(&format!("{} pay", watched.ask)).status, status);
+        let check = "blockdb check receipt --verifier-key auditor.key --state state";
+        assert_eq!(run(check).status, status);
+    }
+}
+
+#[test]
+fn receipts_from_before_restores_stay_valid_when_their_key_is_revoked() {
+    let shell = Shell::new();
+    shell.ok("blockdb create orders && blockdb insert orders --key o-1 '{}'");
+    for round in 1..3 {
+        shell
+            .ok(&format!("blockdb prove orders o-1 -o {round}.receipt && blockdb backup b{round}"));
+        shell.ok(&format!("mv data d{round} && blockdb restore b{round}"));
+        shell.ok(&format!("cp -r d{round}/global_metadata/keys data/global_metadata/keys"));
+    }
+    shell.ok("blockdb key rotate --overlap-days 0");
+    shell.ok("blockdb key revoke $(blockdb key list | head -n 1 | cut -f 2) > keys");
+    shell.ok("blockdb check 1.receipt --verifier-key keys && blockdb check 2.receipt --verifier-key keys");
+    // The thief of the key continues the first log.
+    shell.ok("blockdb --db d1 insert orders --key o-2 '{}' && blockdb --db d1 prove orders o-2 -o forged");
+    assert_eq!(shell.run("blockdb check forged --verifier-key keys").status, 3);
+}
+
+#[test]
+fn published_checkpoints_cover_the_audit_log_and_raise_no_alarm_after_a_kill() {
+    let shell = Shell::new();
+    shell.ok("blockdb create orders && blockdb insert orders '{}' && mkdir audit");
+    let token = shell.ok("blockdb token create all --role admin --role writer");
+    shell.write("token", token);
+    for copy in ["cp -r data old", "true"] {
+        let server = Server::start_with(&shell.path(""), &["--auth"]);
+        let remote = format!("BLOCKDB_TOKEN=token blockdb --db {}", server.url);
+        shell.ok(&format!("{remote} insert orders '{{}}' && {remote} create c{}", copy.len()));
+        for name in ["orders", "_audit"] {
+            let note = shell.ok(&format!("{remote} checkpoint {name}"));
+            let checkpoint = Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap();
+            let file = shell.path("audit").join(blockdb_storage::name_of(&checkpoint));
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, note).unwrap();
+        }
+        // Dropping it kills the process.
+        drop(server);
+        let told = shell.ok("blockdb verify --against audit");
+        assert!(!told.contains("dropped"), "{told}");
+        shell.ok(copy);
+    }
+    shell.ok("rm -r audit/*/*/orders");
+    let ran = shell.run("blockdb --db old verify --against audit");
+    assert!(ran.status == 3 && ran.stderr.contains("\"_audit\""), "{ran:?}");
+    assert!(ran.stdout.contains("NOT CLEAN"), "{ran:?}");
+}
+
+#[test]
+fn a_witness_reads_its_file_of_logs_in_utf_16_and_names_a_mixed_one() {
+    let Watched { shell, witness, .. } = Watched::new();
+    let wide = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
+    drop(witness);
+    let logs = String::from_utf8(shell.read("logs.txt")).unwrap();
+    shell.write("mixed.txt", [logs.clone().into_bytes(), wide("accept a/b/c~2\r\n")].concat());
+    let ran = shell.run("blockdb witness serve witness --logs mixed.txt --listen 127.0.0.1:0");
+    assert!(ran.status == 2 && ran.stderr.contains("UTF-16"), "{ran:?}");
+    shell.write("logs.txt", wide(&format!("\u{FEFF}{}", logs.replace('\n', "\r\n"))));
+    start(&shell);
 }
 
 #[test]

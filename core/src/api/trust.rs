@@ -45,13 +45,16 @@ use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
 use crate::limits::TRUST_RECENT_BYTES_MAX;
-use crate::proof::history::{compare_in_history, needs_proof, second_history, succession};
+use crate::proof::history::{
+    compare_in_history, needs_proof, replaced_log, second_history, succession,
+};
 use crate::proof::{ConsistencyProof, Hash, Progress, VerifiedCheckpoint, VerifierKeys, compare};
 
 pub use config::verifier_keys_from_file;
 pub use file::keep_evidence;
 #[cfg(feature = "client")]
 pub(crate) use file::read_bounded;
+pub use state::{held_in_state, is_state};
 
 /// How often the held checkpoint may change while one note is compared with it. It changes only if another
 /// handle stores a larger one, so more changes than this are not expected.
@@ -259,7 +262,12 @@ impl Trust {
                 Err(error) => return Err(error),
             }
         };
-        judged.map_err(|error| self.accuse(error, held, shown))
+        judged.map_err(|error| {
+            // The later log is accepted already, so the advice must be about the earlier one.
+            let is_earlier = succession(from, to).is_some_and(|(earlier, _)| earlier == to);
+            let error = if is_earlier { replaced_log(&to.origin, &from.origin) } else { error };
+            self.accuse(error, held, shown)
+        })
     }
 
     /// Keeps both notes of a fork or a rollback as evidence, and adds the path of the evidence to the error.
@@ -336,12 +344,13 @@ impl Trust {
         }
         let progress = newest.as_ref().and_then(|newest| standing(newest, compared));
         let mut related = None;
-        if progress.is_none_or(|progress| progress == Progress::Ahead)
-            && let Some(relative) = self.relative(origin, newest.is_none(), contents)
-        {
-            related = standing(&relative, compared);
-            if related.is_none() {
-                return Ok(Step::Compare(relative));
+        if progress.is_none_or(|progress| progress == Progress::Ahead) {
+            self.require_open(origin)?;
+            if let Some(relative) = self.relative(origin, newest.is_none(), contents) {
+                related = standing(&relative, compared);
+                if related.is_none() {
+                    return Ok(Step::Compare(relative));
+                }
             }
         }
         let (next, recent) = match (newest, progress) {

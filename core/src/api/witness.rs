@@ -20,7 +20,7 @@ use crate::proof::{
 /// are needed only if others send checkpoints of the same log meanwhile.
 const REQUESTS_MAX: u32 = 4;
 /// Characters of a witness's answer that an error repeats.
-const SHOWN_CHARS_MAX: usize = 200;
+const SHOWN_CHARS_MAX: usize = 1000;
 
 /// The answer of a witness to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -257,7 +257,14 @@ impl Exchange {
         };
         let other_history = || {
             let why = "has cosigned another history of this log";
-            refused(Code::IntegrityViolation, why).note(self.advice())
+            // A witness of BlockDB knows both logs, so its advice is the better one.
+            let advice = match answer.contains("`accept ") {
+                true => {
+                    "only the witness's owner can add this line, to its file of logs".to_owned()
+                }
+                false => self.advice(),
+            };
+            refused(Code::IntegrityViolation, why).note(advice)
         };
         match reply.status {
             200 => cosignature_in(&reply.body, &self.text, &self.witness).map(Some),

@@ -173,7 +173,8 @@ impl Copy {
         if found.copied.is_some() {
             return Ok(());
         }
-        let empty = RestartPoint { copied: Some(restart::Copied::Backup), ..RestartPoint::default() };
+        let empty =
+            RestartPoint { copied: Some(restart::Copied::Backup), ..RestartPoint::default() };
         self.store(&empty, database_id)
     }
 }

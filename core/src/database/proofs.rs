@@ -126,6 +126,8 @@ impl Database {
         let mut sizes: Vec<(String, u64)> = Vec::new();
         for shard in self.shards() {
             for view in shard.snapshot().collections.values() {
+                let earlier = self.earlier_logs(view)?.into_iter();
+                sizes.extend(earlier.map(|(log, size)| (keyring.origin(&log), size)));
                 let Some(signed) = view.signed else { continue };
                 sizes.push((keyring.origin(&view.descriptor.log_name()), signed.size));
             }

@@ -57,6 +57,29 @@ impl Database {
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
+    /// The names of the logs that this collection had before restores, each with the number of its leaves that were restored.
+    pub(super) fn earlier_logs(&self, view: &View) -> Result<Vec<(String, u64)>> {
+        let (own, mut logs) = (&view.descriptor, Vec::new());
+        if own.incarnation() == 1 {
+            return Ok(logs);
+        }
+        let state = self.key_shard().snapshot();
+        // The first descriptor of the system collection is not stored.
+        let mut last = (own.id == state.system).then(|| own.name.clone());
+        for revision in state.collections[&state.system].history(own.key().as_bytes())? {
+            let Slot::Live { body, .. } = revision.slot else { continue };
+            let log = Descriptor::from_document(&Document::from_canonical(body)?)?.log_name();
+            let Some(earlier) = last.replace(log.clone()).filter(|it| *it != log) else { continue };
+            // The log of a dropped collection gets no leaf for a restore.
+            let size = match restore_leaf(view, revision.time_us)? {
+                Some(Beginning::Restored { seq }) => seq,
+                _ => view.end_seq,
+            };
+            logs.push((earlier, size));
+        }
+        Ok(logs)
+    }
+
     /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
     /// has them, also after a move. `None` if it does not.
     fn find_beginning(&self, view: &View) -> Result<Option<Beginning>> {

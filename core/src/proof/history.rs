@@ -62,8 +62,8 @@ impl fmt::Display for LogName<'_> {
     }
 }
 
-/// A line `accept ORIGIN` of a file of verifier keys: this log need not continue the earlier ones of its name. With
-/// `instead of ORIGIN` at its end, it also replaces that later log, which is refused from then on.
+/// A line `accept ORIGIN` of a file of verifier keys: this log need not continue the earlier ones of its name, and these
+/// have ended. With `instead of ORIGIN` at its end, it also replaces that later log, which is refused from then on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acceptance {
     origin: String,
@@ -111,6 +111,12 @@ impl Acceptance {
         let accepted = LogName::of(&self.origin).number;
         let is_between = self.is_about(one) && low < accepted && accepted <= high;
         is_between || self.gives_up(one) || self.gives_up(other)
+    }
+
+    /// The accepted log with the name of `log`, if it is a later one.
+    pub(super) fn successor<'a>(&self, log: LogName<'a>) -> Option<LogName<'a>> {
+        let number = LogName::of(&self.origin).number;
+        (self.is_about(log) && number > log.number).then_some(LogName { number, ..log })
     }
 
     /// Whether `log` was given up for an earlier one.
@@ -182,8 +188,8 @@ pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
     let (size, origin, line) = (earlier.size, &earlier.origin, Acceptance::of(later));
     violation(format!(
         "the log {later} replaces {origin}, but does not contain its {size} signed leaves: a restore has lost records, or \
-         the collection was dropped and created again; if the operator has explained this, add the line `{line}` to your \
-         verifier keys"
+         the collection was dropped and created again; if the operator has explained this, add the line `{line}` to the \
+         file with the verifier keys"
     ))
 }
 
@@ -191,8 +197,8 @@ pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
 pub fn replaced_log(origin: &str, later: &str) -> Error {
     let line = Acceptance { origin: origin.to_owned(), instead_of: Some(later.to_owned()) };
     violation(format!(
-        "{origin} has been replaced: {later} was seen since, so this is an older copy; if the operator has given up \
-         the later log, add the line `{line}` to your verifier keys"
+        "{origin} has been replaced by {later}, so this is an older copy; if the later log was a trial, or the operator \
+         has given it up, add the line `{line}` to the file with the verifier keys"
     ))
 }
 

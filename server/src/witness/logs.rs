@@ -43,7 +43,7 @@ impl Logs {
 
     fn add(&mut self, line: &str) -> Result<()> {
         // Only a key contains a plus sign. The origin before it can begin with any word.
-        if !line.contains('+') && self.keys.add_rule(line)? {
+        if (!line.contains('+') || line.contains('\0')) && self.keys.add_rule(line)? {
             return Ok(());
         }
         let (first, last) = (line.split_whitespace().next(), line.split_whitespace().next_back());

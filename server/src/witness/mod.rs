@@ -176,9 +176,8 @@ impl Drop for Witness {
 }
 
 fn parse(file: &str, text: &[u8]) -> Result<Logs> {
-    let text = std::str::from_utf8(text);
-    let text = text.map_err(|_| Error::invalid(format!("{file} is not UTF-8")))?;
-    Logs::parse(text).map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
+    let logs = blockdb::text::decode(text).and_then(|text| Logs::parse(&text));
+    logs.map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
 }
 
 /// Accepts connections until the future is dropped, which closes all of them.

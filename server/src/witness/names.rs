@@ -31,6 +31,9 @@ impl Names {
         if keys.has_given_up(log) {
             return Err(given_up_log(&log.to_string()));
         }
+        if let Some(later) = keys.successor(log) {
+            return Err(replaced_log(&log.to_string(), &later.to_string()));
+        }
         let names = self.0.lock();
         let numbers = names.get(log.name).into_iter().flatten().rev().copied().chain([1]);
         let mut others = numbers.map(|number| LogName { number, ..log });

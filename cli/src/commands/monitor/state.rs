@@ -190,7 +190,9 @@ impl State {
             }
             let name = &log.collection;
             let why = match verified.contains(name) {
-                true => format!("the collection {name:?} has another log now"),
+                true => format!(
+                    "the collection {name:?} has another log now; if the operator has explained this, add --ignore {origin}"
+                ),
                 false => format!("the server does not show the collection {name:?} any more"),
             };
             failed.insert(origin.clone(), Error::new(Code::CollectionNotFound, why));

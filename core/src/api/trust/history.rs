@@ -13,13 +13,25 @@ use crate::proof::history::{given_up_log, replaced_log};
 use crate::proof::{LogName, VerifiedCheckpoint};
 
 impl Trust {
-    /// Returns the newest log seen with the same collection name, if it is newer than `origin`. Then `origin`
-    /// is the log of a dropped collection, or of a database before a restore.
+    /// Returns the newest log seen or accepted with the same collection name, if it is newer than `origin`. Then
+    /// `origin` is the log of a dropped collection, or of a database before a restore.
     pub fn successor(&self, origin: &str) -> Option<String> {
         let log = LogName::of(origin);
         let mut others = self.names.others(log).into_iter();
-        let newest = others.find(|other| !self.keys.has_given_up(*other))?;
+        let seen = others.find(|other| !self.keys.has_given_up(*other));
+        let all = seen.into_iter().chain(self.keys.successor(log));
+        let newest = all.max_by_key(|other| other.number)?;
         (newest.number > log.number).then(|| newest.to_string())
+    }
+
+    /// Refuses new leaves of a log that a line of the verifier keys has ended.
+    pub(super) fn require_open(&self, origin: &str) -> Result<()> {
+        let log = LogName::of(origin);
+        if self.keys.has_given_up(log) {
+            return Err(given_up_log(origin));
+        }
+        let later = self.keys.successor(log);
+        later.map_or(Ok(()), |later| Err(replaced_log(origin, &later.to_string())))
     }
 
     /// Refuses a log that does not belong to the collection `name`, or that is older than another log seen

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use crate::error::{Code, Error, Result};
 use crate::limits::TRUST_ORIGINS_MAX;
+use crate::proof::LogName;
 
 /// The header line of a state file begins with this.
 pub(super) const STATE: &str = "blockdb-state";
@@ -92,6 +93,21 @@ pub(super) fn parse<'a>(bytes: &'a [u8], path: &Path) -> Result<Vec<Stored<'a>>>
         return Err(lines.corrupt("unexpected text after the line `end`"));
     }
     Ok(notes)
+}
+
+/// Whether `text` begins like a state file.
+pub fn is_state(text: &str) -> bool {
+    text.strip_prefix(STATE).is_some_and(|rest| rest.starts_with(' '))
+}
+
+/// The note with which the owner of a state file compares the next checkpoint of `origin`: that of this log, or else that
+/// of the newest log with its name. Its signature is not verified.
+pub fn held_in_state(text: &str, path: &Path, origin: &str) -> Result<Option<String>> {
+    let log = LogName::of(origin);
+    let notes = parse(text.as_bytes(), path)?.into_iter();
+    let notes = notes.filter(|stored| LogName::of(stored.origin).name == log.name);
+    let held = notes.max_by_key(|it| (it.origin == origin, LogName::of(it.origin).number));
+    Ok(held.map(|stored| stored.note.to_owned()))
 }
 
 fn check_header(lines: &mut Lines<'_, '_>) -> Result<()> {

@@ -91,6 +91,11 @@ impl VerifierKeys {
     /// - `accept ORIGIN`: this log need not continue the earlier ones of its name ([`Acceptance`]).
     /// - `witnesses N`: nothing is proven without the signatures of N witnesses.
     pub fn add_rule(&mut self, line: &str) -> Result<bool> {
+        if line.contains('\0') {
+            return Err(Error::invalid(
+                "it is in UTF-16, but earlier lines are not, as after `>>` in Windows PowerShell; write it with an editor",
+            ));
+        }
         match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
             ["accept", ref words @ ..] => self.accept(Acceptance::parse(words)?)?,
             ["witnesses", ref words @ ..] => {
@@ -117,6 +122,13 @@ impl VerifierKeys {
     /// Whether the owner of these keys has accepted that two logs of one name are different histories.
     pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
         self.accepted.iter().any(|acceptance| acceptance.separates(one, other))
+    }
+
+    /// The later log that the owner of these keys has accepted in the place of `log`, which must not grow any more.
+    /// Otherwise one line would allow two histories for ever.
+    pub fn successor<'a>(&self, log: LogName<'a>) -> Option<LogName<'a>> {
+        let later = self.accepted.iter().filter_map(|acceptance| acceptance.successor(log));
+        later.filter(|later| !self.has_given_up(*later)).max_by_key(|later| later.number)
     }
 
     /// Whether the owner of these keys has accepted an earlier log instead of `log`.
