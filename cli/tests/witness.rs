@@ -16,7 +16,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use blockdb::Durability;
+use blockdb::disk::simulated::CrashMode;
+use blockdb::proof::WitnessKey;
 use blockdb::proof::{Checkpoint, Note, VerifierKey};
+use blockdb_tests::simulation::{Machine, tiny};
 use shell::Shell;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -92,6 +96,24 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
     assert!(ran.status == 1 && ran.stderr.contains("only 0 of 1 needed witnesses"), "{ran:?}");
     let ran = shell.run("blockdb witness serve new --print-key");
     assert!(ran.status == 2 && ran.stderr.contains("--name"), "{ran:?}");
+}
+
+#[test]
+fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
+    let machine = Machine::new(tiny(), Durability::Sync, 1);
+    let db = machine.open().unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
+    let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
+    let [line, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
+    note.put(line).unwrap();
+    blockdb::api::witness::store(&events, &note.to_string(), &key.verifiers()[..1], 1).unwrap();
+    for (mode, seed) in CrashMode::HONEST.into_iter().cycle().zip(0..40) {
+        let left = machine.with_disk(machine.disk.crash_image(mode, seed), seed);
+        left.open().unwrap().close().unwrap();
+        let report = left.open().unwrap().verify(&Default::default(), &|_, _| {}).unwrap();
+        assert!(report.is_clean(), "{mode:?}, seed {seed}: {:?}", report.faults);
+    }
 }
 
 /// A command for a program that `cargo xtask foreign` has built.

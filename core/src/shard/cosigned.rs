@@ -1,8 +1,8 @@
 //! The file with the last checkpoint of a collection that witnesses have cosigned.
 //!
-//! It is not the file of the last signed checkpoint, which is replaced before the witnesses have answered. Nothing waits
-//! for its sync, because witnesses sign the same checkpoint again. So a damaged file counts as missing while the
-//! database is in use, and `verify` reports it.
+//! It is not the file of the last signed checkpoint, which is replaced before the witnesses have answered. A power loss
+//! can bring its earlier content back, and witnesses then sign the same checkpoint again. A damaged file counts as missing
+//! while the database is in use, and `verify` reports it.
 //!
 //! File: the line `blockdb-cosigned 1 CRC`, then the signed note. CRC is the CRC-32C of the note in eight hexadecimal
 //! digits.
@@ -32,7 +32,7 @@ const HEAD_BYTES: usize = MARK.len() + 9;
 #[derive(Debug, Default)]
 pub struct Cosigned {
     known: Mutex<Known>,
-    /// Whether a power loss can damage the file.
+    /// Whether a power loss can bring the earlier file back.
     is_unsynced: AtomicBool,
 }
 
@@ -120,7 +120,7 @@ fn current(known: &mut Known, env: &Environment, dir: &Path) -> Result<Option<Ar
     Ok(note)
 }
 
-/// Replaces the file atomically, without a sync.
+/// Replaces the file atomically. The content is synced first, because `verify` would take a torn file for damage.
 fn write(env: &Environment, path: &Path, note: &str) -> Result<()> {
     let vfs = &*env.host.vfs;
     let temporary = path.with_extension("tmp");
@@ -128,6 +128,7 @@ fn write(env: &Environment, path: &Path, note: &str) -> Result<()> {
         found(vfs.unlink(&temporary))?;
         let file = vfs.create(&temporary, false)?;
         file.write_all_at((head(note) + note).as_bytes(), 0)?;
+        file.sync_data()?;
         drop(file);
         vfs.rename(&temporary, path)
     };
