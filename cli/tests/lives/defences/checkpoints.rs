@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::proof::{CheckOptions, LogName, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions, VerifyOptions, check_with};
 
 use super::{Defence, Refusals, Shown};
@@ -12,6 +12,11 @@ use crate::outcome::Outcome;
 #[derive(Default)]
 pub struct Checkpoints {
     notes: BTreeMap<String, String>,
+}
+
+/// The first line of a checkpoint is its origin.
+fn log_of(note: &str) -> LogName<'_> {
+    LogName::of(note.lines().next().unwrap_or_default())
 }
 
 impl Defence for Checkpoints {
@@ -36,6 +41,9 @@ impl Defence for Checkpoints {
                 let whats: Vec<String> = faults.into_iter().map(|fault| fault.what).collect();
                 return Ok(Err(Error::new(Code::IntegrityViolation, whats.join("; "))));
             }
+            // No proof connects an accepted log with the earlier ones.
+            let is_accepted = |note: &String| keys.separates(log_of(note), log_of(&newest));
+            let since = since.filter(|note| !is_accepted(note));
             if let Some(entry) = shown.model.and_then(|model| model.logs[name].live().last()) {
                 let options = ProveOptions { since: since.clone(), ..ProveOptions::default() };
                 let receipt = collection.prove_with(&key_text(entry.key), &options)?;

@@ -4,6 +4,7 @@ mod cluster;
 #[allow(dead_code, reason = "the suite `cluster` uses all of it")]
 #[path = "../../../../tests/tests/cluster/network.rs"]
 mod network;
+#[allow(dead_code, reason = "the suite `cluster` uses all of it")]
 #[path = "../../../../tests/tests/cluster/runtime.rs"]
 mod runtime;
 mod single;

@@ -68,7 +68,7 @@ fn with_drop(life: &mut Life) -> Outcome {
     match site.db().drop_collection(&name, life.dice.chance(1, 2)) {
         // The rules also bind this operator.
         Err(error) if error.code() == Code::Retained => return Ok(()),
-        dropped => drop(dropped?),
+        dropped => dropped.map(|_| ())?,
     }
     site.db().create_collection(&name, CollectionOptions::new())?;
     forge_and_show(life, &*site, &name)
