@@ -171,6 +171,45 @@ fn a_clock_that_was_wrong_once_is_trusted_when_it_is_right_and_doubted_when_it_i
 }
 
 #[test]
+fn a_second_jump_does_not_end_the_day_of_doubt() {
+    for second_days in [1, 2, 3, 40] {
+        let machine = Machine::with(50, 60);
+        for days in [100, second_days, 1] {
+            machine.jump(days);
+            assert_eq!(machine.run(), 2, "{second_days}");
+        }
+        assert_refused(erase(&machine.open(), "a"), Code::Retained, "blockdb expire --yes");
+        machine.wait(1);
+        assert_eq!(machine.run(), 0, "a day has passed");
+    }
+}
+
+#[test]
+fn a_clock_that_is_corrected_after_two_jumps_is_doubted_when_it_jumps_again() {
+    let machine = Machine::with(50, 60);
+    for (jump_days, wait_days) in [(100, 0), (1, 0), (-101, 2), (0, 0), (100, 0)] {
+        machine.jump(jump_days);
+        assert_eq!(machine.run(), 2);
+        machine.wait(wait_days);
+    }
+}
+
+#[test]
+fn an_open_before_the_last_commit_warns_that_ages_will_be_wrong() {
+    let warnings = |machine: &Machine| machine.open().recovery().unwrap().warnings.join("\n");
+    let behind = Machine::with(20, 21);
+    behind.wait(25);
+    behind.jump(-ELEVEN_YEARS);
+    assert!(warnings(&behind).contains("before you write, or their retain_min_days ends early"));
+
+    let corrected = Machine::with(0, 2);
+    corrected.jump(ELEVEN_YEARS);
+    corrected.run();
+    corrected.jump(-ELEVEN_YEARS);
+    assert!(warnings(&corrected).contains("they expire 4017 days late"));
+}
+
+#[test]
 fn a_clock_that_was_in_the_past_leaves_no_doubt() {
     let machine = Machine::with(1, 0);
     machine.jump(-ELEVEN_YEARS);

@@ -133,7 +133,9 @@ pub fn times_apart(ahead_ms: i64) -> Option<String> {
     Some(match ahead_ms > 0 {
         true => format!(
             "commit times are {span} ahead of this machine's clock: new records are dated one microsecond \
-             apart until the clock has caught up. See \"A wrong clock\" in docs/troubleshooting.md"
+             apart until the clock has caught up. Their age counts from that date. If the clock is behind, correct it \
+             before you write, or their retain_min_days ends early. If it is right, they expire {span} late. See \"A \
+             wrong clock\" in docs/troubleshooting.md"
         ),
         false => format!(
             "this machine's clock is {span} ahead of commit times, which follow its jump slowly. Correct the \

@@ -37,6 +37,10 @@ pub trait Clock: Send + Sync + Debug {
     fn elapsed_us(&self) -> u64 {
         self.monotonic_us()
     }
+    /// Microseconds since the machine started, if the system reports them. All processes see the same value.
+    fn uptime_us(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Unpredictable bytes: salts and identifiers.

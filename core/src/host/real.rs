@@ -72,6 +72,11 @@ impl Clock for RealClock {
         let now = rustix::time::clock_gettime(AWAKE_OR_ASLEEP);
         now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
     }
+
+    #[cfg(unix)]
+    fn uptime_us(&self) -> Option<u64> {
+        Some(self.elapsed_us())
+    }
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]

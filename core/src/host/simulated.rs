@@ -89,6 +89,10 @@ impl Clock for SimClock {
     fn elapsed_us(&self) -> u64 {
         self.monotonic_us() + self.0.asleep_us.load(Ordering::SeqCst)
     }
+
+    fn uptime_us(&self) -> Option<u64> {
+        Some(self.elapsed_us())
+    }
 }
 
 /// The generator SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators",

@@ -9,6 +9,9 @@
 //!   last run ──────── gap, doubted ────────▶ open ──── one day ────▶ the gap counts
 //! ```
 //!
+//! A wrong clock can also show that the day has passed. If the uptime of the machine contradicts this, the gap is *withheld*
+//! from the minimum age for another day.
+//!
 //! In a cluster, the time is the latest one that more than half of the voters have reached.
 
 use std::sync::Arc;
@@ -22,6 +25,8 @@ use crate::limits::{
 
 const GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
 const UNCONFIRMED_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
+/// A day of doubt lasts at least this long by the uptime. It is a little less than a day, because the two clocks drift apart.
+const UPTIME_US_MIN: u64 = CLOCK_DOUBT_MS.unsigned_abs() * 1_000 / 24 * 23;
 
 /// What a database remembers about its clock. All times are in microseconds, points in time since the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,8 +35,12 @@ pub struct ClockMark {
     pub seen_us: i64,
     /// How much of the time before is doubted.
     pub doubted_us: i64,
-    /// When the doubt began, by the same clock.
+    /// When the day of doubt began, by the same clock.
     pub since_us: i64,
+    /// How much further time is doubted only for the minimum age.
+    pub withheld_us: i64,
+    /// The uptime of the machine when the day of doubt began.
+    pub uptime_us: u64,
 }
 
 impl ClockMark {
@@ -39,30 +48,47 @@ impl ClockMark {
         ClockMark { seen_us, ..ClockMark::default() }
     }
 
+    /// All time that does not count for the minimum age.
+    fn uncounted_us(self) -> i64 {
+        self.doubted_us.saturating_add(self.withheld_us)
+    }
+
     /// The mark after the database has run until `now_us`.
-    fn at(self, now_us: i64) -> Self {
+    fn at(self, now_us: i64, uptime_us: Option<u64>) -> Self {
         let seen_us = self.seen_us.max(now_us);
         let has_lasted = seen_us.saturating_sub(self.since_us) >= CLOCK_DOUBT_MS * 1_000;
-        match has_lasted && self.doubted_us <= UNCONFIRMED_US_MAX {
-            true => ClockMark::without_doubt(seen_us),
-            false => ClockMark { seen_us, ..self },
+        if !has_lasted || self.doubted_us > UNCONFIRMED_US_MAX {
+            return ClockMark { seen_us, ..self };
+        }
+        // A lower uptime shows only that the machine was started again.
+        let too_early = self.uptime_us..self.uptime_us.saturating_add(UPTIME_US_MIN);
+        match (self.uncounted_us(), uptime_us) {
+            (withheld_us @ 1.., Some(uptime_us)) if too_early.contains(&uptime_us) => {
+                ClockMark { seen_us, doubted_us: 0, since_us: seen_us, withheld_us, uptime_us }
+            }
+            _ => ClockMark::without_doubt(seen_us),
         }
     }
 
     /// The mark after an open at `now_us`.
-    fn opened(self, now_us: i64) -> Self {
+    fn opened(self, now_us: i64, uptime_us: Option<u64>) -> Self {
         let gap_us = now_us.saturating_sub(self.seen_us);
-        if (0..=GAP_US_MAX).contains(&gap_us) {
-            return self.at(now_us);
-        }
         // A clock that went back, or that jumped by years, does not show that a day has passed.
-        let before =
-            if (0..=UNCONFIRMED_US_MAX).contains(&gap_us) { self.at(now_us) } else { self };
+        let before = match gap_us {
+            0..=GAP_US_MAX => return self.at(now_us, uptime_us),
+            ..0 => ClockMark { doubted_us: self.uncounted_us(), withheld_us: 0, ..self },
+            _ if gap_us <= UNCONFIRMED_US_MAX => self.at(now_us, uptime_us),
+            _ => self,
+        };
         let trusted_us = self.seen_us.saturating_sub(before.doubted_us);
         match now_us.saturating_sub(trusted_us) {
-            doubted_us if doubted_us > GAP_US_MAX => {
-                ClockMark { seen_us: now_us, doubted_us, since_us: now_us }
-            }
+            doubted_us if doubted_us > GAP_US_MAX => ClockMark {
+                seen_us: now_us,
+                doubted_us,
+                since_us: now_us,
+                withheld_us: before.withheld_us,
+                uptime_us: uptime_us.unwrap_or_default(),
+            },
             _ => ClockMark::without_doubt(now_us.max(trusted_us)),
         }
     }
@@ -123,7 +149,7 @@ impl Trust {
             self.own = Anchor::new(wall_us, clock);
         }
         let now_us = self.own.now_us(clock).min(steady_us);
-        self.mark = self.mark.at(now_us);
+        self.mark = self.mark.at(now_us, clock.uptime_us());
         now_us
     }
 }
@@ -149,7 +175,7 @@ impl TrustedClock {
         let last =
             stored.or((last_commit_us > 0).then(|| ClockMark::without_doubt(last_commit_us)));
         if let Some(last) = last {
-            self.trust.lock().mark = last.opened(steady_us);
+            self.trust.lock().mark = last.opened(steady_us, self.clock.uptime_us());
         }
     }
 
@@ -177,13 +203,16 @@ impl TrustedClock {
     /// The trusted times. `None` if the voters of the cluster have not answered yet.
     pub fn times(&self, steady_us: i64) -> Option<TrustedTimes> {
         let mut trust = self.trust.lock();
-        let (now_us, doubted_us) = match trust.judges {
+        let (now_us, mark) = match trust.judges {
             Judges::Silent => return None,
-            Judges::Majority(majority) => (majority.now_us(&*self.clock).min(steady_us), 0),
-            Judges::Own => (trust.advance(&*self.clock, steady_us), trust.mark.doubted_us),
+            Judges::Majority(majority) => {
+                (majority.now_us(&*self.clock).min(steady_us), ClockMark::default())
+            }
+            Judges::Own => (trust.advance(&*self.clock, steady_us), trust.mark),
         };
-        let minimum_us = now_us.saturating_sub(doubted_us);
-        let maximum_us = if doubted_us > CLOCK_IDLE_MS_MAX * 1_000 { minimum_us } else { now_us };
+        let minimum_us = now_us.saturating_sub(mark.uncounted_us());
+        let is_long = mark.doubted_us > CLOCK_IDLE_MS_MAX * 1_000;
+        let maximum_us = if is_long { now_us.saturating_sub(mark.doubted_us) } else { now_us };
         Some(TrustedTimes { minimum_us, maximum_us })
     }
 
@@ -207,6 +236,6 @@ impl TrustedClock {
         }
         trust.advance(&*self.clock, steady_us);
         let is_apart = trust.mark.seen_us.abs_diff(last_commit_us) > GAP_US_MAX.unsigned_abs();
-        (trust.mark.doubted_us > 0 || is_apart).then_some(trust.mark)
+        (trust.mark.uncounted_us() > 0 || is_apart).then_some(trust.mark)
     }
 }

@@ -14,7 +14,7 @@
 //! - feature 128, the folder is one of these groups: `database id 16, group u32`;
 //! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
 //! - feature 512, a light replica of group 0: no content;
-//! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64`;
+//! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64, withheld_us i64, uptime_us u64`;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl Field for Copied {
 type Removed = (CollectionId, u64, Vec<(u64, u64)>);
 
 fields!(Position { generation, offset });
-fields!(ClockMark { seen_us, doubted_us, since_us });
+fields!(ClockMark { seen_us, doubted_us, since_us, withheld_us, uptime_us });
 
 /// The state from which recovery starts. The default is that of a new, empty database.
 #[derive(Clone, Debug, Default, PartialEq)]
