@@ -39,7 +39,14 @@ pub struct Encrypt {
 impl Encrypt {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let status = match (self.status, cli.url()) {
-            (true, _) => cli.open_to_read()?.encryption()?,
+            (true, Some(_)) => cli.open_to_read()?.encryption()?,
+            (true, None) => {
+                let db = cli.open_to_read()?;
+                if let Err(error) = db.database().check_master_key() {
+                    note(cli.output, error.detail());
+                }
+                db.encryption()?
+            }
             (false, Some(_)) => {
                 let status = cli.write(|db| Ok(db.encrypt()?))?;
                 if status.files_left > 0 {

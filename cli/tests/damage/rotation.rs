@@ -129,3 +129,28 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
     assert_eq!(db.database().encrypt(&mut |_| {}).unwrap().files_left, 0);
     disk.observe(None);
 }
+
+#[test]
+fn a_last_master_key_that_is_unused_retired_or_on_the_same_line_is_named() {
+    let shell = Shell::new();
+    let [first, second] = [(); 2].map(|()| MasterKey::generate());
+    let (first, second) = (first.as_str(), second.as_str());
+    let run = |keys: String, command: &str, succeeds: bool, words: &str| {
+        shell.write("keys", keys);
+        let ran = shell.run(&format!("BLOCKDB_MASTER_KEY=keys blockdb {command}"));
+        assert!((ran.status == 0) == succeeds && ran.stderr.contains(words), "{command}: {ran:?}");
+    };
+    run(first.to_owned(), "create notes", true, "");
+    run(format!("{first}{second}\n"), "key rotate --master", false, "two master keys on one line");
+
+    let appended = || format!("{first}\n{second}\n");
+    run(appended(), "encrypt", false, "Run `blockdb key rotate --master`");
+    run(appended(), "encrypt --status", true, "is not in use");
+    run(appended(), "key rotate --master", true, "");
+    run(appended(), "encrypt", true, "");
+
+    for command in ["key rotate --master", "encrypt"] {
+        run(format!("{second}\n{first}\n"), command, false, "is not new");
+    }
+    run(second.to_owned(), "count notes", true, "");
+}

@@ -236,7 +236,8 @@ impl Db {
 
     /// Encrypts the files of the database while it is in use. New files are encrypted from now on. The others follow in the
     /// background, also after the next opening; [`Db::encryption`] shows the progress. The database must have been opened
-    /// with a master key. A server uses the one with which it was started.
+    /// with a master key. A server uses the one with which it was started. Errors: `precondition_failed` if the source has a
+    /// newer key that [`Db::rotate_master_key`] has not put to use.
     pub fn encrypt(&self) -> Result<EncryptionStatus> {
         self.perform(&Encrypt {})
     }

@@ -116,6 +116,14 @@ impl Database {
         })
     }
 
+    /// Returns `precondition_failed` if the database is encrypted, but not with the last master key in the source.
+    pub fn check_master_key(&self) -> Result<()> {
+        let env = &self.shard.env;
+        let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
+        let Some(keys) = encryption.keys(&env.dir)? else { return Ok(()) };
+        keys.check_has_newest(&**encryption.files(), &env.dir, &encryption.master())
+    }
+
     pub(super) fn encryption_layer(&self) -> Result<&EncryptedVfs> {
         self.check_writable()?;
         self.shard.env.host.vfs.encryption().ok_or_else(|| {
@@ -133,6 +141,7 @@ impl Database {
     /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
         self.encryption_layer()?;
+        self.check_master_key()?;
         self.prepare_groups()?;
         let encrypted = encrypt(&self.shard, progress);
         encrypted.inspect_err(|error| note_failure(&self.shard, error))?;
@@ -142,6 +151,8 @@ impl Database {
     /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the background.
     /// If the database is closed before that, the next opening continues.
     pub fn begin_encryption(&self) -> Result<EncryptionStatus> {
+        self.encryption_layer()?;
+        self.check_master_key()?;
         let env = &self.shard.env;
         self.prepare_groups()?;
         let begun = self.encryption_layer()?.begin(&env.dir, true);

@@ -158,6 +158,36 @@ impl FolderKeys {
         Ok(FolderKeys { id, has_plain_files, master, former, keys })
     }
 
+    /// Refuses a master key that the folder `dir` had before. It may have been replaced because others know it.
+    fn check_not_retired(&self, dir: &Path, newest: &str) -> Result<()> {
+        let Some((_, replaced_at)) = self.former.iter().find(|(id, _)| id == newest) else {
+            return Ok(());
+        };
+        let detail = format!(
+            "the last master key in the source, {newest}, is not new: {} replaced it at {replaced_at}. Move it before the \
+             current key. For a new key, run `blockdb key master >> FILE` and `blockdb key rotate --master`",
+            dir.display()
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// Refuses if the folder `dir` does not use the last key of `master`. Its owner would delete the key that it needs.
+    pub fn check_has_newest(&self, files: &dyn Vfs, dir: &Path, master: &MasterKey) -> Result<()> {
+        let masters = master.get(files)?;
+        let newest = &masters.newest().id;
+        if *newest == self.master {
+            return Ok(());
+        }
+        self.check_not_retired(dir, newest)?;
+        let detail = format!(
+            "the newest master key, {newest}, is not in use: {} still needs {}, so do not delete that key. Run `blockdb key \
+             rotate --master`, and then `blockdb encrypt`",
+            dir.display(),
+            self.master
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
     /// Stores the keys in the folder `dir`, encrypted with their master key, or with the newest one if they are new or rotated.
     /// They are replaced in one step.
     pub fn store(
@@ -185,6 +215,9 @@ impl FolderKeys {
                 master.id
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        if self.master.is_empty() {
+            self.check_not_retired(dir, &master.id)?;
         }
         let text = self.encode(master, random);
         self.master.clone_from(&master.id);

@@ -163,7 +163,16 @@ fn read(files: &dyn Vfs, path: &Path) -> Result<Vec<Secret>> {
     })?;
     let text = crate::text::decode(&bytes).unwrap_or_default();
     parse(&text).ok_or_else(|| {
-        let detail = format!("{} does not contain the base64 of 32 bytes", path.display());
+        // Each key ends with the only `=` in it.
+        let is_joined = parse(&Zeroizing::new(text.replace('=', "= "))).is_some();
+        let path = path.display();
+        let detail = match is_joined {
+            true => format!(
+                "{path} has two master keys on one line, because a key was added to a file without a final line break; \
+                 insert a line break after each `=`"
+            ),
+            false => format!("{path} does not contain the base64 of 32 bytes"),
+        };
         Error::invalid(detail)
     })
 }
