@@ -182,11 +182,13 @@ pub fn read_all(path: &Path) -> Result<Vec<u8>> {
 /// Reads a short text file.
 pub fn read_text(path: &Path) -> Result<String> {
     let (file, _) = open(path)?;
-    let mut text = String::new();
-    file.take(TEXT_BYTES_MAX).read_to_string(&mut text).map_err(|error| {
+    let mut bytes = Vec::new();
+    file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
-    Ok(text)
+    blockdb::text::decode(&bytes).map(String::from).map_err(|error| {
+        Error::invalid(format!("the file {} is {}", path.display(), error.detail()))
+    })
 }
 
 /// Returns the largest file in `dir` whose name begins with `prefix`, and its length.

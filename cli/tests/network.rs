@@ -100,6 +100,47 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     assert!(!all.contains(admin));
 }
 
+#[test]
+fn tokens_certificates_and_keys_are_read_as_windows_saves_them() {
+    let marked: fn(&str) -> Vec<u8> = |text| format!("\u{FEFF}{text}").into_bytes();
+    let wide: fn(&str) -> Vec<u8> =
+        |text| format!("\u{FEFF}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for encode in [marked, wide] {
+        let shell = Shell::new();
+        let save = |from: &str, to: &str| {
+            let text = String::from_utf8(shell.read(from)).unwrap();
+            shell.write(to, encode(&text.replace('\n', "\r\n")));
+        };
+        shell.ok("blockdb certs certs --host db.example.com");
+        for (path, _) in shell.files("certs") {
+            let name = format!("certs/{}", path.file_name().unwrap().to_str().unwrap());
+            save(&name, &name);
+        }
+        shell.ok("blockdb certs certs --renew");
+        shell.write("server.toml", encode("[auth]\r\nrequired = true\r\n"));
+        let server =
+            Server::start_with(&shell.path(""), &["--certs", "certs", "--config", "server.toml"]);
+        save("data/global_metadata/admin.token", "admin.token");
+        let url = &server.url;
+        shell
+            .ok(&format!("blockdb --db {url} --ca certs/ca.crt --token-file admin.token create c"));
+    }
+}
+
+#[test]
+fn an_operator_who_cannot_read_is_told_how_to_check_a_hold() {
+    let shell = Shell::new();
+    shell.ok("blockdb create invoices");
+    shell.ok("blockdb token create op --role operator > op.token");
+    shell.ok("blockdb token create checker --role operator --role reader > checker.token");
+    let server = Server::start_with(&shell.path(""), &["--auth"]);
+    let with = |token: &str| format!("blockdb --db {} --token-file {token}.token", server.url);
+    let set = shell.run(&format!("{} hold set invoices case-7 --key typo", with("op")));
+    assert!(set.status == 0 && set.stderr.contains("`blockdb hold list invoices`"), "{set:?}");
+    let listed = shell.ok(&format!("{} hold list invoices --output json", with("checker")));
+    assert!(listed.contains(r#""records":0"#), "{listed}");
+}
+
 #[cfg(unix)] // `blockdb-windows` tests the permissions of Windows.
 #[test]
 fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {

@@ -53,6 +53,13 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
     Ok(Cow::Owned(text))
 }
 
+/// A file in PEM as UTF-8, without byte-order mark. Comments around its blocks may have any encoding, so bytes that
+/// [`decode`] refuses are left to the parser.
+pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
+    decode(bytes)
+        .map_or_else(|_| without_mark(bytes).to_vec(), |text| text.into_owned().into_bytes())
+}
+
 /// The refusal of `text`, which `fault` keeps from being UTF-8.
 pub(crate) fn not_utf8(text: &[u8], fault: std::str::Utf8Error) -> Error {
     let at = fault.valid_up_to();

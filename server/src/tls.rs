@@ -70,7 +70,7 @@ impl Files {
         let read = |name: &str, path: &str| match path.is_empty() {
             true => Ok(Vec::new()),
             // An empty file would turn TLS off.
-            false => match read_file(name, path)? {
+            false => match blockdb::text::decode_pem(&read_file(name, path)?) {
                 bytes if bytes.is_empty() => Err(unusable(name, "the file is empty")),
                 bytes => Ok(bytes),
             },

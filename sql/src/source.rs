@@ -29,7 +29,7 @@ impl Source {
         let mut options = ConnectOptions::new().impatient();
         if let Some(path) = &args.token_file {
             // The argument may be the token itself, so it must not appear in the message.
-            let token = std::fs::read_to_string(path).map_err(|error| {
+            let token = read_text(path).map_err(|error| {
                 Error::invalid(format!("the file given by --token-file cannot be read: {error}"))
             })?;
             options = options.token(token.trim());
@@ -74,6 +74,13 @@ impl Source {
 
 /// Reads a file that the command line names.
 pub fn read(path: &Path) -> blockdb::Result<String> {
-    std::fs::read_to_string(path)
+    read_text(path)
         .map_err(|error| Error::invalid(format!("{} cannot be read: {error}", path.display())))
+}
+
+/// Reads and decodes a text file. Errors do not contain its name.
+fn read_text(path: &Path) -> std::io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    let text = blockdb::text::decode(&bytes).map(String::from);
+    text.map_err(|error| std::io::Error::other(error.detail().to_owned()))
 }

@@ -87,8 +87,10 @@ impl Hold {
                     Ok(db.collection(name).holds()?)
                 })?;
                 let records = holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
-                if records == Some(0) {
-                    note(output.format(), PROTECTS_NOTHING);
+                match records {
+                    Some(0) => note(output.format(), PROTECTS_NOTHING),
+                    Some(_) => {}
+                    None => note(output.format(), &uncounted(name)),
                 }
                 if filter.is_some() {
                     note(output.format(), FILTER_STAYS);
@@ -112,6 +114,14 @@ impl Hold {
             }
         }
     }
+}
+
+/// The advice if the number of records under a new hold is not shown.
+fn uncounted(name: &str) -> String {
+    format!(
+        "the hold is set, but it may protect nothing: its records are counted only for users who may read the collection, \
+         and only if none is damaged. Ask a user with the permissions `read` and `configure` to run `blockdb hold list {name}`"
+    )
 }
 
 fn row(hold: &HoldInfo) -> Vec<String> {

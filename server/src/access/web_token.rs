@@ -85,7 +85,7 @@ impl WebTokens {
             let detail = "auth.jwt_key also needs auth.jwt_issuer and auth.jwt_audience";
             return Err(Error::invalid(detail));
         }
-        let pem = read_file("auth.jwt_key", jwt_key)?;
+        let pem = blockdb::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
         type Read = fn(&[u8]) -> jsonwebtoken::errors::Result<DecodingKey>;
         let (algorithm, read): (_, Read) = match jwt_algorithm.as_str() {
             "EdDSA" => (Algorithm::EdDSA, DecodingKey::from_ed_pem),

@@ -76,15 +76,21 @@ impl Sources {
         let refuse = |what: std::io::Error| {
             Error::invalid(format!("the configuration {} cannot be read: {what}", path.display()))
         };
-        let mut text = String::new();
+        let mut text = Vec::new();
         let file = std::fs::File::open(path).map_err(refuse)?;
-        file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(refuse)?;
+        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text).map_err(refuse)?;
         match text.len() as u64 > FILE_BYTES_MAX {
             true => {
                 let what = "the size of the configuration";
                 Err(Error::too_large(what, text.len() as u64, FILE_BYTES_MAX))
             }
-            false => Ok(text),
+            false => blockdb::text::decode(&text).map(String::from).map_err(|error| {
+                Error::invalid(format!(
+                    "the configuration {} is {}",
+                    path.display(),
+                    error.detail()
+                ))
+            }),
         }
     }
 }

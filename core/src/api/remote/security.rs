@@ -13,6 +13,7 @@ use crate::api::remote::reads::Mark;
 use crate::api::trust::read_bounded;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
+use crate::text::{decode, decode_pem};
 
 /// Maximum size of a file. Tokens of identity providers have a few kilobytes, and certificate files rarely
 /// more than 300 KiB.
@@ -89,13 +90,14 @@ fn of_environment(name: &str) -> Option<String> {
 
 fn read(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
     let missing = || Error::new(Code::NotFound, format!("{what}: there is no file {path:?}"));
-    read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing)
+    Ok(decode_pem(&read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing)?))
 }
 
 /// Returns the token in `text`, or in the file that `text` names. Errors do not repeat the text, because it
 /// may be a mistyped token.
 fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
-    let text = text.trim();
+    // A program may have read the text from a file with a byte-order mark.
+    let text = text.trim_start_matches('\u{FEFF}').trim();
     if is_token(text) || text.starts_with(WEB_TOKEN) {
         return Ok(text.to_owned());
     }
@@ -105,7 +107,8 @@ fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
         )
     };
     let bytes = read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown())?;
-    let held = String::from_utf8(bytes.ok_or_else(unknown)?).map_err(|_| unknown())?;
+    let bytes = bytes.ok_or_else(unknown)?;
+    let held = decode(&bytes).map_err(|_| unknown())?;
     let held = held.trim();
     match is_token(held) || held.starts_with(WEB_TOKEN) {
         true => Ok(held.to_owned()),
@@ -127,7 +130,7 @@ impl Security {
         });
         let authority = given.authority.clone().or_else(|| of_environment("BLOCKDB_CA"));
         let authority = authority.map(|text| match text.contains("-----BEGIN") {
-            true => Ok(text.into_bytes()),
+            true => Ok(decode_pem(text.as_bytes())),
             false => read(vfs, "ca", &text),
         });
         let pair = || {

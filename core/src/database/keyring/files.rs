@@ -56,8 +56,8 @@ pub(in crate::database) fn read_key(vfs: &dyn Vfs, path: &Path) -> Result<Option
         Ok(bytes)
     };
     let bytes = read().during("read", path)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| Error::invalid("not text"));
-    let key = text.and_then(SigningKey::parse);
+    let text = crate::text::decode(&bytes).map_err(|_| Error::invalid("not text"));
+    let key = text.and_then(|text| SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))));
     key.map(Some).map_err(|error| {
         Error::invalid(format!("{} holds no signing key: {}", path.display(), error.detail()))
     })
