@@ -85,3 +85,44 @@ fn a_marked_key_field_gets_a_note_unless_keys_are_personal() {
         assert_eq!((ran.status, ran.stderr.contains("--personal-keys")), (0, has_note), "{ran:?}");
     }
 }
+
+#[test]
+fn a_wrong_byte_is_corrected_and_other_damage_fails_the_command() {
+    for wrong_bytes in [1, 6] {
+        let shell = Shell::new();
+        users(&shell, "", &[]);
+        shell.ok("blockdb configure users compression=none");
+        shell.ok(r#"blockdb put users u1 '{"mail": "ada@example.org", "text": "SECRET"}'"#);
+        shell.ok("blockdb put users u2 '{}'");
+        let file = shell.ok("grep -rla SECRET .");
+        let mut bytes = shell.read(file.trim());
+        let at = bytes.windows(6).position(|part| part == b"SECRET").unwrap();
+        bytes[at..at + wrong_bytes].iter_mut().for_each(|byte| *byte ^= 1);
+        shell.write(file.trim(), bytes);
+
+        let export = shell.run("blockdb export --subject ada@example.org");
+        assert!(![0, 4].contains(&export.status) && export.stderr.contains("repair"), "{export:?}");
+        let erased = shell.run(&format!("{ERASE} --output json"));
+        let report = &objects(&erased.stdout)[0];
+        let is_corrected = wrong_bytes == 1;
+        assert_eq!(erased.status == 0, is_corrected, "{erased:?}");
+        assert_eq!(report["outcome"], if is_corrected { "erased" } else { "incomplete" });
+        assert_eq!(report["collections"][0]["is_removed"], is_corrected);
+        assert_eq!(shell.run("grep -rqa ada@example.org .").status == 1, is_corrected);
+    }
+}
+
+#[test]
+fn a_pattern_that_matches_no_collection_is_named() {
+    let shell = Shell::new();
+    users(&shell, "", &[("u1", r#"{"mail": "ada@example.org"}"#)]);
+    for command in ["blockdb export --subject ada@example.org", ERASE] {
+        for (on, status) in [("--on user", 4), ("--on user --on users", 0)] {
+            let ran = shell.run(&format!("{command} {on}"));
+            assert!(
+                ran.status == status && ran.stderr.contains("no collection matches user;"),
+                "{ran:?}"
+            );
+        }
+    }
+}

@@ -162,7 +162,11 @@ fn a_restore_applies_a_file_of_erasures_that_names_nobody() {
         let words: Vec<&str> = file.split_whitespace().collect();
         assert!(["ada", "eve", MARK, "request"].iter().all(|it| !words.contains(it)), "{file}");
 
-        assert_eq!(machine.restore("/old", "/again", &file), (2, Vec::new()));
+        let (records, remarks) = machine.restore("/old", "/again", &file);
+        assert!(
+            records == 2 && remarks.len() == 1 && remarks[0].contains("do not overwrite"),
+            "{remarks:?}"
+        );
         assert!(machine.has_mark("/old") && !machine.has_mark("/again"));
         let again = machine.open("/again");
         let users = again.collection("users");
@@ -198,8 +202,91 @@ fn a_file_of_erasures_includes_purged_collections() {
     let db = with_person(&machine, true).unwrap();
     db.backup("/old").unwrap();
     db.drop_collection("users", true).unwrap();
-    assert_eq!(machine.restore("/old", "/again", &db.erasures().unwrap()), (3, Vec::new()));
+    assert_eq!(machine.restore("/old", "/again", &db.erasures().unwrap()).0, 3);
     assert!(!machine.has_mark("/again"));
+}
+
+#[test]
+fn a_restore_names_a_dropped_collection_that_it_brings_back() {
+    let machine = Machine::new();
+    let db = with_person(&machine, false).unwrap();
+    db.backup("/old").unwrap();
+    db.drop_collection("users", false).unwrap();
+    let (records, remarks) = machine.restore("/old", "/again", &db.erasures().unwrap());
+    assert!(records == 0 && remarks[0].contains("drop users --purge"), "{remarks:?}");
+}
+
+#[test]
+fn a_restore_postpones_the_postponed_erasures_of_the_file_again() {
+    let machine = Machine::new();
+    let db = with_person(&machine, true).unwrap();
+    let users = db.collection("users");
+    users.set_schema(&doc! { "properties": { "name": { "x-subject": true } } }).unwrap();
+    db.backup("/unprotected").unwrap();
+    users.hold("case", &[], None).unwrap();
+    db.backup("/old").unwrap();
+    assert_eq!(db.erase_subject(MARK, "request 17").unwrap().retained(), 2);
+    let file = db.erasures().unwrap();
+
+    let (records, remarks) = machine.restore("/old", "/again", &file);
+    assert!(records == 0 && remarks[0].contains("2 records is postponed again"), "{remarks:?}");
+    let again = machine.open("/again");
+    again.collection("users").release_confirmed("case").unwrap();
+    assert_eq!(again.expire(true).map(|_| again.collection("users").count().unwrap()).unwrap(), 1);
+    let (records, remarks) = machine.restore("/unprotected", "/third", &file);
+    assert!(records == 2 && remarks[0].contains("not postponed again"), "{remarks:?}");
+    assert!(!machine.has_mark("/third"));
+}
+
+#[test]
+fn the_file_of_a_trial_copy_does_not_override_the_rules_of_the_original() {
+    for (is_restored, is_held_before) in [(true, true), (true, false), (false, false)] {
+        let machine = Machine::new();
+        let db = with_person(&machine, false).unwrap();
+        if is_held_before {
+            db.collection("users").hold("case", &["ada"], None).unwrap();
+        }
+        db.backup("/backup").unwrap();
+        db.close().unwrap();
+        let twin = machine.killed();
+        twin.options().restore("/backup", "/trial", &[]).unwrap();
+        let (db, trial) =
+            (machine.open("/db"), twin.open(if is_restored { "/trial" } else { "/db" }));
+        let users = trial.collection("users");
+        // The log of the copy is longer than that of the original.
+        users.insert_many((0..20).map(|key| (key.to_string(), doc! {}))).unwrap();
+        if is_held_before {
+            users.release("case").unwrap();
+            db.collection("users").insert(("eve", doc! {})).unwrap();
+        } else {
+            db.collection("users").hold("case", &["ada"], None).unwrap();
+        }
+        users.erase(&["ada", "bob"], &erasing(false)).unwrap();
+        db.backup("/backup").unwrap();
+
+        let (records, remarks) = machine.restore("/backup", "/again", &trial.erasures().unwrap());
+        assert!(
+            records == 1 && remarks[0].contains("2 listed records were restored"),
+            "{remarks:?}"
+        );
+        assert_eq!(machine.open("/again").collection("users").history("ada").unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn an_erasure_after_the_release_of_a_hold_overrides_this_hold_in_the_backup() {
+    let machine = Machine::new();
+    let db = with_person(&machine, false).unwrap();
+    db.collection("users").hold("case", &[], None).unwrap();
+    db.backup("/old").unwrap();
+    db.backup("/move").unwrap();
+    machine.options().restore("/move", "/moved", &[]).unwrap();
+    for (db, folder) in [(db, "/again"), (machine.open("/moved"), "/third")] {
+        db.collection("users").release("case").unwrap();
+        db.collection("users").erase(&["ada"], &erasing(false)).unwrap();
+        assert_eq!(machine.restore("/old", folder, &db.erasures().unwrap()), (2, Vec::new()));
+        assert!(!machine.has_mark(folder));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::subject::{self, SubjectScope};
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -73,6 +73,14 @@ impl Erase {
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let name = self.name.as_deref().unwrap_or_default();
         let erased = cli.write(|db| Ok(db.collection(name).erase(&keys, &options)?))?;
+        if !erased.is_removed {
+            let program = &cli.program;
+            let sentence = format!(
+                "the records are erased, but their documents may still be in files. In a cluster, `{program} cluster status` \
+                 shows which nodes are behind. Repeat this command later to confirm the removal"
+            );
+            note(output.format(), &sentence);
+        }
         Ok(output.object(&json!({
             "collection": name,
             "records": erased.records,

@@ -50,7 +50,11 @@ pub fn erase(
     let postponed = format!(
         "a retention rule or a legal hold protects {retained} records; they are erased automatically when it ends"
     );
+    let searched = report.collections.iter().map(|found| found.collection.as_str());
+    let names = searched.chain(report.not_searched.iter().filter_map(|it| it.split(' ').next()));
+    check_scope(options, &report.on, &names.collect::<Vec<_>>(), output)?;
     match report.outcome {
+        SubjectOutcome::Incomplete => return Err(incomplete(&report.damaged(), cli).into()),
         SubjectOutcome::NotFound => return Err(Error::new(Code::NotFound, NO_MATCH).into()),
         _ if options.dry_run => {
             return Err(Error::invalid(format!(
@@ -63,11 +67,44 @@ pub fn erase(
         SubjectOutcome::PartlyRetained => note(output.format(), &postponed),
         SubjectOutcome::Repeated => note(
             output.format(),
-            "no record matches now; the report lists earlier erasures with the same reason",
+            "no record matches now, and nothing was erased; the report lists earlier erasures with the same reason. If \
+             these were for another person, check the identifier and use a new reason",
         ),
         _ => {}
     }
     Ok(())
+}
+
+/// Names the patterns of `--on` and `--tenant` that match none of the collections `names`. Fails if none matches.
+fn check_scope(
+    options: &SubjectOptions,
+    on: &[String],
+    names: &[&str],
+    output: &Output,
+) -> Outcome {
+    let matches =
+        |on: &str, name: &str| on.strip_suffix('*').map_or(on == name, |on| name.starts_with(on));
+    let unused = on.iter().filter(|on| !names.iter().any(|name| matches(on, name)));
+    let unused: Vec<&str> = unused.map(String::as_str).collect();
+    if unused.is_empty() || options.on.is_empty() && options.tenant.is_none() {
+        return Ok(());
+    }
+    let sentence = format!("no collection matches {}; check --on and --tenant", unused.join(", "));
+    if unused.len() == on.len() {
+        return Err(Error::new(Code::NotFound, sentence).into());
+    }
+    note(output.format(), &sentence);
+    Ok(())
+}
+
+/// The error after a search that has passed over damaged leaves.
+fn incomplete(damaged: &[&str], cli: &Cli) -> Error {
+    let (names, program) = (damaged.join(", "), &cli.program);
+    let detail = format!(
+        "damaged leaves of {names} could not be searched, and may be about the person; run `{program} repair`, and repeat \
+         the command. If the damage remains, see \"Damaged files\" in docs/troubleshooting.md"
+    );
+    Error::new(Code::Corrupt, detail)
 }
 
 fn print(report: &SubjectReport, output: &mut Output) -> Outcome {
@@ -124,12 +161,21 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
             &format!("{count} records with the identifier in another letter case were left out"),
         );
     }
+    if !options.on.is_empty() || options.tenant.is_some() {
+        let all = db.collections("")?;
+        let names: Vec<&str> = all.iter().map(|info| info.name.as_str()).collect();
+        check_scope(&options, &page.on, &names, output)?;
+    }
+    let damage = (!page.damaged().is_empty()).then(|| incomplete(&page.damaged(), cli));
     if page.records.is_empty() && page.cursor.is_none() {
-        return Err(Error::new(Code::NotFound, NO_MATCH).into());
+        return Err(damage.unwrap_or_else(|| Error::new(Code::NotFound, NO_MATCH)).into());
     }
     loop {
         page.records.iter().try_for_each(|record| output.line(&line_of(record)))?;
-        let Some(cursor) = page.cursor else { return Ok(()) };
+        let Some(cursor) = page.cursor else {
+            output.flush()?;
+            return damage.map_or(Ok(()), |error| Err(error.into()));
+        };
         let next = SubjectOptions { cursor: Some(cursor), ..options.clone() };
         page = db.export_subject(subject, &next)?;
     }

@@ -48,10 +48,13 @@ fn the_leader_keeps_a_document_for_a_lost_node_only_for_some_time_and_says_so() 
     let users = db.collection("users");
     cluster.kill(lost);
     users.insert(("ada", doc! { "name": MARK })).unwrap();
+    users.insert(("bob", doc! {})).unwrap();
 
     let options = EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() };
     assert!(!users.erase(&["ada"], &options).unwrap().is_removed);
     assert!(has_mark(&shell, leader), "the lost node can still catch up from the log");
+    let erased = shell.run(&format!("blockdb --db {url} erase users bob --reason r --yes"));
+    assert!(erased.stderr.contains("cluster status"), "{erased:?}");
     let metrics = || shell.ok(&format!("curl -s --noproxy '*' {url}/metrics"));
     assert!(metrics().contains("\nblockdb_removals_waiting 1"));
     let status = || shell.run(&format!("blockdb --db {url} cluster status"));

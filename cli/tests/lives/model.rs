@@ -21,6 +21,8 @@ pub struct Model {
     pub erased: BTreeSet<u64>,
     /// The erased records that can have expired. A file of erasures does not list these.
     pub expired: BTreeSet<u64>,
+    /// The numbers of all records whose erasure was requested by person.
+    pub requested: BTreeSet<u64>,
     /// The numbers of all records whose collections were purged.
     pub purged: BTreeSet<u64>,
     /// The numbers of records that no file of the database may contain any more.

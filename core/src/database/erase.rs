@@ -3,7 +3,7 @@
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::admin::refuse_system;
-use crate::database::subjects::Subject;
+use crate::database::subjects::{Subject, plain};
 use crate::error::{Code, Error, Result};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::shard::removal::finish_erasures;
@@ -48,7 +48,7 @@ impl Database {
         let view = self.shard.snapshot().by_name(name)?.clone();
         if view.core.has_personal_keys {
             keys.iter()
-                .filter(|key| !key.is_empty())
+                .filter(|key| !plain(key).is_empty())
                 .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
         }
         let (chosen, reason) = (Chosen::Revisions(options.revisions), options.reason.trim());

@@ -108,7 +108,7 @@ pub fn restore_at(
 
 impl Options {
     /// Lets a restore erase the records again that a file of erasures lists. `file` is the text that
-    /// [`Db::erasures`](crate::Db::erasures) has returned. Their documents are never written into the new folder.
+    /// [`Db::erasures`](crate::Db::erasures) has returned. The report says what was not applied.
     pub fn apply_erasures(mut self, file: Option<&str>) -> Self {
         self.erasures = file.map(Into::into);
         self
@@ -195,7 +195,7 @@ impl Options {
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
         target.store(&next, database_id)?;
 
-        let mut report = RestoreReport::default();
+        let (mut report, mut requested) = (RestoreReport::default(), Vec::new());
         for (id, promised) in &promised.collections {
             let from = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.
@@ -215,7 +215,9 @@ impl Options {
                 if is_purged_by_file {
                     applied.records += from.position().records;
                 } else if let Some(descriptor) = descriptor.filter(|_| !is_purged_since) {
-                    listed = file.due(descriptor, &from, end_seq, applied)?;
+                    let mut due = file.due(descriptor, &from, end_seq, applied)?;
+                    listed = std::mem::take(&mut due.now);
+                    requested.push((*id, due));
                     // Documents of hidden records are not copied.
                     from.hide(&listed);
                 }
@@ -277,7 +279,15 @@ impl Options {
         drop((lock, target));
 
         let options = Options { create: false, read_only: false, repair: None, ..self.clone() };
-        Database::open(dir, &options)?.close()?;
+        let database = Database::open(dir, &options)?;
+        if let (Some(file), Some(applied)) = (&file, &mut report.erasures) {
+            for (id, due) in &requested {
+                database.postpone_listed(*id, due, applied)?;
+            }
+            let blocks = next.collections.iter().map(|(id, end)| (*id, end.blocks));
+            file.note_later(&blocks.collect(), applied);
+        }
+        database.close()?;
         Ok(report)
     }
 

@@ -27,6 +27,8 @@ use crate::transaction::{self, Caller, Chosen};
 
 pub use export::{SubjectExport, SubjectRecord};
 pub use identifier::Subject;
+pub(super) use identifier::plain;
+use report::damaged_collections;
 pub use report::{ErasedFrom, ErasureEntry, SubjectOutcome, SubjectReport};
 use search::Found;
 pub use search::SubjectQuery;
@@ -47,7 +49,7 @@ impl Database {
         self.check_writable()?;
         check_reason(reason)?;
         let searched = RefCell::new(Vec::new());
-        let mut report = self.report_subject(query, reason.trim(), |view, found| {
+        let mut report = self.report_subject(query, reason.trim(), false, |view, found| {
             self.erase_found(view, found, reason.trim(), actor)?;
             searched.borrow_mut().push(view.core.id);
             let is_removed = match finish_erasures(&self.shard, view.core.id) {
@@ -61,7 +63,10 @@ impl Database {
         if !searched.is_empty()
             && let Some(nodes) = self.unconfirmed_nodes(&searched)?
         {
-            report.collections.iter_mut().for_each(|each| each.is_removed = nodes.is_empty());
+            let damaged: Vec<&str> = damaged_collections(&report.not_searched).collect();
+            for each in &mut report.collections {
+                each.is_removed = nodes.is_empty() && !damaged.contains(&each.collection.as_str());
+            }
             report.unconfirmed_nodes = nodes;
         }
         Ok(report)
@@ -70,12 +75,11 @@ impl Database {
     /// Returns the report of [`Database::erase_subject`] without erasing anything.
     pub fn count_subject(&self, query: &SubjectQuery<'_>, reason: &str) -> Result<SubjectReport> {
         self.check_open()?;
-        let report = self.report_subject(query, reason.trim(), |view, found| {
+        self.report_subject(query, reason.trim(), true, |view, found| {
             let keys: Vec<&str> = found.keys.iter().map(String::as_str).collect();
             let chosen = Chosen::Matching(&found.positions);
             Ok((transaction::plan_erasure(&self.shard, view, &keys, chosen)?, false))
-        })?;
-        Ok(SubjectReport { is_dry_run: true, ..report })
+        })
     }
 
     /// Searches each collection, and passes its records to `handle`. This function returns the positions that it would
@@ -84,17 +88,27 @@ impl Database {
         &self,
         query: &SubjectQuery<'_>,
         reason: &str,
+        is_dry_run: bool,
         handle: impl Fn(&View, &Found) -> Result<(Positions, bool)>,
     ) -> Result<SubjectReport> {
         query.subject.check_reason(reason)?;
         let state = self.shard.readers().after_all_prepared()?;
         let (marked, not_searched) = self.marked_collections(&state, query)?;
         let (reason_text, on) = (reason.to_owned(), query.on.to_vec());
-        let mut report =
-            SubjectReport { reason: reason_text, not_searched, on, ..SubjectReport::default() };
+        let mut report = SubjectReport {
+            reason: reason_text,
+            not_searched,
+            on,
+            is_dry_run,
+            ..SubjectReport::default()
+        };
         for collection in marked {
             let view = collection.view;
-            let found = collection.search(query, &erasures_for(view, reason)?.1)?;
+            let erased_before = erasures_for(view, reason)?.1;
+            let mut found = collection.search(query, &erased_before)?;
+            if found.damaged > 0 && !is_dry_run && found.mend(view)? {
+                found = collection.search(query, &erased_before)?;
+            }
             let (planned, is_removed) = handle(view, &found)?;
             let stays = |seq: &u64| !view.core.is_erased(*seq) && !planned.contains(*seq);
             let kept: Vec<u64> = found.positions.iter().filter(stays).collect();
@@ -102,7 +116,7 @@ impl Database {
                 collection: view.descriptor.name.clone(),
                 erasures: erasures_for(view, reason)?.0,
                 retained: kept.len() as u64,
-                is_removed,
+                is_removed: is_removed && found.damaged == 0,
                 erasable: planned.count(),
                 retained_until: self.end_of_minimum(view, kept.last())?,
                 other_case: found.other_case,

@@ -81,6 +81,14 @@ fn open_requests(view: &View) -> Result<Vec<Request>> {
     Ok(requests)
 }
 
+/// The records whose erasure was postponed, and which are not erased yet.
+pub fn postponed_positions(view: &View) -> Result<Positions> {
+    let mut positions = Positions::default();
+    open_requests(view)?.iter().for_each(|request| positions.add(&request.positions));
+    positions.remove(&view.core.erasures.load().positions);
+    Ok(positions)
+}
+
 /// Logs that the records at `positions` are to be erased as soon as no rule protects them. A repetition logs nothing.
 pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &str) -> Result<()> {
     let _gate = view.core.gate.read();
@@ -115,7 +123,7 @@ fn name_newest(act: &Act<'_>, view: &View, postponed_seq: Option<u64>) -> Result
 }
 
 /// Erases the records of a collection whose erasure was postponed, and which no rule protects any more.
-pub(super) fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
+pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
     let (shard, state) = (act.shard, act.shard.snapshot());
     let Some(view) = state.live(id).filter(|view| view.descriptor.postponed_seq.is_some()) else {
         return Ok(());
@@ -143,8 +151,7 @@ pub(super) fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
 /// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`. Leaves
 /// out those that expire at this time anyway.
 pub fn count_due(view: &View, now_us: i64) -> Result<u64> {
-    let mut positions = Positions::default();
-    open_requests(view)?.iter().for_each(|request| positions.add(&request.positions));
+    let positions = postponed_positions(view)?;
     if positions.is_empty() {
         return Ok(0);
     }

@@ -173,3 +173,19 @@ fn a_large_export_has_each_record_on_one_page() {
     }
     assert_eq!(pages, ["a1 a2 b1 b2 c1 ", "c2 "]);
 }
+
+#[test]
+fn white_space_and_decomposed_letters_do_not_hide_a_record() {
+    let db = open();
+    let users = db.create_collection("users", marked()).unwrap();
+    users.insert(("space", doc! { "mail": " ada@example.org\t" })).unwrap();
+    users.insert(("composed", doc! { "mail": "jos\u{e9}@example.org" })).unwrap();
+    users.insert(("decomposed", doc! { "mail": "JOSE\u{301}@example.org" })).unwrap();
+    for subject in [ADA, "\u{feff}ada@example.org\r"] {
+        assert_eq!(keys_of(&db, subject), ["space"]);
+    }
+    for subject in ["jos\u{e9}@example.org", "jose\u{301}@example.org"] {
+        assert_eq!(keys_of(&db, subject), ["composed", "decomposed"]);
+    }
+    assert_eq!(db.erase_subject(" \r", "request 1").unwrap_err().code(), Code::InvalidArgument);
+}

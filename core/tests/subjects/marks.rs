@@ -66,6 +66,7 @@ fn a_mark_that_can_match_nothing_is_refused() {
     let db = open();
     for schema in [
         doc! { "x-subject": true },
+        doc! { "properties": { "a": { "x-subject": "true" } } },
         doc! { "properties": { "a": { "not": { "x-subject": true } } } },
         doc! { "properties": { "a": { "metadata": { "x-subject": true } } } },
         doc! { "$defs": { "P": { "type": "object" } }, "properties": { "a": { "$ref": "#/$defs/P", "x-subject": true } } },
@@ -73,8 +74,14 @@ fn a_mark_that_can_match_nothing_is_refused() {
         let options = CollectionOptions::new().schema(schema.to_object());
         let error = db.create_collection("refused", options).map(drop).unwrap_err();
         assert!(
-            error.code() == Code::InvalidArgument && error.detail().contains("x-subject"),
+            error.code() == Code::InvalidArgument && error.to_string().contains("x-subject"),
             "{error}"
         );
     }
+}
+
+#[test]
+fn a_stored_schema_with_a_mark_that_is_not_a_boolean_still_compiles() {
+    let source = doc! { "properties": { "a": { "x-subject": "true" } } }.to_object();
+    assert!(blockdb::collection::schema::Schema::compile_stored(&source).is_ok());
 }

@@ -9,6 +9,7 @@ use blockdb::Options;
 use super::{Step, restarts};
 use crate::checks;
 use crate::life::{Backup, Life};
+use crate::model::Fate;
 use crate::outcome::Outcome;
 use crate::sites::{self, FOLDER, Machine, Way};
 
@@ -93,7 +94,7 @@ fn restore_earlier(life: &mut Life) -> Outcome {
     life.losses += 1;
     continue_on(life, machine)?;
 
-    let mut gone = BTreeSet::new();
+    let (mut gone, mut requested) = (BTreeSet::new(), BTreeSet::new());
     for (name, log) in &life.model.logs {
         let found = checks::by_number(life.db().collection(name).changes(None, None)?)?;
         // A dropped collection is purged after some days, and the file lists it from then on.
@@ -106,9 +107,15 @@ fn restore_earlier(life: &mut Life) -> Outcome {
             } else if (has_expired || is_dropped) && !found.contains_key(&number) {
                 gone.insert(number);
                 life.model.expired.insert(number);
+            } else if lost.requested.contains(&number) && !is_listed {
+                requested.insert(number);
             }
         }
     }
+    // The restore postpones these again. From now on the rules of the backup decide when they go.
+    let entries = life.model.logs.values_mut().flat_map(|log| &mut log.entries);
+    entries.filter(|it| requested.contains(&it.number)).for_each(|it| it.fate = Fate::Requested);
+    life.model.requested.extend(requested);
     life.model.erase(&gone);
     life.model.removed.extend(gone);
     Ok(())

@@ -125,6 +125,7 @@ fn erase_person(life: &mut Life) -> Outcome {
             meant.insert(entry.number);
         }
     }
+    life.model.requested.extend(&meant);
     checks::records(life)?;
     let mut kept = 0;
     for log in life.model.logs.values() {

@@ -112,6 +112,9 @@ impl<'s> Reader<'s, '_> {
                 "enum" => self.choices(at, value),
                 "$ref" => self.parts.list[at].reference_text = self.text(at, word, value),
                 "default" => self.parts.list[at].default = Some(Arc::new(value.clone())),
+                MARK if self.is_new && !matches!(value, Value::Bool(_)) => {
+                    self.fault(at, MARK, "true or false, without quotes", value);
+                }
                 MARK => self.parts.list[at].is_subject = *value == Value::Bool(true),
                 _ => self.other(at, word, value),
             }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::lineage::Lineage;
 use super::{ErasureFile, ListedBlock, ListedCollection};
-use crate::collection::CollectionId;
 use crate::collection::render::{hex, unhex};
+use crate::collection::{CollectionId, Status};
 use crate::error::{Error, Result};
 use crate::proof::Positions;
 
@@ -14,16 +15,21 @@ impl ErasureFile {
     pub(super) fn into_text(mut self) -> String {
         self.collections.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let mut lines = vec![FIRST_LINE.to_owned(), format!("database {}", self.database_id)];
-        for ListedCollection { id, name, is_purged, blocks } in &self.collections {
-            let word = if *is_purged { "purged" } else { "collection" };
+        for ListedCollection { id, name, status, lineage, blocks, postponed } in &self.collections {
+            let word = if *status == Status::Live { "collection" } else { status.as_str() };
             lines.push(format!("{word} {id} {name}"));
-            for ListedBlock { id, hash, positions } in blocks {
+            lines.extend(lineage.ends.iter().map(|(number, end)| format!("log {number} {end}")));
+            lines.extend((lineage.min_days > 0).then(|| format!("minimum {}", lineage.min_days)));
+            lines.extend(lineage.holds_us.iter().map(|set_us| format!("hold {set_us}")));
+            let blocks = blocks.iter().map(|block| ("block", block));
+            let postponed = postponed.iter().map(|block| ("postponed", block));
+            for (word, ListedBlock { id, hash, positions }) in blocks.chain(postponed) {
                 let run = |(first, last): &(u64, u64)| match first == last {
                     true => first.to_string(),
                     false => format!("{first}-{last}"),
                 };
                 let runs: Vec<String> = positions.runs().iter().map(run).collect();
-                lines.push(format!("block {id} {} {}", hex(hash), runs.join(",")));
+                lines.push(format!("{word} {id} {} {}", hex(hash), runs.join(",")));
             }
         }
         lines.push(last_line(&lines));
@@ -58,15 +64,34 @@ impl ErasureFile {
     /// Returns `None` if the line is invalid. `ids` has the collections of earlier lines.
     fn add_line(&mut self, line: &str, ids: &mut BTreeSet<CollectionId>) -> Option<()> {
         let (word, rest) = line.split_once(' ')?;
-        let (id, rest) = rest.split_once(' ')?;
         match word {
-            "collection" | "purged" => {
-                let id = CollectionId::parse(id).filter(|id| ids.insert(*id))?;
-                let (name, is_purged) = (rest.to_owned(), word == "purged");
-                self.collections.push(ListedCollection { id, name, is_purged, blocks: Vec::new() });
+            "collection" | "dropped" | "purged" => {
+                let (id, name) = rest.split_once(' ')?;
+                self.collections.push(ListedCollection {
+                    id: CollectionId::parse(id).filter(|id| ids.insert(*id))?,
+                    name: name.to_owned(),
+                    status: match word {
+                        "dropped" => Status::Dropped,
+                        "purged" => Status::Purged,
+                        _ => Status::Live,
+                    },
+                    lineage: Lineage::default(),
+                    blocks: Vec::new(),
+                    postponed: Vec::new(),
+                });
             }
-            "block" => {
-                let blocks = &mut self.collections.last_mut()?.blocks;
+            "log" => {
+                let (incarnation, end_seq) = rest.split_once(' ')?;
+                let end = (incarnation.parse().ok()?, end_seq.parse().ok()?);
+                self.collections.last_mut()?.lineage.ends.push(end);
+            }
+            "minimum" => self.collections.last_mut()?.lineage.min_days = rest.parse().ok()?,
+            "hold" => {
+                self.collections.last_mut()?.lineage.holds_us.insert(rest.parse().ok()?);
+            }
+            "block" | "postponed" => {
+                let ((id, rest), last) = (rest.split_once(' ')?, self.collections.last_mut()?);
+                let blocks = if word == "block" { &mut last.blocks } else { &mut last.postponed };
                 let id = id.parse().ok().filter(|id| blocks.last().is_none_or(|it| it.id < *id))?;
                 let (hash, runs) = rest.split_once(' ')?;
                 let runs: Option<Vec<(u64, u64)>> = runs.split(',').map(parse_run).collect();

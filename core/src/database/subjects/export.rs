@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::report::damaged_collections;
 use super::search::SubjectQuery;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
@@ -57,6 +58,11 @@ impl SubjectRecord {
 }
 
 impl SubjectExport {
+    /// The collections with damaged leaves, whose records may be missing. Only on the first page.
+    pub fn damaged(&self) -> Vec<&str> {
+        damaged_collections(&self.not_searched).collect()
+    }
+
     /// Combines the pages of all groups of a cluster. The result ends where the first of them ends.
     pub fn combined(parts: Vec<SubjectExport>) -> Result<SubjectExport> {
         let (mut whole, mut ends) = (SubjectExport::default(), Vec::new());

@@ -1,5 +1,9 @@
 //! The value that identifies a person, and which values and texts contain it.
 
+use std::borrow::Cow;
+
+use icu_normalizer::ComposingNormalizerBorrowed;
+
 use crate::document::Value;
 use crate::error::{Error, Result};
 
@@ -11,7 +15,8 @@ const DIGITS_MIN: usize = 6;
 /// The value that identifies a person.
 #[derive(Debug)]
 pub struct Subject<'a> {
-    text: &'a str,
+    /// Its plain form.
+    text: Cow<'a, str>,
     lower: String,
     /// The integer that is written as `text`.
     number: Option<i64>,
@@ -29,24 +34,26 @@ pub(super) enum Likeness {
 }
 
 impl<'a> Subject<'a> {
-    /// Fails with `invalid_argument` if `text` is empty.
+    /// Fails with `invalid_argument` if `text` is empty or only white space.
     pub fn new(text: &'a str) -> Result<Self> {
+        let text = plain(text);
         if text.is_empty() {
             return Err(Error::invalid("the subject is empty"));
         }
         // "007" and "+7" are not the number 7, which can identify another person.
-        let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text);
-        Ok(Subject { text, lower: text.to_lowercase(), number })
+        let number = text.parse::<i64>().ok().filter(|number| number.to_string() == *text);
+        Ok(Subject { lower: text.to_lowercase(), text, number })
     }
 
     /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated identifiers
     /// such as `cus_Ab1` and `cus_aB1` belong to different people.
     pub(super) fn compare(&self, value: &Value) -> Likeness {
         match value {
-            Value::String(text) if text == self.text => Likeness::Same,
-            Value::String(text) if self.differs_in_case(text) => match self.text.contains('@') {
-                true => Likeness::Same,
-                false => Likeness::OtherCase,
+            Value::String(text) => match plain(text) {
+                text if text == self.text => Likeness::Same,
+                text if !self.differs_in_case(&text) => Likeness::None,
+                _ if self.text.contains('@') => Likeness::Same,
+                _ => Likeness::OtherCase,
             },
             Value::Int(number) if self.number == Some(*number) => Likeness::Same,
             Value::Float(float) if self.number.is_some_and(|it| is_exactly(*float, it)) => {
@@ -58,7 +65,7 @@ impl<'a> Subject<'a> {
 
     fn differs_in_case(&self, text: &str) -> bool {
         match text.is_ascii() && self.text.is_ascii() {
-            true => text.eq_ignore_ascii_case(self.text),
+            true => text.eq_ignore_ascii_case(&self.text),
             // Both directions, because the lower case of the Kelvin sign is "k" too.
             false => {
                 text.to_lowercase() == self.lower && text.to_uppercase() == self.text.to_uppercase()
@@ -68,7 +75,7 @@ impl<'a> Subject<'a> {
 
     /// Whether `text` is the subject in any letter case, or contains it as a word.
     pub(super) fn is_in(&self, text: &str) -> bool {
-        let text = text.to_lowercase();
+        let text = plain(text).to_lowercase();
         let is_number = self.text.bytes().all(|byte| byte.is_ascii_digit());
         if self.text.chars().count() < if is_number { DIGITS_MIN } else { CHARS_MIN } {
             return text == self.lower;
@@ -88,6 +95,16 @@ impl<'a> Subject<'a> {
                  number of the request as the reason",
             )),
         }
+    }
+}
+
+/// `text` without white space and byte-order marks around it, and with composed letters (NFC).
+pub(in crate::database) fn plain(text: &str) -> Cow<'_, str> {
+    let text = text.trim_matches(|it: char| it.is_whitespace() || it == '\u{FEFF}');
+    // NFC turns these three into ASCII. An address with the Kelvin sign must not find that of another person with "K".
+    match text.is_ascii() || text.contains(['\u{212A}', '\u{037E}', '\u{1FEF}']) {
+        true => Cow::Borrowed(text),
+        false => ComposingNormalizerBorrowed::new_nfc().normalize(text),
     }
 }
 

@@ -7,6 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::database::erase::describe_unconfirmed;
 
+/// The end of an entry of `not_searched` that counts damaged leaves.
+pub(super) const DAMAGED: &str = " damaged leaves)";
+
+/// The collections for which `not_searched` has damaged leaves.
+pub(super) fn damaged_collections(not_searched: &[String]) -> impl Iterator<Item = &str> {
+    not_searched.iter().filter_map(|entry| Some(entry.strip_suffix(DAMAGED)?.split_once(" (")?.0))
+}
+
 /// What was erased about a person. It does not name the person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -23,6 +31,7 @@ pub struct SubjectReport {
     pub not_searched: Vec<String>,
     /// `erased` if no record names the person any more. `partly_retained` or `retained` if rules protect some or all of
     /// them. `not_found` if no record has matched. `repeated` if none has matched, but earlier erasures have this reason.
+    /// `incomplete` if damaged leaves could not be searched.
     #[serde(default)]
     #[schemars(with = "String")]
     pub outcome: SubjectOutcome,
@@ -62,6 +71,8 @@ pub enum SubjectOutcome {
     Repeated,
     /// No record has matched.
     NotFound,
+    /// Damaged leaves could not be searched, and may be about the person.
+    Incomplete,
 }
 
 /// What was erased from one collection.
@@ -127,6 +138,11 @@ impl SubjectReport {
         self.collections.iter().map(|collection| collection.retained).sum()
     }
 
+    /// The collections with damaged leaves, which could not be searched.
+    pub fn damaged(&self) -> Vec<&str> {
+        damaged_collections(&self.not_searched).collect()
+    }
+
     /// Adds the report of one group of a cluster.
     #[doc(hidden)]
     pub fn add(&mut self, part: SubjectReport) {
@@ -147,6 +163,7 @@ impl SubjectReport {
     /// Sets the outcome from the numbers.
     pub(super) fn conclude(&mut self) {
         self.outcome = match (self.found, self.records() + self.erasable(), self.retained()) {
+            _ if !self.damaged().is_empty() => SubjectOutcome::Incomplete,
             (0, 0, 0) => SubjectOutcome::NotFound,
             (0, _, 0) => SubjectOutcome::Repeated,
             (_, _, 0) => SubjectOutcome::Erased,
@@ -182,6 +199,11 @@ impl fmt::Display for SubjectReport {
         }
         for collection in &self.collections {
             collection.write(f, self.is_dry_run)?;
+            if self.damaged().contains(&collection.collection.as_str()) {
+                writeln!(f, "  not complete: damaged leaves may be about the person")?;
+            } else if !collection.is_removed && !self.is_dry_run {
+                writeln!(f, "  the documents are still being removed from the files")?;
+            }
         }
         if !self.unconfirmed_nodes.is_empty() {
             writeln!(f, "\nNot complete: {}", describe_unconfirmed(&self.unconfirmed_nodes))?;
@@ -243,9 +265,6 @@ impl ErasedFrom {
                 f,
                 "  keys that name the person and stay, because they are not personal keys: {count}"
             )?;
-        }
-        if !self.is_removed && !is_dry_run {
-            writeln!(f, "  the documents are still being removed from the files")?;
         }
         Ok(())
     }

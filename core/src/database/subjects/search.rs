@@ -3,14 +3,16 @@
 //! distinguishes letter case.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use super::identifier::{Likeness, Subject};
+use super::report::DAMAGED;
 use crate::collection::name::is_reserved;
 use crate::collection::schema::SubjectMarks;
 use crate::collection::{Descriptor, Status};
 use crate::database::Database;
 use crate::document::{Document, Object, Value};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::proof::{LeafKind, Positions};
@@ -56,14 +58,26 @@ pub(super) struct Found {
     /// The number of keys that name the person, and that an erasure does not remove.
     pub lasting_keys: u64,
     /// The number of leaves that cannot be read.
-    damaged: u64,
+    pub damaged: u64,
+    /// The error of the first of them in each file.
+    damages: BTreeMap<Option<PathBuf>, Error>,
 }
 
 impl Found {
     /// The entry of `not_searched` for damaged leaves.
     pub fn damage_note(&self, view: &View) -> Option<String> {
         let name = &view.descriptor.name;
-        (self.damaged > 0).then(|| format!("{name} ({} damaged leaves)", self.damaged))
+        (self.damaged > 0).then(|| format!("{name} ({}{DAMAGED}", self.damaged))
+    }
+
+    /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was corrected.
+    pub fn mend(&self, view: &View) -> Result<bool> {
+        let _no_erasure_runs = view.core.removal_turn.lock();
+        let mut is_corrected = false;
+        for error in self.damages.values() {
+            is_corrected |= view.core.ledger.mend(error)?;
+        }
+        Ok(is_corrected)
     }
 }
 
@@ -157,7 +171,11 @@ impl MarkedCollection<'_> {
                 Ok(Some(leaf)) if leaf.kind == LeafKind::Record => leaf,
                 Ok(_) => continue,
                 Err(error) if error.code() == Code::Corrupt => {
-                    found.damaged += u64::from(!core.is_erased(seq));
+                    if !core.is_erased(seq) {
+                        found.damaged += 1;
+                        let file = error.place().map(|(file, _)| file.to_owned());
+                        found.damages.entry(file).or_insert(error);
+                    }
                     reader = core.ledger.reader();
                     continue;
                 }
