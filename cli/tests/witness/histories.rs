@@ -265,7 +265,7 @@ fn receipts_from_before_restores_stay_valid_when_their_key_is_revoked() {
 fn published_checkpoints_cover_the_audit_log_and_raise_no_alarm_after_a_kill() {
     let shell = Shell::new();
     shell.ok("blockdb create orders && blockdb insert orders '{}' && mkdir audit");
-    let token = shell.ok("blockdb token create all --role admin --role writer");
+    let token = shell.ok("blockdb token create all --role admin --role writer --role auditor");
     shell.write("token", token);
     for copy in ["cp -r data old", "true"] {
         let server = Server::start_with(&shell.path(""), &["--auth"]);
