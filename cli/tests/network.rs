@@ -122,8 +122,9 @@ fn tokens_certificates_and_keys_are_read_as_windows_saves_them() {
             Server::start_with(&shell.path(""), &["--certs", "certs", "--config", "server.toml"]);
         save("data/global_metadata/admin.token", "admin.token");
         let url = &server.url;
-        shell
-            .ok(&format!("blockdb --db {url} --ca certs/ca.crt --token-file admin.token create c"));
+        shell.ok(&format!(
+            "blockdb --db {url} --ca certs/ca.crt --token-file admin.token token list"
+        ));
     }
 }
 
