@@ -100,6 +100,11 @@ fn an_erased_text_is_in_no_file_of_any_node() {
 }
 
 #[test]
+fn each_node_deletes_the_tables_of_a_dropped_index() {
+    World::new(4).unwrap().drop_index_everywhere().unwrap();
+}
+
+#[test]
 fn a_finished_walk_leaves_no_node_in_memory() {
     for seed in 0..6 {
         let mut world = World::new(mixed(seed, 0)).unwrap();

@@ -277,6 +277,27 @@ impl TableWorkers {
         Ok(())
     }
 
+    /// Deletes the tables of one index that the leader has dropped. Returns false if there is none. No erasure reaches
+    /// such tables, so they must not stay until the next opening.
+    pub fn forget_one(&self, shard: &Shard) -> Result<bool> {
+        if !shard.is_replica() || shard.opening.is_running() {
+            return Ok(false);
+        }
+        for (id, number) in self.forgotten_indexes() {
+            let state = shard.snapshot();
+            match state.collections.get(&id).filter(|view| view.descriptor.status != Status::Moved)
+            {
+                // The entry that drops it is still being applied.
+                Some(view) if view.core.index(number).is_some() => continue,
+                Some(_) => self.forget_index(shard, id, number)?,
+                // The whole folder of the collection is deleted.
+                None => drop(self.take_forgotten(id, number)),
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
     /// Removes an index that is no longer maintained from the manifest, and deletes its tables.
     pub fn forget_index(&self, shard: &Shard, id: CollectionId, number: u32) -> Result<()> {
         let core = shard.core(id)?;

@@ -383,6 +383,7 @@ impl Shard {
             || self.sealer.sync_ledger_early(self.context())?
             || self.tables.flush_one(self)?
             || self.tables.build_one(self, cancel)?
+            || self.tables.forget_one(self)?
             || self.removals.remove_one(self, cancel)?
             || self.tables.compact_one(self, cancel)?)
     }

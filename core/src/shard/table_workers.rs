@@ -53,6 +53,11 @@ impl TableWorkers {
         self.forgotten.lock().insert((id, index.id), index);
     }
 
+    /// The collections and numbers of these indexes.
+    pub fn forgotten_indexes(&self) -> Vec<(CollectionId, u32)> {
+        self.forgotten.lock().keys().copied().collect()
+    }
+
     /// Takes such an index, so that its tables can be deleted.
     pub fn take_forgotten(&self, id: CollectionId, number: u32) -> Option<Arc<Index>> {
         self.forgotten.lock().remove(&(id, number))

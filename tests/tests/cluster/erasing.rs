@@ -59,6 +59,23 @@ impl World {
         Ok(())
     }
 
+    /// Drops an index whose tables contain the text. Each node must delete them, because no erasure reaches them any more.
+    pub fn drop_index_everywhere(&mut self) -> Result<(), String> {
+        let leader = self.wait_for_leader()?;
+        let letters = self.ready(leader).ok_or("the leader has stopped")?.collection("letters");
+        letters.insert(("marked", doc! { "text": MARK })).map_err(text)?;
+        letters.seal().map_err(text)?;
+        self.work_for(2_000)?;
+        self.check_places(&["by_text_"])?;
+        letters.drop_index("by_text").map_err(text)?;
+        self.work_for(2_000)?;
+        let is_of_index = |path: &PathBuf| path.to_string_lossy().contains("by_text_");
+        match NODES.into_iter().find(|node| self.files_with_mark(*node).iter().any(is_of_index)) {
+            Some(node) => Err(format!("node {node} still has tables of the index")),
+            None => Ok(()),
+        }
+    }
+
     fn files_with_mark(&self, node: NodeId) -> Vec<PathBuf> {
         search::files_with(&self.seats[&node].disk, MARK)
     }
