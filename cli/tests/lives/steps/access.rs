@@ -35,9 +35,15 @@ fn revoke(life: &mut Life) -> Outcome {
     let token = life.model.tokens.iter_mut().find(|token| !token.is_revoked);
     let token = token.expect("the step is possible");
     token.is_revoked = true;
-    let name = token.name.clone();
-    life.note(&name);
-    life.site.engine().manage_access(&AccessRequest::RevokeToken { name })?;
+    let token = token.clone();
+    life.note(&token.name);
+    life.site.engine().manage_access(&AccessRequest::RevokeToken { name: token.name.clone() })?;
+    check_revoked(life, &token)
+}
+
+fn check_revoked(life: &Life, token: &Token) -> Outcome {
+    let code = log_in(&life.site.engine(), token).err().map(|error| error.code());
+    require!(code == Some(Code::Unauthenticated), "the revoked {token:?} gets {code:?}");
     Ok(())
 }
 
@@ -58,16 +64,15 @@ fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
 fn try_everything(life: &mut Life) -> Outcome {
     let (token, (name, key)) = (life.pick(&life.model.tokens.clone()), life.pick_record());
     life.note(format!("{} uses {name}", token.name));
-    let db = match log_in(&life.site.engine(), &token) {
-        Err(error) if token.is_revoked && error.code() == Code::Unauthenticated => return Ok(()),
-        db => db?,
-    };
+    if token.is_revoked {
+        return check_revoked(life, &token);
+    }
+    let db = log_in(&life.site.engine(), &token)?;
     let (collection, key) = (db.collection(&name), key_text(key));
-    let role = if token.collection == name && !token.is_revoked { token.role } else { "none" };
+    let role = if token.collection == name { token.role } else { "none" };
     let refused = |what: &str, result: blockdb::Result<()>| {
         let code = result.as_ref().err().map(blockdb::Error::code);
-        let is_refused = matches!(code, Some(Code::PermissionDenied | Code::Unauthenticated));
-        require!(is_refused, "{token:?} may not {what} in {name}, but gets {result:?}");
+        require!(code == Some(Code::PermissionDenied), "{token:?} may not {what} in {name}, but gets {result:?}");
         Ok(())
     };
     match role {
