@@ -250,7 +250,8 @@ class SubjectReportFields:
     outcome: str | None = None
     """`erased` if no record names the person any more. `partly_retained` or `retained` if rules
     protect some or all of them. `not_found` if no record has matched. `repeated` if none has
-    matched, but earlier erasures have this reason."""
+    matched, but earlier erasures have this reason. `incomplete` if damaged leaves could not be
+    searched."""
     is_dry_run: bool = False
     """Whether the call has only counted. The report then describes what an erasure would do."""
     found: int = 0

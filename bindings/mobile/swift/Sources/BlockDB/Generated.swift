@@ -201,7 +201,7 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     public let notSearched: [String]
     /// `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
     /// them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this
-    /// reason.
+    /// reason. `incomplete` if damaged leaves could not be searched.
     public let outcome: String?
     /// Whether the call has only counted. The report then describes what an erasure would do.
     public let isDryRun: Bool?

@@ -239,6 +239,7 @@ data class SubjectReport(
     /**
      * `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
      * them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this reason.
+     * `incomplete` if damaged leaves could not be searched.
      */
     val outcome: String? = null,
     /** Whether the call has only counted. The report then describes what an erasure would do. */
