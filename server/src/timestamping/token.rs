@@ -145,9 +145,7 @@ impl Request {
 impl Authority {
     /// Reads a PEM file with the certificate of the authority, or of the one that has issued it.
     pub fn from_pem(pem: &[u8]) -> Result<Self> {
-        // Comments in a PEM file may have any encoding.
-        let text = blockdb::text::decode(pem);
-        let pem = text.as_deref().map_or(pem, str::as_bytes);
+        let pem = &blockdb::text::decode_pem(pem);
         let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.ok().filter(|all| !all.is_empty());
         let certificates = certificates.ok_or_else(|| {
