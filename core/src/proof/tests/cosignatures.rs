@@ -5,7 +5,7 @@ use ml_dsa::{KeyInit, Keypair, MlDsa44, Signer as _};
 
 use super::fixture::{self, seed};
 use super::{Log, ORDERS, hex, is_violation, shop_key, shop_keys};
-use crate::error::Result;
+use crate::error::{Code, Result};
 use crate::proof::*;
 
 const NAME: &str = "witness.example/w1";
@@ -216,5 +216,5 @@ fn a_receipt_counts_ml_dsa_witnesses() {
     let required = CheckOptions { witnesses_min: 1, ..Default::default() };
     let verdict = check(&receipt, &keys(&[&witness]), required).unwrap();
     assert_eq!(verdict.witnesses.len(), 1);
-    assert!(is_violation(check(&receipt, &keys(&[]), required)));
+    assert_eq!(check(&receipt, &keys(&[]), required).unwrap_err().code(), Code::Unverified);
 }

@@ -77,7 +77,7 @@ fn the_documented_receipt_has_these_bytes_and_proves_the_documented_claims() {
 /// The bytes that `docs/verification.md` shows after `label`, without comments.
 fn step(label: &str) -> Vec<u8> {
     let page = include_str!("../../../../docs/verification.md");
-    let block = page.split_once("```text\n").unwrap().1.split_once("```").unwrap().0;
+    let block = page.split("```").find(|block| block.contains("\ncommitment ")).unwrap();
     let mut lines = block.lines().skip_while(|line| !line.starts_with(label));
     let first = &lines.next().unwrap()[label.len()..];
     let more = lines.take_while(|line| line.starts_with(' '));

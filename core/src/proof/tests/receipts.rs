@@ -110,9 +110,7 @@ fn a_part_of_another_record_log_or_size_is_refused_by_name() {
         ("proof", &|receipt| receipt.proof = receipt.proof.replace("index", "extra AAAA\nindex")),
         ("proof", &|receipt| receipt.proof.clear()),
         ("checkpoint", &|receipt| receipt.proof = receipt.proof.replace("\n23\n", "\n24\n")),
-        ("checkpoint", &|receipt| {
-            receipt.proof = receipt.proof.replace("\u{2014} w", "\u{2014} v")
-        }),
+        ("block", &|receipt| receipt.proof = receipt.proof.replace("\u{2014} w", "\u{2014} v")),
         ("body", &|receipt| receipt.opening = other.opening.clone()),
         ("body", &|receipt| receipt.opening.as_mut().unwrap().salt[0] ^= 1),
         ("cose", &|receipt| receipt.cose = other.cose.clone()),
@@ -130,9 +128,10 @@ fn a_part_of_another_record_log_or_size_is_refused_by_name() {
     let wrong_key = CheckOptions { key: Some("k-7"), ..careful(&held) };
     let wrong_log = CheckOptions { origin: Some("blockdb.example/shop/other"), ..careful(&held) };
     let more = CheckOptions { witnesses_min: 2, ..careful(&held) };
-    for (options, part) in [(wrong_key, "leaf"), (wrong_log, "checkpoint"), (more, "checkpoint")] {
+    for (options, part) in [(wrong_key, "leaf"), (wrong_log, "checkpoint")] {
         assert_eq!(refused_part(check(&good.encode(), &shop_keys(), options)), part);
     }
+    assert_eq!(check(&good.encode(), &shop_keys(), more).unwrap_err().code(), Code::Unverified);
 }
 
 #[test]
