@@ -93,6 +93,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         report(perform("drop_collection", "collection" to name, "purge" to purge))
 
     /** See [blockdb.Database.eraseSubject]. */
+    @JvmOverloads
     fun eraseSubject(
         subject: String,
         reason: String,
@@ -260,6 +261,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         fun unpack(receipt: ByteArray): Map<String, ByteArray> = crossing { unpackReceipt(receipt) }
 
         /** See [blockdb.Database.restore]. */
+        @JvmOverloads
         fun restore(
             from: String,
             to: String,
