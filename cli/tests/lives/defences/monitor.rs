@@ -61,8 +61,14 @@ impl Monitor {
 
         let state: Value = serde_json::from_slice(&fs::read(folder.join("memory/monitor.json"))?)?;
         let mut refusals = Refusals::new();
-        for alarm in state["alarms"].as_array().into_iter().flatten() {
+        let alarms = || state["alarms"].as_array().into_iter().flatten();
+        for alarm in alarms() {
             let subject = alarm["subject"].as_str().unwrap_or_default();
+            // A refused log also stops the copy. The alarm about the log is judged.
+            let is_cause = |other: &Value| other != alarm && other["detail"] == alarm["detail"];
+            if subject == "the copy" && alarms().any(is_cause) {
+                continue;
+            }
             let name = LogName::of(subject).name.rsplit('/').next().unwrap_or_default();
             require!(
                 shown.names.iter().any(|live| live == name),

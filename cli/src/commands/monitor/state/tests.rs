@@ -101,9 +101,20 @@ fn a_contradiction_is_an_alarm_before_the_round_ends_and_only_once() {
 }
 
 #[test]
-fn another_log_under_the_name_of_a_known_one_is_noticed() {
+fn a_verified_later_log_takes_the_place_of_the_earlier_one() {
+    let mut case = Case::new();
+    let (later, mut round) = (format!("{ORIGIN}~2"), Round::default());
+    case.state.note_verified(&later, "orders", 1);
+    round.note_verified(later.clone(), "orders".to_owned());
+    assert!(case.end(round, Ok(()), 10).is_empty() && case.state.failures.is_empty());
+    assert!(case.state.logs.keys().eq([&later]));
+}
+
+#[test]
+fn two_logs_of_one_name_in_the_state_of_an_earlier_version_stay_an_alarm() {
     let mut case = Case::new();
     let later = format!("{ORIGIN}~2");
+    case.state.logs.insert(later.clone(), Log { collection: "orders".to_owned(), size: 1 });
     for now_us in [10, 110] {
         let mut round = Round::default();
         case.state.note_verified(&later, "orders", 1);
