@@ -110,11 +110,13 @@ fn an_algorithm_that_is_not_supported_is_not_called_a_wrong_signature() {
 
 #[test]
 fn a_critical_policy_is_accepted_but_no_unknown_critical_extension() {
+    // Its certificate must be older than the token.
+    let other = Tsa::sound();
     let tsa =
         Tsa::with(&curve("P-256"), "sha256", "certificatePolicies = critical, 1.2.3.4", ALWAYS);
     let accepted = token(&tsa).unwrap();
     openssl(tsa.0.path(), "ts -verify -queryfile request -in answer -CAfile ca.pem");
-    let other = Tsa::sound().certificate().verify(&accepted, TEXT).unwrap_err();
+    let other = other.certificate().verify(&accepted, TEXT).unwrap_err();
     assert!(other.detail().contains("another authority"), "{other}");
     check(&tsa, accepted);
 

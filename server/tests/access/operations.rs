@@ -338,6 +338,7 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
 fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_others() {
     let served = Served::with_master_key();
     let expected = expected_of(EXPECTED);
