@@ -25,6 +25,8 @@ pub struct History {
     pub masters: Vec<u8>,
     /// Whether the encryption of all files was acknowledged.
     pub is_encrypted: bool,
+    /// Whether the master key may have changed since then. Files of the earlier key are then left for the next encryption.
+    pub has_earlier_keys: bool,
 }
 
 impl History {
@@ -64,7 +66,14 @@ impl History {
     /// Returns the history of a machine that was started again after a crash, and had the state `found`.
     pub fn after_crash(&self, found: Model) -> History {
         let (masters, is_encrypted) = (self.masters.clone(), self.is_encrypted);
-        History { floor: found, exists: true, masters, is_encrypted, ..History::default() }
+        History {
+            floor: found,
+            exists: true,
+            masters,
+            is_encrypted,
+            has_earlier_keys: self.has_earlier_keys,
+            ..History::default()
+        }
     }
 
     /// Returns the state that readers of the running process must see.

@@ -22,7 +22,7 @@ impl Session {
         if !status.is_encrypted || status.files_left > 0 {
             return Err(format!("the encryption ended with {status:?}"));
         }
-        self.history.is_encrypted = true;
+        (self.history.is_encrypted, self.history.has_earlier_keys) = (true, false);
         Ok(Outcome::Done)
     }
 
@@ -35,6 +35,7 @@ impl Session {
             return Outcome::Failed(error);
         }
         self.history.masters.push(master);
+        self.history.has_earlier_keys = true;
         self.publish();
         let changed = db.database().rotate_master_key(master_key(master)).map(drop);
         if changed.is_ok() {
