@@ -129,7 +129,7 @@ fn tokens_certificates_and_keys_are_read_as_windows_saves_them() {
 }
 
 #[test]
-fn an_operator_who_cannot_read_is_told_how_to_check_a_hold() {
+fn an_operator_who_cannot_read_learns_how_to_check_a_hold() {
     let shell = Shell::new();
     shell.ok("blockdb create invoices");
     shell.ok("blockdb token create op --role operator > op.token");

@@ -150,7 +150,7 @@ fn erasing_one_record_rewrites_a_small_part_of_ledger_and_tables() {
 }
 
 #[test]
-fn a_restore_applies_a_file_of_erasures_that_names_nobody() {
+fn a_restore_applies_a_file_of_erasures_that_names_no_person() {
     for has_personal_keys in [false, true] {
         let machine = Machine::new();
         let db = with_person(&machine, has_personal_keys).unwrap();
