@@ -19,6 +19,7 @@ mod input;
 mod interrupt;
 mod open;
 mod output;
+mod period;
 mod spreadsheet;
 mod stopwatch;
 

@@ -1,0 +1,284 @@
+//! The options `--since` and `--until`, which limit a command to the records that were committed in a period.
+//!
+//! Both ends are inclusive. A day stands for all its moments, so `--since` takes its first one and `--until` its last one.
+
+use std::sync::OnceLock;
+
+use blockdb::host::Host;
+use blockdb::{Document, Error, LogBound, Object, Place, Result, Timestamp, Value};
+use clap::Args;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+
+use crate::args::parsed;
+
+const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
+                     2026-03-03, or a time such as 2026-03-03T12:00:00Z";
+const SECOND_US: i64 = 1_000_000;
+/// The length of a day in ISO 8601.
+const DAY_CHARS: usize = 10;
+
+/// A period of commit times. The default is all time.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Period {
+    /// Only records committed at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    since: Option<When>,
+    /// Only records committed up to this time, or to the end of this day
+    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    until: Option<When>,
+    /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    pub time_zone: Option<String>,
+    /// The present, in microseconds since the epoch. It is read once, so that all uses of the period agree.
+    #[arg(skip)]
+    now_us: OnceLock<i64>,
+}
+
+/// One end of a period, as the user wrote it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum When {
+    /// A time with an offset.
+    Time(Timestamp),
+    /// A time without an offset.
+    Local(DateTime),
+    /// A day.
+    Day(Date),
+    /// Today (0) or yesterday (1).
+    DaysAgo(i64),
+    /// Microseconds before the present.
+    Ago(i64),
+    /// A record in the log.
+    Record(LogBound),
+}
+
+impl When {
+    fn parse(text: &str) -> Result<When> {
+        let when = match text.to_ascii_lowercase().as_str() {
+            "now" => Some(When::Ago(0)),
+            "today" => Some(When::DaysAgo(0)),
+            "yesterday" => Some(When::DaysAgo(1)),
+            _ => match LogBound::parse(text) {
+                Ok(LogBound::Place(Place::Time(time))) => Some(When::Time(time)),
+                Ok(record) => Some(When::Record(record)),
+                Err(_) => duration_us(text).map(When::Ago).or_else(|| When::of_calendar(text)),
+            },
+        };
+        when.ok_or_else(|| Error::invalid(format!("{text:?} is not a time; {FORMS}")))
+    }
+
+    fn of_calendar(text: &str) -> Option<When> {
+        if let Ok(time) = text.parse::<jiff::Timestamp>() {
+            return Some(When::Time(Timestamp::from_micros(time.as_microsecond())));
+        }
+        // The parser of local times would ignore the zone in `2026-03-03T12:00[Asia/Tokyo]`.
+        let local: DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
+        Some(if text.len() <= DAY_CHARS { When::Day(local.date()) } else { When::Local(local) })
+    }
+}
+
+/// Parses `2h` or `1h30m`. A day has 24 hours. Capital letters are refused, because `1M` often means a month.
+fn duration_us(text: &str) -> Option<i64> {
+    let mut total: i64 = 0;
+    for part in text.split_inclusive(|char: char| !char.is_ascii_digit()) {
+        let (number, unit) = part.split_at_checked(part.len() - 1)?;
+        let seconds = match unit {
+            "s" => 1,
+            "m" => 60,
+            "h" => 3600,
+            "d" => 24 * 3600,
+            "w" => 7 * 24 * 3600,
+            _ => return None,
+        };
+        total = total.checked_add(number.parse::<i64>().ok()?.checked_mul(seconds * SECOND_US)?)?;
+    }
+    Some(total).filter(|_| !text.is_empty())
+}
+
+impl Period {
+    /// Whether neither `--since` nor `--until` is given.
+    pub fn is_open(&self) -> bool {
+        self.since.is_none() && self.until.is_none()
+    }
+
+    /// Adds the period to a filter, as conditions on `$time`.
+    pub fn narrow(&self, filter: Option<Document>) -> Result<Option<Document>> {
+        if self.times()? == (None, None) {
+            return Ok(filter);
+        }
+        let filter = filter.map(|filter| filter.try_to_object()).transpose()?;
+        Document::from_value(&self.narrow_object(filter.unwrap_or_default())?).map(Some)
+    }
+
+    /// [`Period::narrow`] for a filter that is an object.
+    pub fn narrow_object(&self, filter: Object) -> Result<Object> {
+        let (first, last) = self.times()?;
+        Ok(with_times(filter, first, last))
+    }
+
+    /// Adds only `--since` to a filter, for a query that reads the state at the end of [`Period::span`].
+    pub fn narrow_since(&self, filter: Object) -> Result<Object> {
+        Ok(with_times(filter, self.first()?, None))
+    }
+
+    /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `--after`. Here
+    /// `--until` may also be a sequence number.
+    pub fn span(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
+        let (first, until) = match self.until {
+            Some(When::Record(record)) => (self.first()?, record),
+            _ => {
+                let (first, last) = self.times()?;
+                (first, last.map_or(LogBound::Open, LogBound::from))
+            }
+        };
+        let after = match (after, first) {
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid("--after and --since are both given; use one of them"));
+            }
+            (None, Some(first)) => Timestamp::from_micros(first.micros() - 1).into(),
+            (after, None) => after.unwrap_or_default(),
+        };
+        Ok((after, until))
+    }
+
+    /// The first and the last moment of the period.
+    pub fn times(&self) -> Result<(Option<Timestamp>, Option<Timestamp>)> {
+        let last = self.until.map(|until| self.time("--until", until, true)).transpose()?;
+        match (self.first()?, last) {
+            (Some(first), Some(last)) if first > last => Err(Error::invalid(format!(
+                "the period is empty: --since is {first}, but --until is {last}; give the earlier time to --since"
+            ))),
+            times => Ok(times),
+        }
+    }
+
+    fn first(&self) -> Result<Option<Timestamp>> {
+        // An unknown zone is refused even if the period does not need one.
+        self.zone()?;
+        self.since.map(|since| self.time("--since", since, false)).transpose()
+    }
+
+    fn zone(&self) -> Result<TimeZone> {
+        let Some(name) = &self.time_zone else { return Ok(TimeZone::UTC) };
+        TimeZoneDatabase::bundled().get(name).map_err(|_| {
+            let advice = "use a name of the IANA time zone database, such as Europe/Zurich or UTC";
+            Error::invalid(format!("unknown time zone {name:?}; {advice}"))
+        })
+    }
+
+    /// The moment that `option` names. Of a day, it is the last one if `is_end` is true.
+    fn time(&self, option: &str, when: When, is_end: bool) -> Result<Timestamp> {
+        let zone = self.zone()?;
+        let now_us = *self.now_us.get_or_init(|| Host::real().clock.wall_us());
+        let of_local = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
+        let of_day = |day: Date| match is_end {
+            true => Some(of_local(day.tomorrow().ok()?.into())? - 1),
+            false => of_local(day.into()),
+        };
+        let micros = match when {
+            When::Time(time) => Some(time.micros()),
+            When::Local(local) => of_local(local),
+            When::Day(day) => of_day(day),
+            When::DaysAgo(days) => jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
+                let today = zone.to_datetime(now).date();
+                of_day(if days == 0 { today } else { today.yesterday().ok()? })
+            }),
+            When::Ago(micros) => now_us.checked_sub(micros),
+            When::Record(record) => {
+                return Err(Error::invalid(format!("{option} {record} is not a time; {FORMS}")));
+            }
+        };
+        micros.map(Timestamp::from_micros).filter(|time| time.has_text()).ok_or_else(|| {
+            Error::invalid(format!("{option} is too far from the present; leave the option out"))
+        })
+    }
+}
+
+/// The filter with limits for `$time`.
+fn with_times(mut filter: Object, first: Option<Timestamp>, last: Option<Timestamp>) -> Object {
+    let mut limits = Object::new();
+    for (operator, time) in [("$gte", first), ("$lte", last)] {
+        if let Some(time) = time {
+            limits.insert(operator, Value::Timestamp(time));
+        }
+    }
+    if limits.is_empty() {
+        return filter;
+    }
+    if filter.get("$time").is_some() {
+        let inner = std::mem::take(&mut filter);
+        filter.insert("$and", Value::Array(vec![Value::Object(inner)]));
+    }
+    filter.insert("$time", Value::Object(limits));
+    filter
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In Zurich it is already 30 March, the day after the change to summer time.
+    const NOW: &str = "2026-03-29T22:30:00Z";
+
+    fn period(since: &str, until: &str, zone: Option<&str>) -> Result<Period> {
+        Ok(Period {
+            since: Some(When::parse(since)?),
+            until: Some(When::parse(until)?),
+            time_zone: zone.map(str::to_owned),
+            now_us: Timestamp::parse(NOW)?.micros().into(),
+        })
+    }
+
+    fn ends(text: &str, zone: Option<&str>) -> [String; 2] {
+        let (first, last) = period(text, text, zone).unwrap().times().unwrap();
+        [first, last].map(|time| time.unwrap().to_string())
+    }
+
+    #[test]
+    fn a_day_lasts_from_midnight_to_midnight_in_its_time_zone() {
+        let in_utc = ["2026-03-28T00:00:00.000000Z", "2026-03-28T23:59:59.999999Z"];
+        assert_eq!(ends("yesterday", None), in_utc);
+        assert_eq!(ends("2026-03-28", None), in_utc);
+        let short_day = ["2026-03-28T23:00:00.000000Z", "2026-03-29T21:59:59.999999Z"];
+        assert_eq!(ends("yesterday", Some("Europe/Zurich")), short_day);
+        assert_eq!(ends("Today", Some("Europe/Zurich"))[0], "2026-03-29T22:00:00.000000Z");
+    }
+
+    #[test]
+    fn other_times_are_single_moments() {
+        for (text, time) in [
+            ("now", "2026-03-29T22:30:00"),
+            ("2h", "2026-03-29T20:30:00"),
+            ("1h30m15s", "2026-03-29T20:59:45"),
+            ("1w1d", "2026-03-21T22:30:00"),
+            ("2026-03-03T12:00:00+02:00", "2026-03-03T10:00:00"),
+            ("2026-03-03 12:00+02:00", "2026-03-03T10:00:00"),
+            ("2026-03-03T12:00Z", "2026-03-03T12:00:00"),
+            ("2026-03-03 12:00", "2026-03-03T11:00:00"),
+        ] {
+            let time = format!("{time}.000000Z");
+            assert_eq!(ends(text, Some("Europe/Zurich")), [time.clone(), time], "{text}");
+        }
+    }
+
+    #[test]
+    fn unclear_times_and_empty_periods_are_refused() {
+        let zoned = "2026-03-03T12:00[Asia/Tokyo]";
+        for text in ["", "h", "2", "2026", "1M", "2h5", "-2h", "2ä", "03/04/2026", "999999w", zoned]
+        {
+            assert!(period(text, "now", None).and_then(|it| it.times()).is_err(), "{text}");
+        }
+        let error = period("1h", "2h", None).unwrap().times().unwrap_err();
+        assert!(error.detail().starts_with("the period is empty"), "{error}");
+        assert!(period("2h", "1h", Some("Mars")).unwrap().times().is_err());
+    }
+
+    #[test]
+    fn a_range_of_the_log_includes_the_first_moment_and_can_end_at_a_record() {
+        let period = period("today", "17", None).unwrap();
+        let before = Timestamp::parse("2026-03-28T23:59:59.999999Z").unwrap();
+        assert_eq!(period.span(None).unwrap(), (before.into(), LogBound::from(17_u64)));
+        assert!(period.span(Some(LogBound::from(3_u64))).is_err());
+        assert!(period.narrow(None).is_err());
+    }
+}
