@@ -1,5 +1,6 @@
 //! A time in microseconds, UTC, and its RFC 3339 text. Parsing follows the RFC 3339 grammar
-//! exactly. It never rounds: times finer than a microsecond are refused.
+//! exactly. It never rounds: times finer than a microsecond are refused. Queries and imports also
+//! read the similar notations of other programs ([`Timestamp::parse_loosely`]).
 
 use std::fmt;
 use std::str::FromStr;
@@ -59,6 +60,38 @@ impl Timestamp {
         })
     }
 
+    /// Parses a time as other programs write it: a date, `T` or a space, a time of day, and an
+    /// offset, `Z`, `UTC` or `GMT`. Seconds and the colon of the offset are optional. Decimals after
+    /// the sixth are dropped. Returns `None` for other texts, also for a time without an offset.
+    ///
+    /// ```
+    /// use blockdb::document::Timestamp;
+    ///
+    /// let time = Timestamp::parse("2026-03-05T04:00:00Z").ok();
+    /// assert_eq!(Timestamp::parse_loosely("2026-03-04 23:00:00 -0500"), time);
+    /// assert_eq!(Timestamp::parse_loosely("2026-03-05 04:00 UTC"), time);
+    /// assert_eq!(Timestamp::parse_loosely("2026-03-05 04:00"), None);
+    /// ```
+    pub fn parse_loosely(text: &str) -> Option<Self> {
+        Timestamp::from_nanos(Timestamp::nanos_of_text(text)?)
+    }
+
+    /// Like [`Timestamp::parse_loosely`], in nanoseconds since the epoch. Every such text begins with
+    /// its local date as `YYYY-MM-DD`, and its offset is below 24 hours. The query planner needs both.
+    pub(crate) fn nanos_of_text(text: &str) -> Option<i128> {
+        read_loosely(text.as_bytes())
+    }
+
+    /// The time, rounded down to a microsecond. Returns `None` if it is out of range.
+    pub(crate) fn from_nanos(nanos: i128) -> Option<Self> {
+        Some(Timestamp(nanos.div_euclid(1000).try_into().ok()?)).filter(|time| time.has_text())
+    }
+
+    /// Nanoseconds since the epoch.
+    pub(crate) fn nanos(self) -> i128 {
+        i128::from(self.0) * 1000
+    }
+
     /// Whole seconds since the epoch, rounded down, and the remaining microseconds.
     pub(super) fn seconds_and_micros(self) -> (i64, i64) {
         (self.0.div_euclid(US_PER_SECOND), self.0.rem_euclid(US_PER_SECOND))
@@ -93,6 +126,51 @@ fn read(text: &[u8]) -> Option<Timestamp> {
     Timestamp::from_seconds_and_micros(seconds, micros)
 }
 
+fn read_loosely(text: &[u8]) -> Option<i128> {
+    let (head, mut tail) = text.split_at_checked(16)?;
+    let is_marked = head[4] == b'-' && head[7] == b'-' && head[13] == b':';
+    if !is_marked || !matches!(head[10], b'T' | b't' | b' ') {
+        return None;
+    }
+    let (mut second, mut nanos) = (0, 0);
+    if let [b':', s1, s2, rest @ ..] = tail {
+        (second, tail) = (i8::try_from(digits(&[*s1, *s2])?).ok()?, rest);
+        if let [b'.' | b',', rest @ ..] = tail {
+            let length = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            let kept = &rest[..length.min(9)];
+            (nanos, tail) = (digits(kept)? * 10_i64.pow(9 - kept.len() as u32), &rest[length..]);
+        }
+    }
+    let field = |at: usize| digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
+    let year = i16::try_from(digits(&head[..4])?).ok()?;
+    let civil =
+        DateTime::new(year, field(5)?, field(8)?, field(11)?, field(14)?, second, 0).ok()?;
+    let seconds = civil.duration_since(EPOCH).as_secs() - loose_offset_seconds(tail)?;
+    Some(i128::from(seconds) * 1_000_000_000 + i128::from(nanos))
+}
+
+/// Parses the end of a time. The name of a zone may follow its offset, as Go and Java write it:
+/// `-0500 EST`, `+01:00[Europe/Zurich]`.
+fn loose_offset_seconds(text: &[u8]) -> Option<i64> {
+    let text = text.strip_prefix(b" ").unwrap_or(text);
+    let end = text.iter().position(|byte| matches!(byte, b' ' | b'[')).unwrap_or(text.len());
+    let (offset, zone) = text.split_at(end);
+    let seconds = match *offset {
+        [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return zone.is_empty().then_some(0),
+        [sign, h1, h2] => offset_seconds(&[sign, h1, h2, b':', b'0', b'0'])?,
+        [sign, h1, h2, m1, m2] => offset_seconds(&[sign, h1, h2, b':', m1, m2])?,
+        _ => offset_seconds(offset)?,
+    };
+    let is_name = match zone {
+        [] | [b'[', .., b']'] => true,
+        [b' ', name @ ..] => {
+            (3..=5).contains(&name.len()) && name.iter().all(u8::is_ascii_uppercase)
+        }
+        _ => false,
+    };
+    is_name.then_some(seconds)
+}
+
 /// Parses a fraction of a second. Returns its microseconds and the remaining text.
 fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let length = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -117,7 +195,7 @@ fn offset_seconds(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses one to six decimal digits.
+/// Parses one to nine decimal digits.
 fn digits(text: &[u8]) -> Option<i64> {
     if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return None;

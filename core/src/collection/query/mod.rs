@@ -32,6 +32,7 @@
 
 pub mod aggregate;
 pub mod cursor;
+mod decimal;
 pub mod fields;
 pub mod filter;
 pub mod index_key;
@@ -40,6 +41,7 @@ pub mod order;
 pub mod path;
 pub mod plan;
 pub mod reached;
+pub mod reading;
 pub mod sort;
 pub mod source;
 
@@ -51,5 +53,6 @@ pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
 pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_count, plan_values};
 pub use reached::Reached;
+pub use reading::Reading;
 pub use sort::{Sort, SortKey};
 pub use source::{Encoded, IndexEntry, Source};

@@ -1,0 +1,158 @@
+//! Decimal text, such as `-12.50`: its syntax, its exact order, and its relation to numbers. A float counts as the decimal
+//! that it prints as, which is the shortest one that gives the same float.
+
+use std::cmp::Ordering;
+
+use crate::document::Value;
+
+/// The longest decimal text. With at most three digits of an exponent, it bounds the size of a sum.
+const TEXT_BYTES_MAX: usize = 1000;
+
+/// Every decimal text and every time as text is at least the first of these texts, and below the second.
+pub(super) const TEXTS: (&str, &str) = ("+", ":");
+
+/// Space for the text of a number.
+pub(super) type Printed = [u8; 32];
+
+/// A decimal number of any precision.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decimal<'a> {
+    pub is_negative: bool,
+    /// The significant digits, in two parts. They neither begin nor end with 0, so zero has none.
+    parts: [&'a [u8]; 2],
+    /// The power of ten of the first digit.
+    pub first: i32,
+    /// The number of decimals as written: 2 for `12.50`.
+    pub scale: u16,
+}
+
+impl<'a> Decimal<'a> {
+    /// Parses an optional sign, digits with an optional point, and an optional exponent. The exponent needs a sign, so that
+    /// a hexadecimal name such as `12e345` is not a number.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        Decimal::read(text.as_bytes(), true)
+    }
+
+    /// The decimal of a number or of a decimal text.
+    pub fn of(value: &'a Value, space: &'a mut Printed) -> Option<Self> {
+        let mut rest = &mut space[..];
+        match value {
+            Value::String(text) => return Decimal::parse(text),
+            Value::Int(int) => serde_json::to_writer(&mut rest, int).ok()?,
+            Value::Float(float) => serde_json::to_writer(&mut rest, float).ok()?,
+            _ => return None,
+        }
+        let length = size_of::<Printed>() - rest.len();
+        Decimal::read(&space[..length], false)
+    }
+
+    fn read(text: &'a [u8], needs_sign: bool) -> Option<Self> {
+        if text.len() > TEXT_BYTES_MAX {
+            return None;
+        }
+        let (sign, text) = split_sign(text);
+        let (whole, rest) = split_digits(text);
+        let (fraction, rest) = match rest {
+            [b'.', rest @ ..] => Some(split_digits(rest)).filter(|(found, _)| !found.is_empty())?,
+            _ if whole.is_empty() => return None,
+            _ => (&[][..], rest),
+        };
+        let exponent = match rest {
+            [] => 0,
+            [b'e' | b'E', rest @ ..] => {
+                let (sign, rest) = split_sign(rest);
+                let (digits, rest) = split_digits(rest);
+                let is_valid = (1..=3).contains(&digits.len()) && rest.is_empty();
+                if !is_valid || (needs_sign && sign.is_none()) {
+                    return None;
+                }
+                let size = digits.iter().fold(0, |size, digit| size * 10 + i32::from(digit - b'0'));
+                if sign == Some(b'-') { -size } else { size }
+            }
+            _ => return None,
+        };
+        let scale = u16::try_from(fraction.len() as i32 - exponent).unwrap_or(0);
+        let whole = without_first_zeros(whole);
+        let rest = if whole.is_empty() { without_first_zeros(fraction) } else { fraction };
+        let first = exponent + whole.len() as i32 - 1 - (fraction.len() - rest.len()) as i32;
+        let rest = without_last_zeros(rest);
+        let parts = [if rest.is_empty() { without_last_zeros(whole) } else { whole }, rest];
+        let is_zero = whole.is_empty() && rest.is_empty();
+        let first = if is_zero { 0 } else { first };
+        Some(Decimal { is_negative: sign == Some(b'-') && !is_zero, parts, first, scale })
+    }
+
+    /// The significant digits, each from 0 to 9.
+    pub fn digits(&self) -> impl Iterator<Item = u8> + use<'a> {
+        let [whole, fraction] = self.parts;
+        whole.iter().chain(fraction).map(|digit| digit - b'0')
+    }
+
+    /// The number of significant digits.
+    pub fn precision(&self) -> usize {
+        self.parts[0].len() + self.parts[1].len()
+    }
+
+    /// The power of ten of the last significant digit.
+    pub fn last(&self) -> i32 {
+        self.first + 1 - self.precision() as i32
+    }
+
+    /// The order of the two numbers.
+    pub fn compare(&self, other: &Decimal<'_>) -> Ordering {
+        let size = |it: &Decimal<'_>| (it.precision() > 0, it.first);
+        let absolute = size(self).cmp(&size(other)).then_with(|| self.digits().cmp(other.digits()));
+        match (self.is_negative, other.is_negative) {
+            (false, false) => absolute,
+            (true, true) => absolute.reverse(),
+            (own, others) => others.cmp(&own),
+        }
+    }
+
+    /// The text without an exponent, with at least `scale` decimals. Equal numbers have the same text.
+    pub fn text(&self, scale: u16) -> String {
+        let mut text = String::from(if self.is_negative { "-" } else { "" });
+        let mut digits = self.digits();
+        for power in (self.last().min(-i32::from(scale))..=self.first.max(0)).rev() {
+            if power == -1 {
+                text.push('.');
+            }
+            let digit = if power > self.first { None } else { digits.next() };
+            text.push(char::from(b'0' + digit.unwrap_or(0)));
+        }
+        text
+    }
+
+    /// The equal integer, or else the closest float. `None` if it is too large for a float.
+    pub fn closest(&self) -> Option<Value> {
+        let text = self.text(0);
+        let float = || text.parse().ok().filter(|float: &f64| float.is_finite()).map(Value::Float);
+        text.parse().ok().map(Value::Int).or_else(float)
+    }
+
+    /// The integer or float that prints as this decimal, if there is one.
+    pub fn exact(&self) -> Option<Value> {
+        self.closest().filter(|number| {
+            Decimal::of(number, &mut Printed::default()).is_some_and(|it| it.compare(self).is_eq())
+        })
+    }
+}
+
+fn split_sign(text: &[u8]) -> (Option<u8>, &[u8]) {
+    match text {
+        [sign @ (b'+' | b'-'), rest @ ..] => (Some(*sign), rest),
+        _ => (None, text),
+    }
+}
+
+fn split_digits(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
+}
+
+fn without_first_zeros(digits: &[u8]) -> &[u8] {
+    &digits[digits.iter().take_while(|digit| **digit == b'0').count()..]
+}
+
+fn without_last_zeros(digits: &[u8]) -> &[u8] {
+    &digits[..digits.len() - digits.iter().rev().take_while(|digit| **digit == b'0').count()]
+}

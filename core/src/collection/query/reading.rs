@@ -1,0 +1,62 @@
+//! Readings: the number or the time that a value of another type stands for. `$number(PATH)` and `$time(PATH)` apply them
+//! to a field. Indexes store their results, so the rules are part of the format (`docs/format/index.md`).
+
+use std::ops::Range;
+
+use super::decimal::Decimal;
+use crate::document::{Timestamp, Value};
+
+/// The seconds since 1970 that a number can stand for: from March 1973 to November 2286. In this span, the size of a number
+/// determines its unit.
+pub(super) const EPOCH_SECONDS: Range<i64> = 100_000_000..10_000_000_000;
+/// The units of such numbers, as their count per second.
+pub(super) const EPOCH_UNITS: [i64; 4] = [1, 1000, 1_000_000, 1_000_000_000];
+pub(super) const NANOS_PER_SECOND: i128 = 1_000_000_000;
+
+/// A way to read values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Reading {
+    /// Numbers, and decimal text such as `-12.50`. Text with more digits than a number has becomes the closest float.
+    Number,
+    /// Timestamps, times as text with an offset, and seconds, milliseconds, microseconds or nanoseconds since 1970, also as
+    /// decimal text.
+    Time,
+}
+
+impl Reading {
+    /// The number or the timestamp; null if the value cannot be read. An array is read element by element.
+    pub fn read(self, value: &Value) -> Value {
+        match (self, value) {
+            (_, Value::Array(items)) => {
+                Value::Array(items.iter().map(|item| self.read(item)).collect())
+            }
+            (Reading::Number, Value::Int(_) | Value::Float(_)) => value.clone(),
+            (Reading::Number, Value::String(text)) => {
+                Decimal::parse(text).and_then(|decimal| decimal.closest()).unwrap_or_default()
+            }
+            (Reading::Number, _) => Value::Null,
+            (Reading::Time, _) => {
+                let nanos = nanos(value).or_else(|| nanos(&Reading::Number.read(value)));
+                nanos.and_then(Timestamp::from_nanos).into()
+            }
+        }
+    }
+}
+
+/// The moment of a timestamp, of a time as text with an offset, or of a number since 1970, in nanoseconds since 1970.
+pub(super) fn nanos(value: &Value) -> Option<i128> {
+    let unit = |whole: i64| {
+        EPOCH_UNITS.into_iter().find(|per_second| EPOCH_SECONDS.contains(&(whole / per_second)))
+    };
+    let (whole, fraction) = match value {
+        Value::Timestamp(time) => return Some(time.nanos()),
+        Value::String(text) => return Timestamp::nanos_of_text(text),
+        Value::Int(int) => (*int, 0.0),
+        Value::Float(float) if *float < i64::MAX as f64 => (*float as i64, float.fract()),
+        _ => return None,
+    };
+    let unit_nanos = NANOS_PER_SECOND / i128::from(unit(whole)?);
+    // A float of this size is only precise to a microsecond.
+    let micros = (fraction * unit_nanos as f64 / 1000.0).round() as i128;
+    Some(i128::from(whole) * unit_nanos + micros * 1000)
+}
