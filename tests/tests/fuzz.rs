@@ -172,7 +172,13 @@ fn one(dice: &mut Dice) -> Result<(), String> {
     match Filter::parse(&source) {
         Err(error) => refused(&error)?,
         Ok(filter) => {
-            let record = Encoded { key: "k", seq: 7, time_us: 9, document: &document };
+            let record = Encoded {
+                key: "k",
+                seq: 7,
+                time_us: 9,
+                provenance: Default::default(),
+                document: &document,
+            };
             let check = |filter: &Filter| filter.check(&record).map_err(|error| error.to_string());
             let shown = Filter::parse(&filter.to_object()).map_err(|e| format!("shown: {e}"))?;
             if check(&shown)? != check(&filter)? {
@@ -189,7 +195,13 @@ fn one(dice: &mut Dice) -> Result<(), String> {
         fields.keys(&object).err().as_ref().map_or(Ok(()), refused)?;
     }
     if let Ok(sort) = Sort::parse(&words) {
-        let record = Encoded { key: "k", seq: 7, time_us: 9, document: &document };
+        let record = Encoded {
+            key: "k",
+            seq: 7,
+            time_us: 9,
+            provenance: Default::default(),
+            document: &document,
+        };
         sort.key_of(&record).map_err(|error| error.to_string())?;
     }
     if let Ok(projection) = Projection::parse(&words) {

@@ -82,6 +82,7 @@ impl Aggregate {
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
+            all_revisions: false,
         };
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);

@@ -1,7 +1,7 @@
 //! Aggregation of records that were already read. Transactions use it, because their own writes are among the records.
 
 use crate::api::engine::Records;
-use crate::collection::query::{Aggregation, Encoded, Groups};
+use crate::collection::query::{Aggregation, Groups};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::supervision::LargeMemory;
@@ -10,9 +10,7 @@ use crate::host::supervision::LargeMemory;
 pub fn group(aggregation: &Aggregation, records: Records) -> Result<Vec<Document>> {
     let (mut groups, mut memory) = (Groups::new(aggregation), LargeMemory::default());
     for record in records {
-        let record = record?;
-        let (key, seq, document) = (record.key.as_str(), record.seq, &record.document);
-        groups.add(&Encoded { key, seq, time_us: record.timestamp.micros(), document }, 1)?;
+        groups.add(&record?.encoded(), 1)?;
         memory.grow_to(groups.bytes())?;
     }
     groups.finish()

@@ -51,6 +51,8 @@ pub struct FindQuery {
     pub fields: Vec<String>,
     /// The moment whose state is read. [`LogBound::Open`] means the present.
     pub as_of: LogBound,
+    /// Whether all revisions are searched, and not only the newest one of each key.
+    pub all_revisions: bool,
     pub(crate) query: Query,
     pub(crate) projection: Projection,
     /// Maximum size of the documents of a page, unless it has a single one.
@@ -71,6 +73,7 @@ impl FindQuery {
             sort: Vec::new(),
             fields: Vec::new(),
             as_of: LogBound::Open,
+            all_revisions: false,
             query,
             projection: Projection::all(),
             page_bytes_max: usize::MAX,
@@ -100,6 +103,11 @@ impl FindQuery {
     /// Reads the state of an earlier moment ([`Find::as_of`]).
     pub fn as_of(self, moment: impl Into<LogBound>) -> Self {
         FindQuery { as_of: moment.into(), ..self }
+    }
+
+    /// Searches all revisions ([`Find::all_revisions`]).
+    pub fn all_revisions(self, all_revisions: bool) -> Self {
+        FindQuery { all_revisions, ..self }
     }
 
     /// Limits the documents of a page to `bytes_max` bytes, unless it has a single one. A server uses this for
@@ -223,6 +231,26 @@ impl Find {
     /// ```
     pub fn as_of(mut self, moment: impl Into<LogBound>) -> Self {
         self.query = self.query.as_of(moment);
+        self
+    }
+
+    /// Searches all revisions of each key, and not only the newest one. They include the revisions that end a record, but
+    /// no erased ones. With [`Find::as_of`], they are those that were committed up to that moment.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = blockdb::Db::open(dir.path())?;
+    /// use blockdb::{CollectionOptions, doc};
+    /// let people = db.create_collection("people", CollectionOptions::new().revisions(true))?;
+    /// people.put("ada", doc! { "role": "admin" }, None)?;
+    /// people.put("ada", doc! { "role": "guest" }, None)?;
+    /// let admins = people.find(doc! { "role": "admin" })?;
+    /// assert_eq!(admins.count()?, 0);
+    /// assert_eq!(admins.all_revisions(true).count()?, 1);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn all_revisions(mut self, all_revisions: bool) -> Self {
+        self.query = self.query.all_revisions(all_revisions);
         self
     }
 

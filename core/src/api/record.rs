@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::collection::query::Projection;
+pub(crate) use crate::collection::query::source::transaction_id;
+use crate::collection::query::{Encoded, Projection, Provenance, TransactionId};
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf};
@@ -114,6 +115,18 @@ impl Record {
             self.document = Document::from_value(&shown)?;
         }
         Ok(self)
+    }
+
+    /// The record in the form that filters, sorts and groups read.
+    #[doc(hidden)]
+    pub fn encoded(&self) -> Encoded<'_> {
+        let provenance = Provenance {
+            revision: self.revision,
+            actor: self.actor.as_deref(),
+            transaction: self.transaction.as_deref().map(TransactionId::Shown),
+        };
+        let (seq, time_us) = (self.seq, self.timestamp.micros());
+        Encoded { key: &self.key, seq, time_us, provenance, document: &self.document }
     }
 
     /// The record as one JSON object on one line.
@@ -239,14 +252,6 @@ fn key_of<'a>(leaf: &BorrowedLeaf<'a>) -> Result<&'a str> {
 fn erased(seq: u64) -> Error {
     let detail = format!("the record at seq {seq} was erased; its leaf and proofs remain");
     Error::new(Code::Erased, detail)
-}
-
-/// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
-pub(crate) fn transaction_id(bytes: &[u8]) -> String {
-    match uuid::Uuid::from_slice(bytes) {
-        Ok(id) => id.to_string(),
-        Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
-    }
 }
 
 fn quoted(text: &str) -> String {

@@ -358,14 +358,20 @@ impl<'t> TransactionCollection<'t> {
     /// [`Collection::aggregate`](crate::Collection::aggregate). It reads all records that match, and a server sends the
     /// needed fields of them to the client.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        refuse_moment(LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?)?;
+        refuse_past(
+            LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?,
+            query.all_revisions,
+        )?;
         self.session.aggregate(&self.name, query)
     }
 }
 
-/// Refuses a query for an earlier moment, because all reads of a transaction see one state.
-fn refuse_moment(as_of: LogBound) -> Result<()> {
+/// Refuses a query for an earlier moment or for all revisions, because all reads of a transaction see one state.
+fn refuse_past(as_of: LogBound, all_revisions: bool) -> Result<()> {
     match as_of {
+        LogBound::Open if all_revisions => Err(Error::invalid(
+            "a transaction cannot search all revisions; make this call outside of it",
+        )),
         LogBound::Open => Ok(()),
         _ => Err(Error::invalid(
             "a transaction cannot read the state of an earlier moment; make this call outside of it",
@@ -386,13 +392,13 @@ impl TransactionFind<'_> {
 
     /// Returns an iterator that reads records on demand.
     pub fn iter(&self) -> Result<Records> {
-        refuse_moment(self.query.as_of)?;
+        refuse_past(self.query.as_of, self.query.all_revisions)?;
         self.session.find(&self.name, &self.query)
     }
 
     /// Counts the records that match. The limit is ignored.
     pub fn count(&self) -> Result<u64> {
-        refuse_moment(self.query.as_of)?;
+        refuse_past(self.query.as_of, self.query.all_revisions)?;
         self.session.count(&self.name, &self.query)
     }
 }

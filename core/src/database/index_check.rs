@@ -59,7 +59,7 @@ pub(super) fn add_leaf(checks: &mut [IndexCheck], leaf: &StoredLeaf) {
     };
     let document = Document::from_trusted(body.clone());
     for check in checks.iter_mut().filter(|check| check.covers(leaf.seq)) {
-        match record_keys(std::slice::from_ref(&check.index), &document) {
+        match record_keys(std::slice::from_ref(&check.index), &document, leaf.actor.as_deref()) {
             Ok(keys) => {
                 // Outdated tables have other keys for this record, unless it was written after the upgrade.
                 let has_elements = keys.iter().any(|(_, keys)| keys.from_elements);
@@ -117,9 +117,15 @@ impl Rules for IndexCheck {
             return Ok(true);
         }
         let leaf = view.core.ledger.read(entry.seq)?;
-        let Some(Slot::Live { body, .. }) = leaf.map(|leaf| leaf.slot) else { return Ok(false) };
+        let Some(StoredLeaf { slot: Slot::Live { body, .. }, actor, .. }) = leaf else {
+            return Ok(false);
+        };
         // A record without valid keys has no entries.
-        let found = record_keys(std::slice::from_ref(&self.index), &Document::from_trusted(body));
+        let found = record_keys(
+            std::slice::from_ref(&self.index),
+            &Document::from_trusted(body),
+            actor.as_deref(),
+        );
         let has_key = found.is_ok_and(|found| {
             found.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
         });

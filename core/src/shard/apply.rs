@@ -347,6 +347,7 @@ impl Shard {
                     signed,
                     end_seq: progress.next_seq,
                     is_past: false,
+                    shows_all_revisions: false,
                     keys: progress.keys,
                     erased_keys,
                     records: progress.records,
@@ -429,7 +430,7 @@ fn index_part(indexes: &[Arc<Index>], part: &mut Part, payload: &bytes::Bytes) -
     let records =
         records.filter(|(_, (slot, _))| slot.kind == LeafKind::Record && !slot.is_erased());
     for (_, (slot, seq)) in records.clone().filter(|(at, _)| keys_of(*at).is_none()) {
-        enter_recovered(&into, seq, &slot.body_bytes(payload))?;
+        enter_recovered(&into, seq, &slot.body_bytes(payload), slot.actor(payload))?;
     }
     for (index, memtable, since_seq) in &into {
         let keys = records.clone().filter(|(_, (_, seq))| seq >= since_seq);

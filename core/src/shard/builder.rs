@@ -188,10 +188,13 @@ impl TableWorkers {
                 go_on_building(&shard.env, cancel)?;
             }
             let Some(document) = document_of(&leaf) else { continue };
-            let keys = record_keys(indexes, &document).and_then(|keys| match is_new {
-                true => check_comparable(indexes, &document, &keys).map(|()| keys),
-                false => Ok(keys),
-            });
+            let keys =
+                record_keys(indexes, &document, leaf.actor.as_deref()).and_then(
+                    |keys| match is_new {
+                        true => check_comparable(indexes, &document, &keys).map(|()| keys),
+                        false => Ok(keys),
+                    },
+                );
             match keys {
                 Ok(keys) => Index::insert(&memtable, &keys[0].1, leaf.seq),
                 Err(error) => {

@@ -13,7 +13,7 @@ use crate::collection::CollectionId;
 use crate::collection::index::IndexDescriptor;
 use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::query::{IndexFields, IndexKeys};
-use crate::document::{Document, Object};
+use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::ArcSwap;
 use crate::host::sync::Mutex;
@@ -117,14 +117,15 @@ impl Index {
         if !self.is_outdated() {
             return Ok(Vec::new());
         }
-        let (keys, has_elements) = self.fields.direct_keys(&document.try_to_object()?)?;
+        let (keys, has_elements) =
+            self.fields.direct_keys(&document.try_to_object()?, &Value::Null)?;
         Ok(if has_elements { keys.keys } else { Vec::new() })
     }
 
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
     /// fields.
-    fn keys(&self, object: &Object) -> Result<IndexKeys> {
-        let mut keys = self.fields.keys(object)?;
+    fn keys(&self, object: &Object, actor: Option<&str>) -> Result<IndexKeys> {
+        let mut keys = self.fields.keys_by(object, actor)?;
         if self.sparse {
             self.fields.omit_missing(&mut keys);
         }
@@ -231,15 +232,19 @@ impl Index {
     }
 }
 
-/// Returns the keys of `document` in each of `indexes`. If an index rejects the document, the error names the index.
-pub fn record_keys(indexes: &[Arc<Index>], document: &Document) -> Result<RecordKeys> {
+/// Returns the keys of a document that `actor` wrote, in each of `indexes`. If an index rejects the document, the error names the index.
+pub fn record_keys(
+    indexes: &[Arc<Index>],
+    document: &Document,
+    actor: Option<&str>,
+) -> Result<RecordKeys> {
     if indexes.is_empty() {
         return Ok(Vec::new());
     }
     let object = document.try_to_object()?;
     let mut keys = Vec::with_capacity(indexes.len());
     for index in indexes {
-        let found = index.keys(&object).map_err(|error| of_index(&index.name, error))?;
+        let found = index.keys(&object, actor).map_err(|error| of_index(&index.name, error))?;
         keys.push((index.id, found));
     }
     Ok(keys)
@@ -271,6 +276,7 @@ pub fn enter_recovered(
     indexes: &[(Arc<Index>, Arc<MemTable>, u64)],
     seq: u64,
     body: &bytes::Bytes,
+    actor: Option<&str>,
 ) -> Result<()> {
     let mut object = None;
     for (index, memtable, _) in indexes.iter().filter(|(.., first_seq)| seq >= *first_seq) {
@@ -278,7 +284,7 @@ pub fn enter_recovered(
             Some(object) => object,
             none => none.insert(Document::from_trusted(body.clone()).try_to_object()?),
         };
-        if let Ok(keys) = index.keys(object) {
+        if let Ok(keys) = index.keys(object, actor) {
             Index::insert(memtable, &keys, seq);
         }
     }

@@ -214,7 +214,9 @@ impl Opening {
         };
         let into = [(index.clone(), memtable.clone(), from_seq)];
         let put = |leaf: &StoredLeaf| match (leaf.kind, &leaf.slot) {
-            (LeafKind::Record, Slot::Live { body, .. }) => enter_recovered(&into, leaf.seq, body),
+            (LeafKind::Record, Slot::Live { body, .. }) => {
+                enter_recovered(&into, leaf.seq, body, leaf.actor.as_deref())
+            }
             _ => Ok(()),
         };
         let read = core.ledger.iter(from_seq, true).try_for_each(|leaf| put(&leaf?));
@@ -373,7 +375,7 @@ fn rebuild_memtables(
             move_to(memtable, &mut entries);
         }
         if let (LeafKind::Record, Slot::Live { body, .. }) = (leaf.kind, &leaf.slot) {
-            enter_recovered(&indexes, leaf.seq, body)?;
+            enter_recovered(&indexes, leaf.seq, body, leaf.actor.as_deref())?;
         }
     }
     move_to(memtable, &mut entries);

@@ -122,7 +122,9 @@ impl Rebuild<'_> {
             move_to(&self.primary, &mut self.fresh);
         }
         match &leaf.slot {
-            Slot::Live { body, .. } => enter_recovered(&self.indexes, leaf.seq, body),
+            Slot::Live { body, .. } => {
+                enter_recovered(&self.indexes, leaf.seq, body, leaf.actor.as_deref())
+            }
             _ => Ok(()),
         }
     }

@@ -424,12 +424,12 @@ fn tables_with(
             Err(error) if error.code() == Code::Corrupt => continue,
             leaf => leaf?,
         };
-        let Some(StoredLeaf { key, slot: Slot::Live { body, .. }, .. }) = leaf else {
+        let Some(StoredLeaf { key, actor, slot: Slot::Live { body, .. }, .. }) = leaf else {
             continue;
         };
         // A record without valid index keys has no entries in indexes.
         let document = Document::from_trusted(body);
-        let mut keys = record_keys(indexes, &document).unwrap_or_default();
+        let mut keys = record_keys(indexes, &document, actor.as_deref()).unwrap_or_default();
         for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
             keys.keys.extend(index.outdated_keys(&document)?);
         }

@@ -36,6 +36,8 @@ pub struct View {
     /// Whether the view shows an earlier moment than the rest of the state. The following numbers do not apply then, and
     /// the values of a unique index may not be unique.
     pub is_past: bool,
+    /// Whether queries find all revisions of a key, and not only the newest one.
+    pub shows_all_revisions: bool,
     /// Number of keys.
     pub keys: u64,
     /// Number of keys whose newest revision is erased.
@@ -53,6 +55,17 @@ impl View {
         self.is_past |= end_seq < self.end_seq;
         self.end_seq = self.end_seq.min(end_seq);
         self
+    }
+
+    /// Returns a view whose queries find all revisions if `is_wanted` is true.
+    pub fn with_all_revisions(mut self, is_wanted: bool) -> Self {
+        self.shows_all_revisions = is_wanted && self.descriptor.settings.revisions;
+        self
+    }
+
+    /// Whether queries must check that a record is the newest revision of its key.
+    pub fn hides_old_revisions(&self) -> bool {
+        self.descriptor.settings.revisions && !self.shows_all_revisions
     }
 
     /// Returns the number of keys whose newest revision is not erased.

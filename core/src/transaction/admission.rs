@@ -84,7 +84,7 @@ impl<'a> Admission<'a> {
                 }
                 Ok(None) => {
                     owner.restart();
-                    *ready = Ready::of(self.shard, self.core, items);
+                    *ready = Ready::of(self.shard, self.core, items, ready.writers.clone());
                 }
                 Err(error) if error.code() == Code::Deadlock && admissions < ADMISSIONS_MAX => {
                     admissions += 1;

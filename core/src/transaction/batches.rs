@@ -116,7 +116,7 @@ pub fn check_batch<'a>(
             });
         }
         items = encoded.items();
-        ready = Ready::of(shard, &view.core, &mut items);
+        ready = Ready::of(shard, &view.core, &mut items, ready.writers);
     }
     let rule = Rule { expect: Expect::New, on_error, wait_ms: LOCK_WAIT_MS_MAX, throttles };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;

@@ -239,7 +239,8 @@ impl Session {
             let model = Model::of(&part.core);
             let anew = |(item, salt): (&Item, [u8; 16])| {
                 let mut item = item.clone();
-                prepare(&part.core, &model, &mut item, salt).map(|prepared| (item, prepared))
+                prepare(&part.core, &model, &mut item, self.actor.as_deref(), salt)
+                    .map(|prepared| (item, prepared))
             };
             let writes = part.writes.iter().map(|one| (&one.item, one.prepared.salt));
             let renewed: Vec<(Item, Prepared)> = writes

@@ -21,7 +21,7 @@ use crate::shard::throttle::throttle;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
 use crate::transaction::locks::{LockManager, Mode, lock_of};
-use crate::transaction::prepare::{Item, Model, Ready};
+use crate::transaction::prepare::{Item, Model, Ready, Writers};
 
 /// Number of salts drawn at once.
 const SALTS_AT_ONCE: usize = 256;
@@ -69,12 +69,13 @@ impl<'a> Draft<'a> {
 
     /// Completes the batch.
     pub fn finish(mut self) -> PreparedBatch {
+        let writers = Writers::One(self.actor.clone());
         let ready = match &mut self.encoded {
             Some(encoded) => {
                 encoded.batch.shrink();
-                Ready { model: self.model, items: Vec::new() }
+                Ready { model: self.model, items: Vec::new(), writers }
             }
-            None => Ready::of(self.shard, self.core, &mut self.items),
+            None => Ready::of(self.shard, self.core, &mut self.items, writers),
         };
         PreparedBatch { items: self.items, ready, encoded: self.encoded, actor: self.actor }
     }

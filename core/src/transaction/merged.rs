@@ -3,10 +3,11 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use crate::collection::query::{Encoded, Sort};
+use crate::collection::query::Sort;
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
+use crate::shard::find::encoded;
 
 /// Order of the merged result.
 pub(super) enum Order {
@@ -33,9 +34,7 @@ impl Order {
                     ));
                 };
                 let document = Document::from_trusted(body.clone());
-                let key = std::str::from_utf8(key_of(leaf)).unwrap_or_default();
-                let (seq, time_us) = (leaf.seq, leaf.time_us);
-                sort.key_of(&Encoded { key, seq, time_us, document: &document })
+                sort.key_of(&encoded(leaf, &document)?)
             }
         }
     }

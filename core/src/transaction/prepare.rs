@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::shard::Shard;
 use crate::shard::core::{CompiledSchema, Core};
+use crate::shard::entry::Actor;
 use crate::shard::index::{self, Index, RecordKeys, record_keys};
 use crate::transaction::locks::lock_of;
 
@@ -70,23 +71,42 @@ pub(super) struct Prepared {
     pub salt: [u8; 16],
 }
 
+/// The principals that write a list of items. An index can contain them.
+#[derive(Clone)]
+pub(super) enum Writers {
+    /// One principal writes all items.
+    One(Actor),
+    /// The principal of each item.
+    Each(Vec<Actor>),
+}
+
+impl Writers {
+    fn of_item(&self, at: usize) -> Option<&str> {
+        match self {
+            Writers::One(actor) => actor.as_deref(),
+            Writers::Each(actors) => actors[at].as_deref(),
+        }
+    }
+}
+
 /// The results of preparing a list of items, and the schema and indexes they were prepared for.
 pub(super) struct Ready {
     pub model: Model,
     pub items: Vec<Result<Prepared>>,
+    pub writers: Writers,
 }
 
 impl Ready {
     /// Prepares `items` and fills the schema's defaults into them.
-    pub fn of(shard: &Shard, core: &Core, items: &mut [Item]) -> Self {
+    pub fn of(shard: &Shard, core: &Core, items: &mut [Item], writers: Writers) -> Self {
         let model = Model::of(core);
-        let prepare = |item| {
+        let prepare = |(at, item)| {
             let mut salt = [0; 16];
             shard.env.host.random.fill(&mut salt);
-            prepare(core, &model, item, salt)
+            prepare(core, &model, item, writers.of_item(at), salt)
         };
-        let items = items.iter_mut().map(prepare).collect();
-        Ready { model, items }
+        let items = items.iter_mut().enumerate().map(prepare).collect();
+        Ready { model, items, writers }
     }
 
     /// The locks that writing `items` needs: one per key and one per value in a unique index.
@@ -113,6 +133,7 @@ pub(super) fn prepare(
     core: &Core,
     model: &Model,
     item: &mut Item,
+    actor: Option<&str>,
     salt: [u8; 16],
 ) -> Result<Prepared> {
     let mut version = 0;
@@ -124,7 +145,7 @@ pub(super) fn prepare(
         item.document = checked.map_err(|error| of_key(&item.key, error))?;
         version = schema.version;
     }
-    let keys = record_keys(&model.indexes, &item.document).and_then(|keys| {
+    let keys = record_keys(&model.indexes, &item.document, actor).and_then(|keys| {
         index::check_comparable(&model.indexes, &item.document, &keys).map(|()| keys)
     });
     let keys = keys.map_err(|error| of_key(&item.key, error))?;

@@ -18,7 +18,7 @@ use crate::transaction::batches::OnError;
 use crate::transaction::duplicates::Accepted;
 use crate::transaction::expect::Expect;
 use crate::transaction::locks::LockManager;
-use crate::transaction::prepare::{Item, Model, Prepared, Ready};
+use crate::transaction::prepare::{Item, Model, Prepared, Ready, Writers};
 
 /// A written record, with the schema's defaults filled in.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub fn write_one(
     caller: Caller,
 ) -> Result<Written> {
     let mut items = vec![item];
-    let ready = Ready::of(shard, &view.core, &mut items);
+    let ready = Ready::of(shard, &view.core, &mut items, Writers::One(caller.actor.clone()));
     let (on_error, wait_ms) = (OnError::Stop, LOCK_WAIT_MS_MAX);
     let rule = Rule { expect, on_error, wait_ms, throttles: true };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
@@ -84,7 +84,8 @@ pub fn insert_each(
     mut items: Vec<Item>,
     callers: Vec<Caller>,
 ) -> Result<Vec<Outcome>> {
-    let ready = Ready::of(shard, &view.core, &mut items);
+    let writers = Writers::Each(callers.iter().map(|caller| caller.actor.clone()).collect());
+    let ready = Ready::of(shard, &view.core, &mut items, writers);
     let rule = Rule { expect: Expect::New, on_error: OnError::Skip, wait_ms: 0, throttles: true };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
@@ -182,7 +183,7 @@ impl Rule {
         let replaces = expect != Expect::New;
         let admission = Admission { shard, core, name, replaces, wait_ms };
         let admitted = admission.admit(locks, &mut items, &mut ready)?;
-        let Ready { model, items: prepared } = ready;
+        let Ready { model, items: prepared, .. } = ready;
         // The locks are held from here on, so the state of these keys cannot change.
         let state = shard.current();
         let view = state.view_of(core, name)?;

@@ -473,6 +473,9 @@ pub struct FindRequest {
     /// Read the state of this moment instead of the newest one. Not in a transaction.
     #[prost(message, optional, tag = "7")]
     pub as_of: ::core::option::Option<Place>,
+    /// Search all revisions of each key, not only the newest one. Not in a transaction.
+    #[prost(bool, tag = "8")]
+    pub all_revisions: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindPageRequest {
@@ -506,6 +509,9 @@ pub struct CountRequest {
     /// Read the state of this moment instead of the newest one. Not in a transaction.
     #[prost(message, optional, tag = "4")]
     pub as_of: ::core::option::Option<Place>,
+    /// Search all revisions of each key, not only the newest one. Not in a transaction.
+    #[prost(bool, tag = "5")]
+    pub all_revisions: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountResponse {

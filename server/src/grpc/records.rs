@@ -212,8 +212,9 @@ pub async fn count(received: Received<v1::CountRequest>) -> Answer<v1::CountResp
     answer(&app, move |app| {
         let name = &request.collection;
         let as_of = wire::read_place(request.as_of)?;
-        let all = request.filter.is_none() && as_of == LogBound::Open;
+        let all = request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
         let query = FindQuery::new(wire::read_object(request.filter)?)?.as_of(as_of);
+        let query = query.all_revisions(request.all_revisions);
         let count = match &request.transaction {
             Some(id) => app.transactions.using(id)?.collection(name).find_as(query).count(),
             None if all => app.db.collection(name).count(),

@@ -2,7 +2,7 @@
 //! with new commits.
 
 use axum::http::Method;
-use blockdb::collection::query::{Cursor, Encoded, Filter, Sort, query_hash};
+use blockdb::collection::query::{Cursor, Filter, Sort, query_hash};
 use blockdb::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Event, LogBound, Object, Place, Record, Records, Result};
 use serde_json::json;
@@ -120,12 +120,7 @@ async fn changes(call: Call) -> Answer {
 }
 
 fn wants(filter: &Filter, record: &Record) -> Result<bool> {
-    filter.check(&Encoded {
-        key: &record.key,
-        seq: record.seq,
-        time_us: record.timestamp.micros(),
-        document: &record.document,
-    })
+    filter.check(&record.encoded())
 }
 
 impl Asked {

@@ -26,6 +26,7 @@ pub fn routes() -> Vec<Route> {
         "explain?": flag(),
         "as_of?": or_null(schema::time()),
         "as_of_seq?": schema::optional_count(),
+        "all_revisions?": flag(),
     }));
     let found = json!({ "anyOf": [schema::page("records", named("Record")), named("Explain")] });
     vec![
@@ -45,6 +46,7 @@ pub fn routes() -> Vec<Route> {
             "filter?": named_or_null("Filter"),
             "as_of?": or_null(schema::time()),
             "as_of_seq?": schema::optional_count(),
+            "all_revisions?": flag(),
         })))
         .gives(200, "The number of records.", object(json!({ "count": count() })))
         .fails(&[Code::PreconditionFailed]),
@@ -64,6 +66,8 @@ struct Query<'a> {
     explain: bool,
     as_of: Option<String>,
     as_of_seq: Option<u64>,
+    #[serde(default)]
+    all_revisions: bool,
 }
 
 /// A query with its filter in the form of the engine.
@@ -75,16 +79,26 @@ struct Asked {
     cursor: Option<String>,
     explain: bool,
     as_of: LogBound,
+    all_revisions: bool,
 }
 
 impl Asked {
     fn read(body: &str) -> Result<Asked> {
-        let Query { filter: raw, sort, fields, limit, cursor, explain, as_of, as_of_seq } =
-            parse(body)?;
+        let Query {
+            filter: raw,
+            sort,
+            fields,
+            limit,
+            cursor,
+            explain,
+            as_of,
+            as_of_seq,
+            all_revisions,
+        } = parse(body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
         let (sort, fields) = (sort.map(Fields::into_list), fields.unwrap_or_default());
         let (filter, sort) = (filter(raw)?, sort.unwrap_or_default());
-        Ok(Asked { filter, sort, fields, limit, cursor, explain, as_of })
+        Ok(Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions })
     }
 }
 
@@ -118,11 +132,11 @@ pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
 async fn find_records(mut call: Call) -> Answer {
     let body = call.text().await?;
     let asked = call.convert(body.len(), move || Asked::read(&body)).await?;
-    let Asked { filter, sort, fields, limit, cursor, explain, as_of } = asked;
+    let Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions } = asked;
     let name = call.path("collection");
     let ask = move |app: &App| {
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
-        Ok::<_, Error>(find.as_of(as_of))
+        Ok::<_, Error>(find.as_of(as_of).all_revisions(all_revisions))
     };
     if explain {
         let limit = limit.map(|limit| page_limit(Some(limit))).transpose()?;
@@ -152,15 +166,22 @@ struct Count<'a> {
     filter: Option<&'a RawValue>,
     as_of: Option<String>,
     as_of_seq: Option<u64>,
+    #[serde(default)]
+    all_revisions: bool,
 }
 
 async fn count_records(mut call: Call) -> Answer {
     let body = call.text().await?;
     let name = call.path("collection");
     let count = move |app: &App| {
-        let Count { filter: raw, as_of, as_of_seq } = parse(&body)?;
+        let Count { filter: raw, as_of, as_of_seq, all_revisions } = parse(&body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        app.db.collection(&name).find(filter(raw)?)?.as_of(as_of).count()
+        app.db
+            .collection(&name)
+            .find(filter(raw)?)?
+            .as_of(as_of)
+            .all_revisions(all_revisions)
+            .count()
     };
     let count = call.run(count).await?;
     told(&json!({ "count": count }))

@@ -24,6 +24,11 @@ impl Ended {
         field.map(FieldPath::parse).transpose().map(Ended)
     }
 
+    /// The field for a query. A search in all revisions also finds those that end a record.
+    pub fn of_query(view: &View, all_revisions: bool) -> Result<Self> {
+        if all_revisions { Ok(Ended(None)) } else { Ended::of(view) }
+    }
+
     /// Whether a record with this document is ended.
     #[inline(always)]
     pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {

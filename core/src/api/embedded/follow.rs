@@ -28,7 +28,7 @@ use crate::api::record::Record;
 use crate::api::watch::Stopper;
 use crate::collection::CollectionId;
 use crate::collection::name::is_reserved;
-use crate::collection::query::{Encoded, Filter};
+use crate::collection::query::Filter;
 use crate::database::Database;
 use crate::document::Object;
 use crate::error::{Code, Error, Result};
@@ -238,12 +238,7 @@ impl Feed {
 
     fn wants(&self, record: &Record) -> Result<bool> {
         let Some(filter) = &self.filter else { return Ok(true) };
-        filter.check(&Encoded {
-            key: &record.key,
-            seq: record.seq,
-            time_us: record.timestamp.micros(),
-            document: &record.document,
-        })
+        filter.check(&record.encoded())
     }
 }
 

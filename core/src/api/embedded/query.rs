@@ -13,13 +13,19 @@ use crate::error::{Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::shard::find::{Found, Query};
 use crate::shard::operations::Operation;
+use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
+
+/// The state that a query reads.
+fn view_of(target: Target<'_>, as_of: LogBound, all_revisions: bool) -> Result<View> {
+    Ok(target.settled_as_of(Reach::Collection, as_of)?.with_all_revisions(all_revisions))
+}
 
 /// Finds the records that match.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
-    let view = target.settled_as_of(Reach::Collection, query.as_of)?;
+    let view = view_of(target, query.as_of, query.all_revisions)?;
     view.core.operations.count(Operation::Find);
-    let found = view.find(&Ended::of(&view)?.narrow(&query.query))?;
+    let found = view.find(&Ended::of_query(&view, query.all_revisions)?.narrow(&query.query))?;
     let (name, projection) = (target.name.to_owned(), query.projection.clone());
     Ok(Box::new(Answer { found, name, projection }))
 }
@@ -27,8 +33,9 @@ pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
 /// Counts the records that match, or all keys if there is no query.
 pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     let as_of = query.map_or(LogBound::Open, |query| query.as_of);
-    let view = target.settled_as_of(Reach::Collection, as_of)?;
-    let ended = Ended::of(&view)?;
+    let all_revisions = query.is_some_and(|query| query.all_revisions);
+    let view = view_of(target, as_of, all_revisions)?;
+    let ended = Ended::of_query(&view, all_revisions)?;
     match query.filter(|query| !query.query.filter.is_all()) {
         Some(query) => view.count(&ended.narrow(&query.query).filter),
         None => ended.count(&view),
@@ -40,15 +47,16 @@ pub fn aggregate(
     target: Target<'_>,
     aggregation: &Aggregation,
     as_of: LogBound,
+    all_revisions: bool,
 ) -> Result<Vec<Document>> {
-    let view = target.settled_as_of(Reach::Collection, as_of)?;
+    let view = view_of(target, as_of, all_revisions)?;
     let query = Query {
         filter: aggregation.filter.clone(),
         sort: Sort::default(),
         limit: None,
         after_seq: None,
     };
-    view.aggregate(aggregation, &Ended::of(&view)?.narrow(&query).filter)
+    view.aggregate(aggregation, &Ended::of_query(&view, all_revisions)?.narrow(&query).filter)
 }
 
 /// Returns one page, from the snapshot of the first page.
@@ -60,7 +68,7 @@ pub fn page(
 ) -> Result<Page> {
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
-    let view = target.settled_as_of(Reach::Collection, as_of)?;
+    let view = view_of(target, as_of, query.all_revisions)?;
     view.core.operations.count(Operation::Find);
     let mut query = query.clone();
     if query.query.sort.is_empty() {
@@ -70,6 +78,9 @@ pub fn page(
     let mut scope = view.core.id.0.to_vec();
     scope.extend_from_slice(&view.descriptor.incarnation().to_le_bytes());
     scope.extend_from_slice(query.as_of.to_string().as_bytes());
+    if query.all_revisions {
+        scope.extend_from_slice(b" all revisions");
+    }
     let hash = query_hash(&scope, &query.query.filter, &query.query.sort);
     let view = match cursor {
         None => view,
@@ -85,7 +96,7 @@ pub fn page(
     };
     // One additional record shows whether there is a next page.
     query.query.limit = Some(limit + 1);
-    let found = view.find(&Ended::of(&view)?.narrow(&query.query))?;
+    let found = view.find(&Ended::of_query(&view, query.all_revisions)?.narrow(&query.query))?;
     let answer = Answer { found, name: target.name.to_owned(), projection: query.projection };
     let (mut records, mut bytes, mut more) = (Vec::new(), 0, false);
     for record in answer {
@@ -111,8 +122,8 @@ pub fn page(
 
 /// Executes the query, and returns its plan and how much it read.
 pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
-    let view = target.settled_as_of(Reach::Collection, query.as_of)?;
-    let ended = Ended::of(&view)?;
+    let view = view_of(target, query.as_of, query.all_revisions)?;
+    let ended = Ended::of_query(&view, query.all_revisions)?;
     let query = ended.narrow(&query.query);
     let (plan, index) = view.plan(&query)?;
     let mut found = view.find_by(&query, &plan, index.clone())?;

@@ -55,6 +55,7 @@ impl Operation for AggregateRecords {
     fn run(&self, on: &Context<'_>) -> Result<GroupList> {
         let aggregation = Aggregation::parse(&self.query)?;
         let as_of = LogBound::moment(self.query.as_of.as_deref(), self.query.as_of_seq)?;
-        Ok(GroupList { groups: aggregate(on.on(&self.collection), &aggregation, as_of)? })
+        let (target, all_revisions) = (on.on(&self.collection), self.query.all_revisions);
+        Ok(GroupList { groups: aggregate(target, &aggregation, as_of, all_revisions)? })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::api::find::FindQuery;
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{Control, perform};
 use crate::api::place::LogBound;
@@ -29,6 +30,8 @@ pub struct Remote {
     pub(super) lanes: Arc<Lanes>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,
+    /// Whether the server is known to search all revisions.
+    reads_revisions: AtomicBool,
     /// The erasures that the last verified scan has found. The next one often continues it.
     pub(super) searched: Arc<Mutex<Option<Searched>>>,
 }
@@ -67,7 +70,8 @@ impl Remote {
     fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
         let lanes = Arc::new(Lanes::new(random));
         let (shared, searched) = (Arc::default(), Arc::default());
-        Remote { line, shared, lanes, reads_past: AtomicBool::new(false), searched }
+        let (reads_past, reads_revisions) = Default::default();
+        Remote { line, shared, lanes, reads_past, reads_revisions, searched }
     }
 
     /// The same client, for an iterator that makes further calls.
@@ -77,34 +81,56 @@ impl Remote {
             shared: self.shared.clone(),
             lanes: self.lanes.clone(),
             reads_past: AtomicBool::new(false),
+            reads_revisions: AtomicBool::new(false),
             searched: self.searched.clone(),
         }
     }
 
-    /// Fails if the server is older than queries for an earlier moment. It would ignore `as_of` in a request for records,
+    /// Fails if the server is older than queries for an earlier moment.
+    pub(super) fn require_as_of(&self, name: &str, as_of: LogBound) -> Result<()> {
+        if as_of == LogBound::Open {
+            return Ok(());
+        }
+        let query = Aggregate::new().as_of(Timestamp::from_micros(0));
+        self.require(name, &self.reads_past, query, "read the state of an earlier moment")
+    }
+
+    /// Fails if the server is older than an option of `query`.
+    pub(super) fn require_options(&self, name: &str, query: &FindQuery) -> Result<()> {
+        if query.all_revisions {
+            let query = Aggregate::new().all_revisions(true);
+            self.require(name, &self.reads_revisions, query, "search all revisions")?;
+        }
+        self.require_as_of(name, query.as_of)
+    }
+
+    /// Fails if the server does not know the option that `query` has. It would ignore the option in a request for records,
     /// and return the newest state. In an aggregation it refuses the unknown field, so the client asks for one that reads
     /// no records.
-    pub(super) fn require_as_of(&self, name: &str, as_of: LogBound) -> Result<()> {
-        if as_of == LogBound::Open || self.reads_past.load(Ordering::Acquire) {
+    fn require(
+        &self,
+        name: &str,
+        is_known: &AtomicBool,
+        query: Aggregate,
+        what: &str,
+    ) -> Result<()> {
+        if is_known.load(Ordering::Acquire) {
             return Ok(());
         }
         let mut nothing = Object::new();
         nothing.insert("$key", Object::from_iter([("$in", Vec::<Value>::new())]));
-        let query = Aggregate::new().filter(nothing).as_of(Timestamp::from_micros(0));
-        let collection = name.to_owned();
-        let asked = AggregateRecords { collection, query };
+        let asked = AggregateRecords { collection: name.to_owned(), query: query.filter(nothing) };
         // The answer is remembered, so this must not run again because of a wait.
         suspension::blocking(|| perform(self, &asked, &Control::default())).map_err(|error| {
             match error.code() {
                 Code::InvalidArgument => Error::new(
                     Code::Unsupported,
-                    "the server is older than this client and cannot read the state of an earlier moment; upgrade the \
-                     server first",
+                    format!("the server is older than this client and cannot {what}; upgrade the server first"),
                 ),
                 _ => error,
             }
         })?;
-        self.reads_past.store(true, Ordering::Release);
+        is_known.store(true, Ordering::Release);
         Ok(())
     }
 

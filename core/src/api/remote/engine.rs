@@ -241,7 +241,7 @@ impl Engine for Remote {
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        self.require_as_of(name, query.as_of)?;
+        self.require_options(name, query)?;
         self.records(name, calling!(find, wire::query(name, query, None)?))
     }
 
@@ -252,25 +252,26 @@ impl Engine for Remote {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<Page> {
-        self.require_as_of(name, query.as_of)?;
+        self.require_options(name, query)?;
         let (query, cursor) = (wire::query(name, query, None)?, cursor.map(str::to_owned));
         self.line.complete(|line| parts::page(line, query, limit, cursor))
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
-        self.require_as_of(name, query.as_of)?;
+        self.require_options(name, query)?;
         let request = wire::query(name, query, None)?;
         wire::read_told(&read!(self.line, name, explain, request)?.json)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
         let as_of = query.map_or(LogBound::Open, |query| query.as_of);
-        self.require_as_of(name, as_of)?;
+        query.map_or(Ok(()), |query| self.require_options(name, query))?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
             filter: query.map(|query| wire::object(&query.filter)).transpose()?,
             transaction: None,
             as_of: wire::place(as_of),
+            all_revisions: query.is_some_and(|query| query.all_revisions),
         };
         Ok(read!(self.line, name, count, request)?.count)
     }

@@ -224,6 +224,7 @@ impl Session for RemoteSession {
             filter: Some(wire::object(&query.filter)?),
             transaction: Some(self.id.clone()),
             as_of: None,
+            all_revisions: query.all_revisions,
         };
         let counted = ask!(self.line, Repeat::Never, count, request);
         self.noted_before_commit(counted).map(|counted| counted.count)

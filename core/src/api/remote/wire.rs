@@ -192,13 +192,15 @@ pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result
         limit: query.limit_of(),
         transaction: transaction.map(str::to_owned),
         as_of: place(query.as_of),
+        all_revisions: query.all_revisions,
     })
 }
 
 /// Reads a query.
 pub fn read_query(request: v1::FindRequest) -> Result<FindQuery> {
     let as_of = read_place(request.as_of)?;
-    let mut query = FindQuery::new(read_object(request.filter)?)?.as_of(as_of);
+    let query = FindQuery::new(read_object(request.filter)?)?.as_of(as_of);
+    let mut query = query.all_revisions(request.all_revisions);
     if !request.sort.is_empty() {
         query = query.sort_by(&request.sort)?;
     }

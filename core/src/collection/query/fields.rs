@@ -9,7 +9,7 @@ use crate::limits::PROJECTION_FIELDS_MAX;
 
 /// The fields of a document to return. An empty list returns all fields.
 ///
-/// `$key`, `$seq` and `$time` are part of every record. They are allowed here but have no effect;
+/// `$key` and the other own values are part of every record. They are allowed here but have no effect;
 /// if only they are named, the document is empty.
 ///
 /// ```

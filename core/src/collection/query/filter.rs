@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use self::element::Element;
 use super::order::{self, compare};
 use super::source::{Source, seq_value, time_value};
-use super::{FieldPath, Reached, Target};
+use super::{FieldPath, IndexFields, Reached, Target};
 use crate::document::{Object, Value};
 use crate::error::Result;
 
@@ -28,7 +28,8 @@ use crate::error::Result;
 ///
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;
 /// let document = doc! { "size": 1200, "tags": ["new", "red"] };
-/// assert!(filter.check(&Encoded { key: "k", seq: 1, time_us: 0, document: &document })?);
+/// let provenance = Default::default();
+/// assert!(filter.check(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document: &document })?);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
@@ -106,6 +107,14 @@ impl Filter {
         Filter(Node::Is(Target::Field(field.clone()), Test::Exists(there)))
     }
 
+    /// The filter that accepts records in which `target` is not null.
+    pub fn has(target: &Target) -> Self {
+        match target.is_always_there() {
+            true => Filter::all(),
+            false => Filter(Node::Is(target.clone(), Test::Exists(true))),
+        }
+    }
+
     /// The filter that accepts what both accept.
     pub fn and(self, other: Filter) -> Self {
         Filter(Node::and([self.0, other.0]))
@@ -136,25 +145,19 @@ impl Filter {
         self.0.check(source)
     }
 
-    /// Whether the filter needs a field of the document. Otherwise key, sequence number and time
-    /// are sufficient.
+    /// Whether the filter needs a field of the document. Otherwise the record's own values are sufficient.
     pub fn needs_document(&self) -> bool {
         self.targets_any(|target| target.field().is_some())
     }
 
-    /// Whether the filter needs the sequence number or the commit time, which a record does not
-    /// have before its commit.
+    /// Whether the filter needs more than key and document, such as the sequence number or the actor.
     pub fn needs_place(&self) -> bool {
-        self.targets_any(|target| matches!(target, Target::Seq | Target::Time))
+        self.targets_any(|target| !matches!(target, Target::Key | Target::Field(_)))
     }
 
-    /// Whether the filter needs only sequence numbers and fields for which `covers` returns true.
-    pub(super) fn decided_by(&self, covers: impl Fn(&FieldPath) -> bool) -> bool {
-        !self.targets_any(|target| match target {
-            Target::Key | Target::Time => true,
-            Target::Seq => false,
-            Target::Field(path) => !covers(path),
-        })
+    /// Whether the filter needs only sequence numbers and the values in the entries of an index.
+    pub(super) fn decided_by(&self, index: &IndexFields) -> bool {
+        !self.targets_any(|target| *target != Target::Seq && !index.has(target))
     }
 
     fn targets_any(&self, wanted: impl Fn(&Target) -> bool) -> bool {
@@ -163,7 +166,7 @@ impl Filter {
 
     /// Whether the filter may accept a record in which all `fields` are missing or null. False is
     /// always correct, so an index that omits such records is then complete for the filter.
-    pub(super) fn may_match_missing(&self, fields: &[&FieldPath]) -> bool {
+    pub(super) fn may_match_missing(&self, fields: &[&Target]) -> bool {
         self.0.if_missing(fields) != Some(false)
     }
 }
@@ -270,22 +273,23 @@ impl Node {
 
     /// The result if `fields` are missing and nothing else is known; `None` if it depends on other
     /// values.
-    fn if_missing(&self, fields: &[&FieldPath]) -> Option<bool> {
+    fn if_missing(&self, fields: &[&Target]) -> Option<bool> {
         match self {
             Node::And(nodes) => decided(nodes, fields, false),
             Node::Or(nodes) => decided(nodes, fields, true),
             Node::Not(node) => node.if_missing(fields).map(|answer| !answer),
             Node::Is(Target::Field(path), test) => {
-                let missing = fields.iter().any(|field| path.is_or_passes(field));
+                let missing =
+                    fields.iter().filter_map(|it| it.field()).any(|it| path.is_or_passes(it));
                 missing.then(|| test.accepts(&Value::Null))
             }
-            Node::Is(..) => None,
+            Node::Is(own, test) => fields.contains(&own).then(|| test.accepts(&Value::Null)),
         }
     }
 }
 
 /// Combines the results of nodes. A node with the result `decisive` determines the whole result.
-fn decided(nodes: &[Node], fields: &[&FieldPath], decisive: bool) -> Option<bool> {
+fn decided(nodes: &[Node], fields: &[&Target], decisive: bool) -> Option<bool> {
     let mut answer = Some(!decisive);
     for node in nodes {
         match node.if_missing(fields) {
@@ -345,6 +349,9 @@ impl Test {
             Target::Key => self.accepts_text(source.key()?),
             Target::Seq => self.accepts(&seq_value(source.seq())),
             Target::Time => self.accepts(&time_value(source.time_us()?)),
+            Target::Actor => self.accepts(&source.actor()?),
+            Target::Revision => self.accepts(&source.revision()?),
+            Target::Transaction => self.accepts(&source.transaction()?),
             Target::Field(path) => self.accepts_any(&source.field(path)?),
         })
     }

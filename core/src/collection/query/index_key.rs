@@ -32,10 +32,20 @@ use crate::limits::{
 /// One field of an index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IndexField {
-    /// The path of the field.
-    pub path: FieldPath,
+    /// A field of the document, or `$actor`.
+    pub target: Target,
     /// Whether values are in descending order.
     pub descending: bool,
+}
+
+impl IndexField {
+    /// The values of the field for a document that `actor` wrote.
+    fn reached<'a>(&self, document: &'a Object, actor: &'a Value) -> Reached<'a> {
+        match self.target.field() {
+            Some(path) => Reached::in_object(document, path),
+            None => Reached::One(Cow::Borrowed(actor)),
+        }
+    }
 }
 
 /// The fields of an index, in order.
@@ -76,17 +86,17 @@ impl IndexFields {
         let mut parsed: Vec<IndexField> = Vec::with_capacity(fields.len());
         for text in fields {
             let (path, descending) = direction(text.as_ref());
-            let path = FieldPath::parse(path).map_err(|error| match Target::parse(path) {
-                Ok(_) => Error::invalid(format!(
-                    "an index can contain only fields of the document; {path} is the record's own \
-                     value"
-                )),
-                Err(_) => error,
-            })?;
-            if parsed.iter().any(|field| field.path == path) {
+            let target = Target::parse(path)?;
+            if !matches!(target, Target::Field(_) | Target::Actor) {
+                return Err(Error::invalid(format!(
+                    "an index can contain only fields of the document and $actor; {path} is the \
+                     record's own value"
+                )));
+            }
+            if parsed.iter().any(|field| field.target == target) {
                 return Err(Error::invalid(format!("the index field {path} is given twice")));
             }
-            parsed.push(IndexField { path, descending });
+            parsed.push(IndexField { target, descending });
         }
         Ok(IndexFields(parsed))
     }
@@ -99,32 +109,53 @@ impl IndexFields {
     /// The fields as users write them; `-path` means descending.
     pub fn to_strings(&self) -> Vec<String> {
         let sign = |field: &IndexField| if field.descending { "-" } else { "" };
-        self.0.iter().map(|field| format!("{}{}", sign(field), field.path)).collect()
+        self.0.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
     }
 
     /// The position of a path among the fields.
     pub fn position(&self, path: &FieldPath) -> Option<usize> {
-        self.0.iter().position(|field| field.path == *path)
+        self.0.iter().position(|field| field.target.field() == Some(path))
+    }
+
+    /// The position of `$actor` among the fields.
+    pub fn actor_position(&self) -> Option<usize> {
+        self.0.iter().position(|field| field.target == Target::Actor)
+    }
+
+    /// Whether `target` is one of the fields.
+    pub fn has(&self, target: &Target) -> bool {
+        self.0.iter().any(|field| field.target == *target)
     }
 
     /// Whether a path has several names, so that it can lead through an array.
     pub fn is_nested(&self) -> bool {
-        self.0.iter().any(|field| field.path.is_nested())
+        self.0.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
     /// exceeds its limit, and `invalid_argument` if two fields are arrays. Both errors name the
     /// fields. Values in the objects of an array are never the reason for an error.
     pub fn keys(&self, document: &Object) -> Result<IndexKeys> {
-        let (keys, has_elements) = self.direct_keys(document)?;
-        Ok(if has_elements { self.element_keys(document) } else { keys })
+        self.keys_by(document, None)
+    }
+
+    /// [`IndexFields::keys`] for a document that `actor` wrote.
+    pub fn keys_by(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
+        let actor = self.actor_value(actor);
+        let (keys, has_elements) = self.direct_keys(document, &actor)?;
+        Ok(if has_elements { self.element_keys(document, &actor) } else { keys })
+    }
+
+    /// The value of `$actor`. The name is copied only if the index needs it.
+    fn actor_value(&self, actor: Option<&str>) -> Value {
+        actor.filter(|_| self.actor_position().is_some()).into()
     }
 
     /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier versions. Also
     /// returns whether there are such values.
-    pub fn direct_keys(&self, document: &Object) -> Result<(IndexKeys, bool)> {
+    pub fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
         let mut has_elements = false;
-        let direct = |field: &IndexField| match Reached::in_object(document, &field.path) {
+        let direct = |field: &IndexField| match field.reached(document, actor) {
             Reached::One(Cow::Borrowed(value)) => value,
             _ => {
                 has_elements = true;
@@ -169,7 +200,7 @@ impl IndexFields {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
-                let (first, second) = (&self.0[first].path, &self.0[second].path);
+                let (first, second) = (&self.0[first].target, &self.0[second].target);
                 Err(Error::invalid(format!(
                     "the fields {first} and {second} of one index are both arrays; an index takes \
                      one array per document"
@@ -192,7 +223,8 @@ impl IndexFields {
         let whole = values[at];
         let elements = whole.as_array().unwrap_or(&[]);
         if elements.len() > INDEX_ELEMENTS_MAX {
-            let limit = format!("the number of elements of the indexed array {}", self.0[at].path);
+            let limit =
+                format!("the number of elements of the indexed array {}", self.0[at].target);
             return Err(Error::too_large(&limit, elements.len() as u64, INDEX_ELEMENTS_MAX as u64));
         }
         let mut keys = BTreeSet::new();
@@ -204,7 +236,7 @@ impl IndexFields {
             if bytes > INDEX_KEYS_BYTES_MAX {
                 let limit = format!(
                     "the size in bytes of all index keys that the array {} gives",
-                    self.0[at].path
+                    self.0[at].target
                 );
                 return Err(Error::too_large(&limit, bytes as u64, INDEX_KEYS_BYTES_MAX as u64));
             }
@@ -237,7 +269,7 @@ fn encode_field(field: &IndexField, value: &Value, out: &mut Vec<u8>) -> Result<
     encode_value(value, out);
     let bytes = out.len() - start;
     if bytes > INDEX_VALUE_BYTES_MAX {
-        let limit = format!("the encoded value of the indexed field {} in bytes", field.path);
+        let limit = format!("the encoded value of the indexed field {} in bytes", field.target);
         return Err(Error::too_large(&limit, bytes as u64, INDEX_VALUE_BYTES_MAX as u64));
     }
     if field.descending {

@@ -55,4 +55,4 @@ pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_coun
 pub use reached::Reached;
 pub use reading::Reading;
 pub use sort::{Sort, SortKey};
-pub use source::{Encoded, IndexEntry, Source};
+pub use source::{Encoded, IndexEntry, Provenance, Source, TransactionId};

@@ -1,5 +1,5 @@
 //! Names in filters, sorts, projections and indexes: a dotted path into the document, or one of the
-//! record's own values `$key`, `$seq` and `$time`. `reached.rs` finds the values at a path.
+//! record's own values, such as `$key` and `$time`. `reached.rs` finds the values at a path.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ impl FieldPath {
         if text.starts_with('$') {
             return Err(Error::invalid(format!(
                 "{text:?} is not a field of a document: names that begin with $ are operators, or \
-                 the record's own values $key, $seq and $time"
+                 the record's own values $key, $seq, $time, $actor, $revision and $transaction"
             )));
         }
         if text.split('.').any(str::is_empty) {
@@ -74,6 +74,12 @@ pub enum Target {
     Seq,
     /// `$time`: the record's commit time, a timestamp.
     Time,
+    /// `$actor`: the principal that wrote the record, a string. Null without authentication.
+    Actor,
+    /// `$revision`: the record's revision, an integer from 1.
+    Revision,
+    /// `$transaction`: the id of the transaction that wrote the record, a string. Null for other writes.
+    Transaction,
     /// A field of the document.
     Field(FieldPath),
 }
@@ -85,6 +91,9 @@ impl Target {
             "$key" => Ok(Target::Key),
             "$seq" => Ok(Target::Seq),
             "$time" => Ok(Target::Time),
+            "$actor" => Ok(Target::Actor),
+            "$revision" => Ok(Target::Revision),
+            "$transaction" => Ok(Target::Transaction),
             _ => FieldPath::parse(text).map(Target::Field),
         }
     }
@@ -95,13 +104,27 @@ impl Target {
             Target::Key => "$key",
             Target::Seq => "$seq",
             Target::Time => "$time",
+            Target::Actor => "$actor",
+            Target::Revision => "$revision",
+            Target::Transaction => "$transaction",
             Target::Field(path) => path.as_str(),
         }
+    }
+
+    /// Whether every record has a value other than null.
+    pub fn is_always_there(&self) -> bool {
+        matches!(self, Target::Key | Target::Seq | Target::Time | Target::Revision)
     }
 
     /// The path; `None` if it is not a field of the document.
     pub fn field(&self) -> Option<&FieldPath> {
         if let Target::Field(path) = self { Some(path) } else { None }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
     }
 }
 

@@ -165,7 +165,7 @@ pub struct Plan {
     /// [`super::Sort`] instead.
     pub runs: Option<Runs>,
     /// Whether `residual` can be checked without the document: for an index with
-    /// [`super::IndexEntry`] only, otherwise with key, sequence number and time.
+    /// [`super::IndexEntry`] only, otherwise with the record's own values.
     pub covered: bool,
     /// The approximate number of entries or records to read.
     pub estimate: u64,

@@ -49,7 +49,7 @@ impl Sort {
     /// The order in which an index is read.
     pub(super) fn of_index(fields: &IndexFields) -> Self {
         let key = |field: &IndexField| SortKey {
-            target: Target::Field(field.path.clone()),
+            target: field.target.clone(),
             descending: field.descending,
         };
         let newest_first = SortKey { target: Target::Seq, descending: true };
@@ -86,6 +86,11 @@ impl Sort {
                 Target::Seq => put_seq(source.seq(), key.descending, &mut out),
                 Target::Time => {
                     order::encode(&time_value(source.time_us()?), key.descending, &mut out);
+                }
+                Target::Actor => order::encode(&source.actor()?, key.descending, &mut out),
+                Target::Revision => order::encode(&source.revision()?, key.descending, &mut out),
+                Target::Transaction => {
+                    order::encode(&source.transaction()?, key.descending, &mut out);
                 }
                 Target::Field(path) => {
                     order::encode(&source.field(path)?.into_value(), key.descending, &mut out);
@@ -137,7 +142,13 @@ mod tests {
             .map(|at| {
                 let (key, time_us) = (["k2", "k1", "k4", "k3"][at], [7, 7, 8, 8][at]);
                 let document = &documents[at];
-                let record = Encoded { key, seq: at as u64, time_us, document };
+                let record = Encoded {
+                    key,
+                    seq: at as u64,
+                    time_us,
+                    provenance: Default::default(),
+                    document,
+                };
                 (sort.key_of(&record).unwrap(), at as u64)
             })
             .collect();

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{FieldPath, IndexFields, Reached};
+use super::{FieldPath, IndexFields, Reached, Target};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 
@@ -15,6 +15,12 @@ pub trait Source {
     fn seq(&self) -> u64;
     /// The record's commit time, microseconds since the epoch.
     fn time_us(&self) -> Result<i64>;
+    /// The principal that wrote the record, or null.
+    fn actor(&self) -> Result<Value>;
+    /// The record's revision.
+    fn revision(&self) -> Result<Value>;
+    /// The id of the transaction that wrote the record, or null.
+    fn transaction(&self) -> Result<Value>;
     /// The values at a path.
     fn field(&self, path: &FieldPath) -> Result<Reached<'_>>;
     /// Whether sequence number and commit time are known. They are not if a transaction reads its own writes.
@@ -33,6 +39,34 @@ pub(super) fn time_value(time_us: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(time_us))
 }
 
+/// How a record was written.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Provenance<'a> {
+    /// The revision of the key, from 1.
+    pub revision: u64,
+    /// The authenticated principal.
+    pub actor: Option<&'a str>,
+    /// The transaction, unless the record was written on its own.
+    pub transaction: Option<TransactionId<'a>>,
+}
+
+/// The id of a transaction. It is formatted only if a query needs it.
+#[derive(Clone, Copy, Debug)]
+pub enum TransactionId<'a> {
+    /// As a leaf stores it.
+    Stored(&'a [u8]),
+    /// As users see it.
+    Shown(&'a str),
+}
+
+/// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
+pub(crate) fn transaction_id(bytes: &[u8]) -> String {
+    match uuid::Uuid::from_slice(bytes) {
+        Ok(id) => id.to_string(),
+        Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+    }
+}
+
 /// A record with an encoded document. A scan decodes only the fields that the query needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Encoded<'a> {
@@ -42,6 +76,8 @@ pub struct Encoded<'a> {
     pub seq: u64,
     /// The record's commit time, microseconds since the epoch.
     pub time_us: i64,
+    /// The record's revision, actor and transaction.
+    pub provenance: Provenance<'a>,
     /// The document.
     pub document: &'a Document,
 }
@@ -57,6 +93,22 @@ impl Source for Encoded<'_> {
 
     fn time_us(&self) -> Result<i64> {
         Ok(self.time_us)
+    }
+
+    fn actor(&self) -> Result<Value> {
+        Ok(self.provenance.actor.into())
+    }
+
+    fn revision(&self) -> Result<Value> {
+        Ok(seq_value(self.provenance.revision))
+    }
+
+    fn transaction(&self) -> Result<Value> {
+        Ok(match self.provenance.transaction {
+            Some(TransactionId::Stored(bytes)) => Value::String(transaction_id(bytes)),
+            Some(TransactionId::Shown(text)) => text.into(),
+            None => Value::Null,
+        })
     }
 
     fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
@@ -100,6 +152,19 @@ impl Source for IndexEntry<'_> {
 
     fn time_us(&self) -> Result<i64> {
         Err(absent("$time"))
+    }
+
+    fn actor(&self) -> Result<Value> {
+        let at = self.fields.actor_position().ok_or_else(|| absent(Target::Actor.as_str()))?;
+        Ok(self.values.get(at).cloned().unwrap_or_default())
+    }
+
+    fn revision(&self) -> Result<Value> {
+        Err(absent("$revision"))
+    }
+
+    fn transaction(&self) -> Result<Value> {
+        Err(absent("$transaction"))
     }
 
     fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {

@@ -274,7 +274,7 @@ impl Slot {
     }
 
     /// Returns the principal that wrote the record. The key, with the bytes before it, follows its name.
-    fn actor<'a>(&self, payload: &'a [u8]) -> Option<&'a str> {
+    pub fn actor<'a>(&self, payload: &'a [u8]) -> Option<&'a str> {
         let start = self.offset_of(FLAG_ACTOR)? + 2;
         std::str::from_utf8(&payload[start..self.key as usize - self.head_len()]).ok()
     }

@@ -55,7 +55,7 @@ impl View {
                 sort.push(last.to_owned());
             }
             let query = Query {
-                filter: target.field().map_or_else(Filter::all, |path| Filter::exists(path, true)),
+                filter: Filter::has(target),
                 sort: Sort::parse(&sort)?,
                 limit: Some(1),
                 after_seq: None,
@@ -75,7 +75,7 @@ impl View {
         groups: &mut Groups<'_>,
     ) -> Result<()> {
         // An index also has entries of old revisions. Only a record shows whether it is the newest.
-        let has_revisions = self.descriptor.settings.revisions;
+        let has_revisions = self.hides_old_revisions();
         let mut is_covered = false;
         let (plan, index) = self.plan_with(|indexes, statistics| {
             let has_values =

@@ -6,9 +6,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::places::{FieldRuns, Places};
+use super::revisions::Revisions;
 use super::{BATCH_MAX, Reads};
 use crate::collection::query::plan::LedgerRange;
-use crate::collection::query::{Access, Encoded, Filter, IndexEntry, Plan};
+use crate::collection::query::{
+    Access, Encoded, Filter, IndexEntry, Plan, Provenance, TransactionId,
+};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
@@ -40,6 +43,9 @@ impl Source {
     ) -> Result<Self> {
         Ok(match &plan.access {
             Access::Nothing => Source::Nothing,
+            Access::Keys { points } if view.shows_all_revisions => {
+                Source::Leaves(Box::new(Revisions::of_keys(view, points)))
+            }
             Access::Keys { points } => Source::Points(points.clone().into_iter()),
             Access::KeyRange { lower, upper, reverse } => {
                 let mut range =
@@ -50,7 +56,10 @@ impl Source {
                         true => range.upper = Bound::Included(key.to_vec()),
                     }
                 }
-                Source::Keyed(Box::new(view.scan(&range)))
+                match view.shows_all_revisions {
+                    true => Source::Leaves(Box::new(Revisions::in_range(view, range))),
+                    false => Source::Keyed(Box::new(view.scan(&range))),
+                }
             }
             Access::Ledger { range, reverse } => {
                 Source::Leaves(leaves(view, range, *reverse, after)?)
@@ -135,7 +144,12 @@ pub(crate) fn encoded<'a>(leaf: &'a StoredLeaf, document: &'a Document) -> Resul
         let detail = format!("the key at seq {} is not UTF-8", leaf.seq);
         Error::new(Code::Corrupt, detail)
     })?;
-    Ok(Encoded { key, seq: leaf.seq, time_us: leaf.time_us, document })
+    let provenance = Provenance {
+        revision: leaf.revision.unwrap_or(1),
+        actor: leaf.actor.as_deref(),
+        transaction: leaf.txn.as_deref().map(TransactionId::Stored),
+    };
+    Ok(Encoded { key, seq: leaf.seq, time_us: leaf.time_us, provenance, document })
 }
 
 /// Iterates over the matching records in the order of the access path.
@@ -169,7 +183,7 @@ impl Matches {
         let wanted = Wanted {
             filter: plan.residual.clone(),
             covered: plan.covered,
-            newest: meets_revisions && view.descriptor.settings.revisions,
+            newest: meets_revisions && view.hides_old_revisions(),
         };
         Ok(Matches {
             source: Source::new(view, plan, index, runs, after.filter(|_| in_order))?,

@@ -13,6 +13,7 @@
 mod grouped;
 mod matches;
 mod places;
+mod revisions;
 mod sorted;
 
 use std::ops::Bound;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 use self::matches::Matches;
 pub(crate) use self::matches::encoded;
+use self::revisions::Revisions;
 use self::sorted::{Sorted, sort_key};
 use crate::collection::query::{self, Access, Filter, IndexStat, Plan, Sort, Statistics};
 use crate::error::Result;
@@ -91,9 +93,13 @@ impl View {
 
     /// Chooses a plan for a query. Returns the plan and the index it uses.
     pub fn plan(&self, query: &Query) -> Result<(Plan, Option<Arc<Index>>)> {
-        self.plan_with(|stats, figures| {
+        let (mut plan, index) = self.plan_with(|stats, figures| {
             query::plan(&query.filter, &query.sort, query.limit, stats, figures)
-        })
+        })?;
+        if self.shows_all_revisions {
+            revisions::correct_order(&mut plan, &query.sort);
+        }
+        Ok((plan, index))
     }
 
     fn plan_with(
@@ -108,7 +114,7 @@ impl View {
                 name: &index.name,
                 id,
                 fields: &index.fields,
-                unique: index.unique && !self.is_past,
+                unique: index.unique && !self.is_past && !self.shows_all_revisions,
                 sparse: index.sparse,
                 holds_arrays,
                 has_overflow: holds_arrays && index.has_overflow(self.end_seq)?,
@@ -154,6 +160,9 @@ impl View {
 
     /// Returns the number of matching records. For all records of an earlier moment, reads all keys.
     pub fn count(&self, filter: &Filter) -> Result<u64> {
+        if filter.is_all() && self.shows_all_revisions {
+            return Revisions::in_range(self, KeyRange::all()).count_entries();
+        }
         if filter.is_all() {
             return match self.is_past {
                 true => self.scan(&KeyRange::all()).count_keys(),

@@ -116,7 +116,8 @@ impl Places {
     pub fn begin_at(&mut self, leaf: &StoredLeaf) -> Result<()> {
         let Slot::Live { body, .. } = &leaf.slot else { return Ok(()) };
         let fields = &self.index.fields;
-        let keys = fields.keys(&Document::from_trusted(body.clone()).try_to_object()?)?;
+        let document = Document::from_trusted(body.clone()).try_to_object()?;
+        let keys = fields.keys_by(&document, leaf.actor.as_deref())?;
         let [key] = &keys.keys[..] else { return Ok(()) };
         let shared = match self.runs {
             None => key.len(),

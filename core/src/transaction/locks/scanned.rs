@@ -49,8 +49,8 @@ impl Scanned {
         self.start.is_empty() && self.end.is_none() && self.filter.is_none()
     }
 
-    /// Restricts the range to documents that match `filter`. The sequence number and commit time of
-    /// a future document are unknown, so a filter that uses them is ignored here.
+    /// Restricts the range to documents that match `filter`. Of a future record only key and
+    /// document are known, so a filter that uses its other values is ignored here.
     pub fn matching(self, filter: Filter) -> Self {
         let decides = !filter.is_all() && !filter.needs_place();
         Scanned { filter: decides.then_some(filter), ..self }
@@ -65,8 +65,9 @@ impl Predicate for Scanned {
         }
         let Some(filter) = &self.filter else { return true };
         let Ok(key) = std::str::from_utf8(key) else { return true };
-        // The filter uses neither the sequence number nor the time (see `matching`).
-        let candidate = Encoded { key, seq: 0, time_us: 0, document };
+        // The filter uses only key and document (see `matching`).
+        let candidate =
+            Encoded { key, seq: 0, time_us: 0, provenance: Default::default(), document };
         filter.check(&candidate).unwrap_or(true)
     }
 }

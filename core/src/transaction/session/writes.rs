@@ -37,7 +37,7 @@ impl Session {
         let name = &view.descriptor.name;
         let part = inner.parts.enter(core, name);
         let salt: [u8; 16] = self.shard.env.host.random.array();
-        let prepared = prepare(core, &part.model, &mut item, salt)?;
+        let prepared = prepare(core, &part.model, &mut item, self.actor.as_deref(), salt)?;
         let bytes =
             inner.bytes + item.key.len() + item.document.as_bytes().len() + RECORD_HEAD_BYTES;
         check_limit("the size of a transaction in bytes", bytes, BATCH_BYTES_MAX)?;

@@ -71,6 +71,9 @@ fn values_of<'s>(source: &'s impl Source, target: &Target) -> Result<Reached<'s>
         Target::Seq | Target::Time if !source.is_committed() => Cow::Owned(Value::Null),
         Target::Seq => Cow::Owned(seq_value(source.seq())),
         Target::Time => Cow::Owned(time_value(source.time_us()?)),
+        Target::Actor => Cow::Owned(source.actor()?),
+        Target::Revision => Cow::Owned(source.revision()?),
+        Target::Transaction => Cow::Owned(source.transaction()?),
         Target::Field(path) => return source.field(path),
     }))
 }

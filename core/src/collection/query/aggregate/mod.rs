@@ -82,6 +82,9 @@ pub struct Aggregate {
     /// Read the state after the record with this sequence number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of_seq: Option<u64>,
+    /// Use all revisions of each key, not only the newest one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_revisions: bool,
 }
 
 /// Defines methods that add a field to a list.
@@ -151,6 +154,11 @@ impl Aggregate {
     /// Reads the state after the record with this sequence number.
     pub fn as_of_seq(self, seq: u64) -> Self {
         Aggregate { as_of_seq: Some(seq), ..self }
+    }
+
+    /// Uses all revisions of each key ([`Find::all_revisions`](crate::Find::all_revisions)).
+    pub fn all_revisions(self, all_revisions: bool) -> Self {
+        Aggregate { all_revisions, ..self }
     }
 }
 
@@ -245,7 +253,7 @@ impl Aggregation {
         self.by.is_empty() && self.times.is_none()
     }
 
-    /// The fields that are read of each record. They include `$key`, `$seq` and `$time`.
+    /// The fields that are read of each record. They include its own values, such as `$key`.
     fn targets(&self) -> impl Iterator<Item = &Target> {
         let measured = self.measures.iter().map(|measure| &measure.target);
         self.by.iter().chain(self.times.iter().map(|times| &times.target)).chain(measured)
@@ -261,9 +269,7 @@ impl Aggregation {
     pub fn is_covered_by(&self, index: &IndexFields) -> bool {
         let is_exact =
             |measure: &Measure| !matches!(measure.function, Function::Sum | Function::Avg);
-        let is_there =
-            |target: &Target| target.field().is_some_and(|path| index.position(path).is_some());
-        self.measures.iter().all(is_exact) && self.targets().all(is_there)
+        self.measures.iter().all(is_exact) && self.targets().all(|target| index.has(target))
     }
 
     /// If only extremes of the whole collection are wanted: the field of each, and whether it is the highest value.

@@ -21,7 +21,16 @@ fn try_group(given: &Aggregate, documents: &[Document]) -> Result<Vec<Document>>
     for (seq, document) in documents.iter().enumerate() {
         let key = format!("k-{seq}");
         let time_us = seq as i64 * 3_600_000_000;
-        groups.add(&Encoded { key: &key, seq: seq as u64, time_us, document }, 1)?;
+        groups.add(
+            &Encoded {
+                key: &key,
+                seq: seq as u64,
+                time_us,
+                provenance: Default::default(),
+                document,
+            },
+            1,
+        )?;
     }
     groups.finish()
 }

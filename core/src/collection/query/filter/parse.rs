@@ -66,7 +66,8 @@ impl Parser {
                 _ => match Target::parse(name) {
                     Ok(target) => self.field(&target, value, &here, depth)?,
                     Err(error) => {
-                        let rule = "a field path, $key, $seq, $time, $and, $or or $not";
+                        let rule =
+                            "a field path, a value of the record such as $key, $and, $or or $not";
                         self.fault(place, rule, error.detail().to_owned())
                     }
                 },
@@ -167,7 +168,7 @@ impl Parser {
             false => self.filter(conditions, place, depth)?,
         };
         if node.targets_any(&|target: &Target| target.field().is_none()) {
-            let found = "$key, $seq or $time".to_owned();
+            let found = "a value of the record itself".to_owned();
             return Ok(self.fault(place, "$elemMatch takes fields of the elements", found));
         }
         Ok(Node::Is(target.clone(), Test::Element(Box::new(Element { node, is_itself }))))
@@ -222,9 +223,8 @@ impl Parser {
         };
         Ok(match (test, target) {
             (Err(faulty), _) => faulty,
-            // Every record has a key, a sequence number and a time.
-            (Ok(Test::Exists(true)), Target::Key | Target::Seq | Target::Time) => Node::all(),
-            (Ok(Test::Exists(false)), Target::Key | Target::Seq | Target::Time) => Node::nothing(),
+            (Ok(Test::Exists(true)), own) if own.is_always_there() => Node::all(),
+            (Ok(Test::Exists(false)), own) if own.is_always_there() => Node::nothing(),
             (Ok(test), _) => Node::Is(target.clone(), test),
         })
     }
@@ -279,16 +279,18 @@ impl Parser {
         self.fits(target, name, operand, place)
     }
 
-    /// Checks that the operand has the type of `$key`, `$seq` or `$time`. Another type would never
+    /// Checks that the operand has the type of the record's own value. Another type would never
     /// match, which is certainly a mistake.
     fn fits(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
         let expected = match (target, operand) {
             (Target::Key, Value::String(_))
-            | (Target::Seq, Value::Int(_) | Value::Float(_))
+            | (Target::Seq | Target::Revision, Value::Int(_) | Value::Float(_))
+            | (Target::Actor | Target::Transaction, Value::String(_) | Value::Null)
             | (Target::Time, Value::Timestamp(_))
             | (Target::Field(_), _) => return true,
             (Target::Key, _) => "strings",
-            (Target::Seq, _) => "numbers",
+            (Target::Seq | Target::Revision, _) => "numbers",
+            (Target::Actor | Target::Transaction, _) => "strings or null",
             (Target::Time, _) => "timestamps, {\"$timestamp\": \"<RFC 3339>\"} in JSON",
         };
         let rule = format!("{name} of {} takes {expected}", target.as_str());
@@ -312,7 +314,7 @@ impl Parser {
 
 /// Whether the name is a value of the record itself. Elements do not have it.
 fn is_own(name: &str) -> bool {
-    matches!(name, "$key" | "$seq" | "$time")
+    Target::parse(name).is_ok_and(|target| target.field().is_none())
 }
 
 fn check_depth(depth: usize) -> Result<()> {

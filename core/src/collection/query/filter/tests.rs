@@ -19,7 +19,13 @@ fn json(text: &str) -> Object {
 fn accepts(filter: &str, document: &str) -> bool {
     let filter = Filter::parse(&json(filter)).unwrap_or_else(|error| panic!("{filter}: {error}"));
     let document = Document::from_json(document).unwrap();
-    let record = Encoded { key: "k-7", seq: 42, time_us: 1_000_000, document: &document };
+    let record = Encoded {
+        key: "k-7",
+        seq: 42,
+        time_us: 1_000_000,
+        provenance: Default::default(),
+        document: &document,
+    };
     filter.check(&record).unwrap()
 }
 
@@ -460,7 +466,7 @@ proptest! {
         match Filter::parse(&filter) {
             Ok(filter) => {
                 if let Ok(document) = Document::from_value(&document) {
-                    let record = Encoded { key: "a", seq: 1, time_us: 1, document: &document };
+                    let record = Encoded { key: "a", seq: 1, time_us: 1, provenance: Default::default(), document: &document };
                     filter.check(&record).unwrap();
                 }
                 filter.to_object();

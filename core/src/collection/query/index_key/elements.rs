@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use super::{IndexField, IndexFields, IndexKeys, encode_field};
-use crate::collection::query::Reached;
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{INDEX_ELEMENTS_MAX, INDEX_KEYS_BYTES_MAX};
@@ -20,8 +19,8 @@ type Encodings = BTreeSet<Vec<u8>>;
 
 impl IndexFields {
     /// The keys of a document with values in the objects of an array.
-    pub(super) fn element_keys(&self, document: &Object) -> IndexKeys {
-        let keys = match self.encodings(document) {
+    pub(super) fn element_keys(&self, document: &Object, actor: &Value) -> IndexKeys {
+        let keys = match self.encodings(document, actor) {
             Ok(fields) => combinations(&fields),
             Err(_) => vec![OVERFLOW_KEY.to_vec()],
         };
@@ -42,27 +41,28 @@ impl IndexFields {
     /// Refuses a document with values in the objects of an array if its keys do not show whether it is unique. That is
     /// the case for the overflow key, and for combinations of values that no single element has.
     pub fn check_comparable(&self, document: &Object) -> Result<()> {
-        let fields = self.encodings(document)?;
+        // An actor is one short value, so it does not matter here.
+        let fields = self.encodings(document, &Value::Null)?;
         let mut several = self.0.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
         match (several.next(), several.next()) {
             (Some((first, _)), Some((second, _))) => Err(Error::invalid(format!(
                 "the fields {} and {} both have several values; a unique index takes several values in only one \
                  field of a document",
-                first.path, second.path
+                first.target, second.target
             ))),
             _ => Ok(()),
         }
     }
 
     /// The values of each field. Returns `too_large` if a value or the combinations exceed their limit.
-    fn encodings(&self, document: &Object) -> Result<Vec<Encodings>> {
+    fn encodings(&self, document: &Object, actor: &Value) -> Result<Vec<Encodings>> {
         let (mut fields, mut keys, mut bytes) = (Vec::new(), 1, 0);
         for field in &self.0 {
-            let values = encodings_of(field, document)?;
+            let values = encodings_of(field, document, actor)?;
             bytes = bytes * values.len() + keys * values.iter().map(Vec::len).sum::<usize>();
             keys *= values.len();
             if keys > INDEX_ELEMENTS_MAX || bytes > INDEX_KEYS_BYTES_MAX {
-                let what = format!("the index keys that the values of {} give", field.path);
+                let what = format!("the index keys that the values of {} give", field.target);
                 check_limit(&format!("the number of {what}"), keys, INDEX_ELEMENTS_MAX)?;
                 check_limit(&format!("the size in bytes of {what}"), bytes, INDEX_KEYS_BYTES_MAX)?;
             }
@@ -73,9 +73,9 @@ impl IndexFields {
 }
 
 /// The values of one field, each also with its elements if it is an array. Stops after one more than an index can take.
-fn encodings_of(field: &IndexField, document: &Object) -> Result<Encodings> {
+fn encodings_of(field: &IndexField, document: &Object, actor: &Value) -> Result<Encodings> {
     let mut encodings = Encodings::new();
-    for whole in Reached::in_object(document, &field.path).values() {
+    for whole in field.reached(document, actor).values() {
         for value in whole.as_array().unwrap_or(&[]).iter().chain([whole.as_ref()]) {
             let mut encoded = Vec::new();
             encode_field(field, value, &mut encoded)?;

@@ -35,8 +35,8 @@ pub(super) fn drafts(
     statistics: &dyn Statistics,
     work: &mut usize,
 ) -> Vec<Draft> {
-    let paths: Vec<&FieldPath> = index.fields.fields().iter().map(|field| &field.path).collect();
-    if index.sparse && filter.may_match_missing(&paths) {
+    let targets: Vec<&Target> = index.fields.fields().iter().map(|field| &field.target).collect();
+    if index.sparse && filter.may_match_missing(&targets) {
         return Vec::new();
     }
     let conditions = Conjunction::of(filter);
@@ -84,10 +84,8 @@ struct Walk {
 /// One walk. For an index with arrays, there may be several that differ in the last condition.
 fn walks(index: &IndexStat<'_>, conditions: &Conjunction<'_>) -> Vec<Walk> {
     let fields = index.fields.fields();
-    let per_field: Vec<Vec<Narrowing>> = fields
-        .iter()
-        .map(|field| narrowings(index, conditions, &Target::Field(field.path.clone())))
-        .collect();
+    let per_field: Vec<Vec<Narrowing>> =
+        fields.iter().map(|field| narrowings(index, conditions, &field.target)).collect();
     let mut walk = Walk {
         ranges: Vec::new(),
         fields: 0,
@@ -255,8 +253,7 @@ fn draft(
     };
     let Directed { order, reverse } = order::of_index(&entries, sort);
     let in_order = matches!(order, Order::Sorted | Order::Runs(Runs { by: RunBy::Fields(_), .. }));
-    let covers = |path: &FieldPath| index.fields.position(path).is_some();
-    let covered = residual.is_all() || (!index.holds_arrays && residual.decided_by(covers));
+    let covered = residual.is_all() || (!index.holds_arrays && residual.decided_by(index.fields));
     let sorts = in_order && !sort.is_empty();
     let decides = covered && !residual.is_all();
     if walk.fields == 0 && !sorts && !decides {
@@ -283,7 +280,7 @@ fn draft(
 
 fn how(index: &IndexStat<'_>, walk: &Walk, sorts: bool, decides: bool) -> String {
     let names: Vec<&str> =
-        index.fields.fields()[..walk.fields].iter().map(|field| field.path.as_str()).collect();
+        index.fields.fields()[..walk.fields].iter().map(|field| field.target.as_str()).collect();
     let mut reasons = Vec::new();
     if !names.is_empty() {
         reasons.push(format!("conditions on {} limit it", names.join(", ")));

@@ -29,7 +29,7 @@ struct Record {
 impl Record {
     fn encoded(&self) -> Encoded<'_> {
         let Record { key, seq, time_us, document } = self;
-        Encoded { key, seq: *seq, time_us: *time_us, document }
+        Encoded { key, seq: *seq, time_us: *time_us, provenance: Default::default(), document }
     }
 
     fn passes(&self, filter: &Filter) -> bool {

@@ -117,12 +117,20 @@ pub(super) fn of_index(entries: &Entries<'_>, sort: &Sort) -> Directed {
     let mut at = entries.next(0);
     let mut reverse = None;
     let mut keys = sort.fields();
-    while let [SortKey { target: Target::Field(path), descending }, rest @ ..] = keys {
+    while let [
+        SortKey { target: target @ (Target::Field(_) | Target::Actor), descending },
+        rest @ ..,
+    ] = keys
+    {
         if entries.arrays {
             return Directed::unsorted();
         }
         keys = rest;
-        if entries.fields.position(path).is_some_and(|at| entries.pinned[at]) {
+        if fields
+            .iter()
+            .zip(entries.pinned)
+            .any(|(field, pinned)| *pinned && field.target == *target)
+        {
             continue;
         }
         let Some(field) = fields.get(at) else {
@@ -133,7 +141,7 @@ pub(super) fn of_index(entries: &Entries<'_>, sort: &Sort) -> Directed {
             };
         };
         let turned = field.descending != *descending;
-        if field.path != *path || reverse.is_some_and(|reverse| reverse != turned) {
+        if field.target != *target || reverse.is_some_and(|reverse| reverse != turned) {
             return Directed::unsorted();
         }
         reverse = Some(turned);

@@ -1,0 +1,123 @@
+//! Reading all revisions of the keys of a plan. The revisions of one key come oldest first, in both directions of keys.
+
+use std::collections::VecDeque;
+use std::iter::Peekable;
+use std::ops::Bound;
+
+use crate::collection::query::{Access, Plan, Sort, Target};
+use crate::error::Result;
+use crate::host::supervision;
+use crate::ledger::{LedgerReader, StoredLeaf};
+use crate::shard::read::KeyRange;
+use crate::shard::state::View;
+use crate::table::Scan;
+
+/// Corrects the order of a plan that reads by key. The planner assumes one record per key.
+pub(super) fn correct_order(plan: &mut Plan, sort: &Sort) {
+    if !matches!(plan.access, Access::Keys { .. } | Access::KeyRange { .. }) {
+        return;
+    }
+    let is_one_key = matches!(&plan.access, Access::Keys { points } if points.len() == 1);
+    let among_revisions = match sort.fields() {
+        [first, rest @ ..] if first.target == Target::Key => Some(rest),
+        all => Some(all).filter(|all| is_one_key || all.is_empty()),
+    };
+    plan.runs = None;
+    plan.sorted = match among_revisions {
+        Some([]) => true,
+        Some([next, ..]) => {
+            matches!(next.target, Target::Seq | Target::Revision) && !next.descending
+        }
+        None => false,
+    };
+}
+
+/// Iterates over the revisions in some ranges of keys, without erased ones.
+pub(super) struct Revisions {
+    view: View,
+    ranges: VecDeque<KeyRange>,
+    entries: Option<Peekable<Scan>>,
+    /// The remaining positions of the current key, the newest first.
+    seqs: Vec<u64>,
+    reader: LedgerReader,
+}
+
+impl Revisions {
+    /// The revisions of the keys in `range`.
+    pub fn in_range(view: &View, range: KeyRange) -> Self {
+        Revisions::new(view, VecDeque::from([range]))
+    }
+
+    /// The revisions of `keys`, in their order.
+    pub fn of_keys(view: &View, keys: &[String]) -> Self {
+        let only = |key: &String| {
+            let bound = Bound::Included(key.as_bytes().to_vec());
+            KeyRange { lower: bound.clone(), upper: bound, reverse: false }
+        };
+        Revisions::new(view, keys.iter().map(only).collect())
+    }
+
+    fn new(view: &View, ranges: VecDeque<KeyRange>) -> Self {
+        let reader = view.core.ledger.reader();
+        Revisions { view: view.clone(), ranges, entries: None, seqs: Vec::new(), reader }
+    }
+
+    /// Counts the revisions. Reads their keys, but no documents.
+    pub fn count_entries(mut self) -> Result<u64> {
+        let mut count = 0;
+        while self.next_key()? {
+            count += self.seqs.len() as u64;
+        }
+        Ok(count)
+    }
+
+    /// Sets the positions of the next key. Returns false if there is none.
+    fn next_key(&mut self) -> Result<bool> {
+        self.seqs.clear();
+        loop {
+            self.view.check_live()?;
+            supervision::check()?;
+            let core = &self.view.core;
+            if let Some(entries) = &mut self.entries
+                && let Some(first) = entries.next().transpose()?
+            {
+                self.seqs.push(first.seq);
+                // An error is taken too, so that no key is returned incompletely.
+                while let Some(entry) =
+                    entries.next_if(|next| next.as_ref().map_or(true, |next| next.key == first.key))
+                {
+                    self.seqs.push(entry?.seq);
+                }
+                self.seqs.retain(|seq| !core.is_erased(*seq));
+                self.seqs.sort_unstable_by(|a, b| b.cmp(a));
+                return Ok(true);
+            }
+            let Some(range) = self.ranges.pop_front() else { return Ok(false) };
+            core.check_keys()?;
+            let [lower, upper] =
+                [&range.lower, &range.upper].map(|bound| bound.as_ref().map(Vec::as_slice));
+            let tables = core.tables.load_full();
+            self.entries =
+                Some(tables.scan(lower, upper, self.view.end_seq, range.reverse).peekable());
+        }
+    }
+
+    fn step(&mut self) -> Result<Option<StoredLeaf>> {
+        loop {
+            if let Some(seq) = self.seqs.pop() {
+                return self.view.core.read_with(&mut self.reader, seq).map(Some);
+            }
+            if !self.next_key()? {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+impl Iterator for Revisions {
+    type Item = Result<StoredLeaf>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step().transpose()
+    }
+}
