@@ -160,8 +160,12 @@ pub const SORT_FIELDS_MAX: usize = 16;
 pub const GROUP_FIELDS_MAX: usize = 16;
 /// Sums and other values of each group of an aggregation.
 pub const AGGREGATE_VALUES_MAX: usize = 100;
-/// Memory for the groups of an aggregation. The same limit as for a sort.
+/// Memory for the groups of an aggregation in one pass over the records. The same limit as for a sort.
 pub const AGGREGATE_BYTES_MAX: u64 = 64 << 20;
+/// Passes of an aggregation over the records. Their time grows with the square of the number of groups.
+pub const AGGREGATE_PASSES_MAX: u64 = 64;
+/// Memory for the groups that an aggregation returns. They are sorted together, and returned as one list.
+pub const AGGREGATE_RESULT_BYTES_MAX: u64 = 256 << 20;
 /// Paths of one projection.
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
 /// Ranges that a plan reads in one index. A whole `$in` list can become single points.

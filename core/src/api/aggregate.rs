@@ -6,12 +6,20 @@ use crate::document::Document;
 use crate::error::Result;
 use crate::host::supervision::LargeMemory;
 
-/// Returns the groups of `records`, which match the filter of `aggregation`.
-pub fn group(aggregation: &Aggregation, records: Records) -> Result<Vec<Document>> {
+/// Returns the groups of the records that match the filter of `aggregation`. `read` returns the same records for each pass.
+pub fn group(
+    aggregation: &Aggregation,
+    read: impl Fn() -> Result<Records>,
+) -> Result<Vec<Document>> {
     let (mut groups, mut memory) = (Groups::new(aggregation), LargeMemory::default());
-    for record in records {
-        groups.add(&record?.encoded(), 1)?;
-        memory.grow_to(groups.bytes())?;
+    loop {
+        for record in read()? {
+            groups.add(&record?.encoded(), 1)?;
+            memory.grow_to(groups.bytes())?;
+        }
+        if !groups.next_pass()? {
+            break;
+        }
     }
     groups.finish()
 }

@@ -227,7 +227,7 @@ pub trait Session: Debug + Send + Sync {
         // Without any field, whole documents would be read.
         fields.push("$key".to_owned());
         let query = FindQuery::new(given.filter.clone())?.fields(&fields)?;
-        group(&aggregation, self.find(name, &query)?)
+        group(&aggregation, || self.find(name, &query))
     }
     /// Commits all writes atomically. If `told` is false, returns `None` instead of building a `CommitInfo`.
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;

@@ -2,6 +2,7 @@
 //! record, and `KEY=VALUE` arguments of the command line.
 
 use crate::collection::query::FieldPath;
+use crate::collection::query::path::argument;
 use crate::disk::compression::Compression;
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
@@ -198,10 +199,10 @@ impl Settings {
             "personal_keys" => self.personal_keys = flag(key, value)?,
             "retain_min_days" => self.retain_min_days = number(key, value, 0, 0)?,
             "retain_max_days" => self.retain_max_days = number(key, value, 0, 0)?,
-            "key_field" => self.key_field = text(key, value)?,
+            "key_field" => self.key_field = stored_field(key, value)?,
             "description" => self.description = text(key, value)?,
             "ended_field" => {
-                let field = text(key, value)?;
+                let field = stored_field(key, value)?;
                 field.as_deref().map(FieldPath::parse).transpose()?;
                 self.ended_field = field;
             }
@@ -255,9 +256,25 @@ impl Settings {
 
     /// Parses an object created by [`Settings::to_object`].
     pub fn from_object(object: &Object) -> Result<Settings> {
+        // Earlier versions accepted every text as the key field.
+        let key_field = text("key_field", object.get("key_field").unwrap_or(&Value::Null))?;
+        let others = object.iter().filter(|(key, _)| *key != "key_field");
         let changes: Vec<(String, Value)> =
-            object.iter().map(|(key, value)| (key.to_owned(), value.clone())).collect();
-        Settings::default().changed(&changes)
+            others.map(|(key, value)| (key.to_owned(), value.clone())).collect();
+        Ok(Settings { key_field, ..Settings::default().changed(&changes)? })
+    }
+}
+
+/// The value of a setting that names a field. Refuses values that are computed from a field.
+fn stored_field(key: &str, value: &Value) -> Result<Option<String>> {
+    let is_computed = |field: &str| {
+        ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
+    };
+    match text(key, value)? {
+        Some(field) if is_computed(&field) => Err(Error::invalid(format!(
+            "{key} must be a stored field, got {field:?}; give only the path between the parentheses"
+        ))),
+        field => Ok(field),
     }
 }
 

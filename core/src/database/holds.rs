@@ -132,9 +132,11 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
     if !view.core.has_personal_keys {
         return Ok(());
     }
-    // No filter can name a key field that is not a valid path.
-    let key_field = view.descriptor.settings.key_field.as_deref();
-    let key_field = key_field.and_then(|field| FieldPath::parse(field).ok());
+    // A key field can begin with `$`, for which a filter needs a backslash.
+    let key_field = view.descriptor.settings.key_field.as_deref().and_then(|field| {
+        let backslash = if field.starts_with('$') { "\\" } else { "" };
+        FieldPath::parse(&format!("{backslash}{field}")).ok()
+    });
     match filter.names_key() || key_field.is_some_and(|field| filter.names(&field)) {
         false => Ok(()),
         true => Err(Error::invalid(format!(

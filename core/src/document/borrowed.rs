@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::{Document, Value, decode};
+use super::{Document, Route, Value, decode};
 use crate::error::Result;
 
 /// A document in borrowed memory. [`Scan::for_each`](crate::Scan::for_each) passes it to a function without
@@ -37,10 +37,15 @@ impl<'a> DocumentRef<'a> {
         decode::get(self.0, path)
     }
 
-    /// The value at a dotted path, or the first array on the way to it. Also returns the length of the part of the path
-    /// that is left.
-    pub(crate) fn follow(&self, path: &str) -> Result<Option<(Value, usize)>> {
-        decode::follow(self.0, path)
+    /// Passes the values at the end of `route`, and the arrays on the way with the route that is left, to `take` until it
+    /// returns something.
+    #[inline]
+    pub(crate) fn follow<'p, T>(
+        &self,
+        route: Route<'p>,
+        take: impl FnMut(Value, Option<Route<'p>>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        decode::follow(self.0, route, take)
     }
 
     /// The text at a dotted path. Returns `None` if there is no value or one of another type.

@@ -5,7 +5,7 @@ use minicbor::Decoder;
 use minicbor::data::Type;
 use minicbor::decode::Error as Malformed;
 
-use super::{Object, Timestamp, Value};
+use super::{Object, Route, Timestamp, Unescaped, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::DOCUMENT_DEPTH_MAX;
 
@@ -31,25 +31,22 @@ pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     read_value(&mut Decoder::new(value), depth).map(Some).map_err(corrupt)
 }
 
-/// The value at the dotted `path`, or the first array on the way to it. Also returns the length of the part of the path
-/// that is left, which is 0 for the value itself.
-pub(super) fn follow(bytes: &[u8], path: &str) -> Result<Option<(Value, usize)>> {
-    let (mut rest, mut depth, mut left_bytes) = (bytes, 0, path.len());
-    for name in path.as_bytes().split(|byte| *byte == b'.') {
-        let start = rest;
-        match take_head(&mut rest).map_err(cut_off)? {
-            (MAP, count) if enter(&mut rest, count, name).map_err(cut_off)? => {}
-            (ARRAY, _) => {
-                rest = start;
-                break;
-            }
-            _ => return Ok(None),
-        }
-        depth += 1;
-        left_bytes = left_bytes.saturating_sub(name.len() + 1);
-    }
-    let value = read_value(&mut Decoder::new(rest), depth).map_err(corrupt)?;
-    Ok(Some((value, left_bytes)))
+/// Passes the values at the end of `route`, and the arrays on the way with the route that is left, to `take` until it
+/// returns something.
+#[inline]
+pub(super) fn follow<'p, T>(
+    bytes: &[u8],
+    route: Route<'p>,
+    mut take: impl FnMut(Value, Option<Route<'p>>) -> Option<T>,
+) -> Result<Option<T>> {
+    let mut decode = |value: &[u8], depth: usize, rest: Option<Route<'p>>| match read_value(
+        &mut Decoder::new(value),
+        depth,
+    ) {
+        Ok(value) => take(value, rest).map(Ok),
+        Err(error) => Some(Err(corrupt(error))),
+    };
+    search(bytes, route, 1, &mut decode).map_err(cut_off)?.transpose()
 }
 
 /// The text at the dotted `path`, without a copy; `None` if the value has another type.
@@ -80,40 +77,61 @@ fn cut_off(_: CutOff) -> Error {
 }
 
 /// Finds the value at the dotted `path`. Returns the bytes from its start on, and the nesting level
-/// of its object. Queries call this for every record, so names are compared as bytes, and skipped
-/// values are not checked.
+/// of its object.
 #[inline(always)]
 fn find<'b>(bytes: &'b [u8], path: &str) -> Result<Option<(&'b [u8], usize)>, CutOff> {
-    let (mut rest, mut depth) = (bytes, 0);
-    for name in path.as_bytes().split(|byte| *byte == b'.') {
-        let (major, count) = take_head(&mut rest)?;
-        if major != MAP || !enter(&mut rest, count, name)? {
-            return Ok(None);
-        }
-        depth += 1;
+    let mut at_end = |value: &'b [u8], depth: usize, rest: Option<Route<'_>>| {
+        rest.is_none().then_some((value, depth))
+    };
+    if let Some(found) = search(bytes, Route::as_written(path), 1, &mut at_end)? {
+        return Ok(Some(found));
     }
-    Ok(Some((rest, depth)))
+    match Unescaped::of(path) {
+        Some(unescaped) => search(bytes, unescaped.route(), 1, &mut at_end),
+        None => Ok(None),
+    }
 }
 
-/// Moves to the value of the field `name` of an object with `count` fields. Returns false if there
-/// is none. Fields are in canonical order, so the search stops at the first greater name.
-#[inline(always)]
-fn enter(rest: &mut &[u8], count: u64, name: &[u8]) -> Result<bool, CutOff> {
+/// Searches the object at the start of `rest`, which has the nesting level `depth`. Calls `visit` for the values at the
+/// end of `route` and for the arrays on the way, until it returns something.
+///
+/// Queries call this for every record, so names are compared as bytes, and skipped values are not checked. Fields are in
+/// canonical order, so shorter names come first, and the search stops at the first name that is greater than the route.
+#[inline]
+fn search<'b, 'p, T>(
+    mut rest: &'b [u8],
+    route: Route<'p>,
+    depth: usize,
+    visit: &mut impl FnMut(&'b [u8], usize, Option<Route<'p>>) -> Option<T>,
+) -> Result<Option<T>, CutOff> {
+    let (MAP, count) = take_head(&mut rest)? else { return Ok(None) };
+    let longest = route.text().as_bytes();
     for _ in 0..count {
-        let (major, length) = take_head(rest)?;
-        let found = take(rest, length)?;
+        let (major, length) = take_head(&mut rest)?;
+        let name = take(&mut rest, length)?;
         if major != TEXT {
             return Err(CutOff);
         }
-        if found == name {
-            return Ok(true);
+        if name.len() >= longest.len() {
+            if route.ends_at(name) {
+                return Ok(visit(rest, depth, None));
+            }
+            if (name.len(), name) > (longest.len(), longest) {
+                break;
+            }
+        } else if let Some(inner) = route.inside(name) {
+            let found = match rest.first().map(|head| head >> 5) {
+                Some(ARRAY) => visit(rest, depth, Some(inner)),
+                _ if depth < DOCUMENT_DEPTH_MAX => search(rest, inner, depth + 1, visit)?,
+                _ => None,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
         }
-        if (found.len(), found) > (name.len(), name) {
-            return Ok(false);
-        }
-        skip(rest)?;
+        skip(&mut rest)?;
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Skips one item and all items in it.

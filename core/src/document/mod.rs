@@ -29,6 +29,7 @@ mod key;
 pub mod mistake;
 mod number;
 mod object;
+mod route;
 mod serialize;
 mod timestamp;
 mod to_json;
@@ -54,6 +55,7 @@ pub use canonical::check_canonical;
 pub use key::{key_from_value, validate_key};
 pub use object::Object;
 pub(crate) use object::compare_names;
+pub(crate) use route::{PROTECTED, Route, Unescaped};
 pub use timestamp::Timestamp;
 pub use to_json::write_value_json;
 pub use value::Value;
@@ -178,7 +180,7 @@ impl Document {
     }
 
     /// The value at a dotted path. Unlike in filters, a path leads only through objects. Other
-    /// fields are skipped without decoding them. Field names that contain a dot cannot be reached.
+    /// fields are skipped without decoding them. A name may contain dots, as in filters.
     pub fn get(&self, path: &str) -> Result<Option<Value>> {
         decode::get(&self.0, path)
     }

@@ -576,7 +576,7 @@ proptest! {
         prop_assert_eq!(Document::from_serialize(&object).unwrap(), document.clone());
         prop_assert_eq!(document.deserialize::<Object>().unwrap(), object.clone());
         prop_assert_eq!(serde_json::to_string(&object).unwrap(), json);
-        for (name, value) in object.iter().filter(|(name, _)| !name.contains('.')) {
+        for (name, value) in object.iter() {
             prop_assert_eq!(document.get(name).unwrap(), Some(value.clone()));
         }
     }

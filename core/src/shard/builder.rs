@@ -344,10 +344,11 @@ fn was_ready(view: &View, index: &Index) -> bool {
     view.descriptor.indexes.iter().any(|wanted| wanted.id == index.id && wanted.is_ready())
 }
 
-/// Whether the record at `seq` has indexed values in the objects of an array.
-fn has_elements(view: &View, index: &Index, seq: u64) -> Result<bool> {
+/// Whether the record at `seq` has indexed values that earlier versions did not reach.
+fn has_new_values(view: &View, index: &Index, seq: u64) -> Result<bool> {
     let Some(document) = document_of(&view.core.read(seq)?) else { return Ok(false) };
-    Ok(index.fields.keys(&document.try_to_object()?)?.from_elements)
+    let object = document.try_to_object()?;
+    Ok(index.fields.keys(&object)?.from_elements || index.fields.has_dotted_values(&object))
 }
 
 /// Returns the document of a leaf, if it is a record that is not erased.
@@ -422,7 +423,7 @@ fn doubles(
     let core = &view.core;
     let revisions = view.descriptor.settings.revisions;
     let tables = index.tables.load_full();
-    // Earlier versions accepted equal values in the objects of arrays. They must not make a ready index fail.
+    // Earlier versions accepted equal values that they did not reach. These must not make a ready index fail.
     let is_tolerant = index.fields.is_nested() && was_ready(view, index);
     let mut doubles = Vec::new();
     let (mut value, mut holder_seq) = (Vec::new(), None);
@@ -444,7 +445,7 @@ fn doubles(
         }
         let Some(first_seq) = holder_seq.replace(entry.seq) else { continue };
         if is_tolerant
-            && (has_elements(view, index, first_seq)? || has_elements(view, index, entry.seq)?)
+            && (has_new_values(view, index, first_seq)? || has_new_values(view, index, entry.seq)?)
         {
             continue;
         }

@@ -221,7 +221,7 @@ fn use_tables(
         let new = written.manifest.index(index.id);
         let entry = manifest.index_entry(index.id);
         replace(&mut entry.tables, &old.index(index.id).tables, &new.tables);
-        (entry.built_seq, entry.has_elements) = (new.built_seq, new.has_elements);
+        (entry.built_seq, entry.has_all_values) = (new.built_seq, new.has_all_values);
     }
     core.store_manifest(env, &manifest)?;
     let open =

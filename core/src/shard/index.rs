@@ -13,7 +13,7 @@ use crate::collection::CollectionId;
 use crate::collection::index::IndexDescriptor;
 use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::query::{IndexFields, IndexKeys};
-use crate::document::{Document, Object, Value};
+use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::ArcSwap;
 use crate::host::sync::Mutex;
@@ -51,8 +51,8 @@ pub struct Index {
     /// Whether some records could not be read when the index was loaded. A damaged index is not used by queries. It is
     /// marked as failed before a new manifest is stored.
     pub damaged: AtomicBool,
-    /// Whether the tables are from an earlier version, which did not index values in the objects of arrays. Queries do not
-    /// use such an index. Opening the database for writing rebuilds it.
+    /// Whether the tables are from an earlier version, which did not index values in the objects of arrays, or behind
+    /// names with dots. Queries do not use such an index. Opening the database for writing rebuilds it.
     pub outdated: AtomicBool,
     /// Held by the worker that builds the index.
     pub building: Mutex<()>,
@@ -100,7 +100,7 @@ impl Index {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// Whether the tables may lack values in the objects of arrays.
+    /// Whether the tables may lack values that earlier versions did not reach.
     pub fn is_outdated(&self) -> bool {
         self.outdated.load(Ordering::Acquire)
     }
@@ -108,7 +108,7 @@ impl Index {
     /// Returns the entry of this index in `manifest`, for changes. It is created if missing.
     pub fn entry_in<'m>(&self, manifest: &'m mut Manifest) -> &'m mut IndexTables {
         let entry = manifest.index_entry(self.id);
-        entry.has_elements = self.fields.is_nested() && !self.is_outdated();
+        entry.has_all_values = self.fields.is_nested() && !self.is_outdated();
         entry
     }
 
@@ -117,9 +117,7 @@ impl Index {
         if !self.is_outdated() {
             return Ok(Vec::new());
         }
-        let (keys, has_elements) =
-            self.fields.direct_keys(&document.try_to_object()?, &Value::Null)?;
-        Ok(if has_elements { keys.keys } else { Vec::new() })
+        self.fields.earlier_keys(&document.try_to_object()?)
     }
 
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
@@ -194,7 +192,7 @@ impl Index {
         let tables = self.tables.load();
         let Some(hit) = tables.newest(key, end_seq)? else { return Ok(None) };
         // Of several records with the same values, only the newest can have a document. The exception are values in the
-        // objects of arrays, which earlier versions did not check.
+        // objects of arrays and behind names with dots, which earlier versions did not check.
         let needs_older = revisions || (self.fields.is_nested() && core.is_erased(hit.seq));
         if !needs_older {
             return Ok((!core.is_erased(hit.seq)).then_some(hit.seq));

@@ -240,13 +240,13 @@ pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<(Bytes, u64, u64)>)
     entries.clear();
 }
 
-/// Whether an index can lack values in the objects of arrays, because an earlier version has indexed some of its records.
+/// Whether an index can lack values at a nested path, because an earlier version has indexed some of its records.
 /// In a sparse index such records may have no entries, so the index may have no tables.
 fn is_outdated(index: &IndexDescriptor, manifest: &Manifest) -> bool {
-    let is_nested = index.fields.iter().any(|field| field.contains('.'));
+    let is_nested = index.fields.iter().any(|field| field.contains(['.', '\\']));
     is_nested
         && match manifest.indexes.iter().find(|stored| stored.id == index.id) {
-            Some(stored) => !stored.has_elements,
+            Some(stored) => !stored.has_all_values,
             None => index.since_seq < manifest.watermark_seq,
         }
 }

@@ -8,7 +8,8 @@
 //! same). With the incompatible feature 1 the indexes follow: count u32, then per index id u32,
 //! built_seq u64, count u32 and its tables in the same form. With the incompatible feature 2 the erasures
 //! in the leaves below the watermark follow, see `encode_erasures`. With the incompatible feature 4 the ids of the indexes
-//! with `has_elements` come before the erasures: count u32, then each id u32. Last CRC-32C u32 over the whole body,
+//! with `has_all_values` come before the erasures: count u32, then each id u32. The list counts only together with
+//! the incompatible feature 8. Last CRC-32C u32 over the whole body,
 //! seeded with the header's checksum and offset 64.
 
 use std::path::Path;
@@ -38,6 +39,8 @@ const FEATURE_INDEXES: u32 = 1;
 const FEATURE_ERASURES: u32 = 2;
 /// Incompatible feature flag of a manifest with indexes whose paths lead through arrays.
 const FEATURE_ELEMENTS: u32 = 4;
+/// Incompatible feature flag of a manifest in which these indexes also have the values behind names with dots.
+const FEATURE_DOTTED_NAMES: u32 = 8;
 
 /// The list of live tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,9 +66,9 @@ pub struct IndexTables {
     pub built_seq: u64,
     /// The live tables, unordered.
     pub tables: Vec<TableMeta>,
-    /// Whether the tables have entries for values in the objects of arrays. False if no path of the index can lead through
-    /// an array, so that earlier versions can read the manifest.
-    pub has_elements: bool,
+    /// Whether the tables have entries for values in the objects of arrays and behind names with dots. False if no path of
+    /// the index can reach such a value, so that earlier versions can read the manifest.
+    pub has_all_values: bool,
 }
 
 impl Manifest {
@@ -98,7 +101,7 @@ impl Manifest {
         let Some(file) = file else { return Ok(None) };
         let header = header(owner);
         let features = header.read_with(
-            FEATURE_INDEXES | FEATURE_ERASURES | FEATURE_ELEMENTS,
+            FEATURE_INDEXES | FEATURE_ERASURES | FEATURE_ELEMENTS | FEATURE_DOTTED_NAMES,
             &*file,
             &path,
         )?;
@@ -117,7 +120,11 @@ impl Manifest {
         let (path, temporary) = (dir.join(MANIFEST_NAME), dir.join(TEMPORARY_NAME));
         let features = if self.indexes.is_empty() { 0 } else { FEATURE_INDEXES }
             | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES }
-            | if self.ids_with_elements().is_empty() { 0 } else { FEATURE_ELEMENTS };
+            | if self.ids_with_all_values().is_empty() {
+                0
+            } else {
+                FEATURE_ELEMENTS | FEATURE_DOTTED_NAMES
+            };
         let header = header(owner).encode_with(features);
         let mut bytes = header.to_vec();
         self.encode(header_seed(&header), &mut bytes);
@@ -132,8 +139,8 @@ impl Manifest {
         vfs.sync_dir(dir).during("sync", dir)
     }
 
-    fn ids_with_elements(&self) -> Vec<u32> {
-        self.indexes.iter().filter(|index| index.has_elements).map(|index| index.id).collect()
+    fn ids_with_all_values(&self) -> Vec<u32> {
+        self.indexes.iter().filter(|index| index.has_all_values).map(|index| index.id).collect()
     }
 
     fn encode(&self, seed: u32, out: &mut Vec<u8>) {
@@ -143,7 +150,7 @@ impl Manifest {
         if !self.indexes.is_empty() {
             self.indexes.put(out);
         }
-        let ids = self.ids_with_elements();
+        let ids = self.ids_with_all_values();
         if !ids.is_empty() {
             ids.put(out);
         }
@@ -167,7 +174,8 @@ impl Manifest {
         };
         if features & FEATURE_ELEMENTS != 0 {
             for id in <Vec<u32>>::take(&mut rest).ok_or(invalid)? {
-                indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_elements = true;
+                indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_all_values =
+                    features & FEATURE_DOTTED_NAMES != 0;
             }
         }
         let mut at = 0;
@@ -188,7 +196,7 @@ impl Manifest {
     }
 }
 
-/// `has_elements` is stored after all indexes.
+/// `has_all_values` is stored after all indexes.
 impl Field for IndexTables {
     fn put(&self, out: &mut Vec<u8>) {
         (self.id, self.built_seq).put(out);
@@ -197,7 +205,7 @@ impl Field for IndexTables {
 
     fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (id, built_seq, tables) = Field::take(bytes)?;
-        Some(IndexTables { id, built_seq, tables, has_elements: false })
+        Some(IndexTables { id, built_seq, tables, has_all_values: false })
     }
 }
 

@@ -117,7 +117,7 @@ impl Fields {
     pub fn into_list(self) -> Vec<String> {
         match self {
             Fields::List(fields) => fields,
-            Fields::Text(text) => text.split(',').map(|field| field.trim().to_owned()).collect(),
+            Fields::Text(text) => blockdb::collection::query::FieldPath::split_list(&text),
         }
     }
 }

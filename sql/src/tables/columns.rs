@@ -154,7 +154,8 @@ impl Column {
             Origin::Seq => Some("$seq"),
             Origin::Time => Some("$time"),
             Origin::Field => {
-                let is_path = !self.name.contains('.')
+                let is_path = !self.name.contains(['.', '\\'])
+                    && !self.name.starts_with('$')
                     && blockdb::collection::query::FieldPath::parse(&self.name).is_ok();
                 is_path.then_some(&self.name)
             }

@@ -1,9 +1,7 @@
 //! Projection: returns only the fields of a document that a query names.
 
-use std::collections::BTreeMap;
-
-use super::Target;
-use crate::document::{Object, Value};
+use super::{FieldPath, Target};
+use crate::document::{Object, Route, Value};
 use crate::error::{Result, check_limit};
 use crate::limits::PROJECTION_FIELDS_MAX;
 
@@ -25,31 +23,25 @@ use crate::limits::PROJECTION_FIELDS_MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Projection {
     all: bool,
-    names: Names,
+    paths: Vec<FieldPath>,
 }
-
-/// The selected fields of one object. `None` selects the whole value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Names(BTreeMap<String, Option<Names>>);
 
 impl Projection {
     /// Returns the whole document.
     pub fn all() -> Self {
-        Projection { all: true, names: Names::default() }
+        Projection { all: true, paths: Vec::new() }
     }
 
     /// Parses paths. Returns `invalid_argument` with the invalid path.
     pub fn parse(fields: &[String]) -> Result<Self> {
         check_limit("the number of fields to show", fields.len(), PROJECTION_FIELDS_MAX)?;
-        let mut names = Names::default();
+        let mut paths = Vec::new();
         for text in fields {
             let target = Target::parse(text)
                 .map_err(|error| error.note("it was given as a field to show"))?;
-            if let Some(path) = target.field() {
-                names.add(&path.names().collect::<Vec<_>>());
-            }
+            paths.extend(target.field().cloned());
         }
-        Ok(Projection { all: fields.is_empty(), names })
+        Ok(Projection { all: fields.is_empty(), paths })
     }
 
     /// Whether the whole document is returned.
@@ -59,56 +51,60 @@ impl Projection {
 
     /// Whether any part of the document is returned.
     pub fn needs_document(&self) -> bool {
-        self.all || !self.names.0.is_empty()
+        self.all || !self.paths.is_empty()
     }
 
     /// The document with only the selected fields. An object without selected or existing fields is
     /// omitted. Of an array on a path, all objects are kept, unless none has a selected field.
+    ///
+    /// If a path can mean several fields of the document, all of them are kept. `$number(…)` and `$time(…)` select the
+    /// stored value. So each path reaches the same values in the result as in the document.
     pub fn apply(&self, document: &Object) -> Object {
-        if self.all { document.clone() } else { self.names.apply(document) }
+        if self.all {
+            return document.clone();
+        }
+        let routes: Vec<Route<'_>> = self.paths.iter().flat_map(FieldPath::routes).collect();
+        select(document, &routes)
     }
 }
 
-impl Names {
-    /// If a field and a field inside it are both selected, the outer one is returned completely.
-    fn add(&mut self, path: &[&str]) {
-        match path {
-            [] => {}
-            [last] => drop(self.0.insert((*last).to_owned(), None)),
-            [first, rest @ ..] => {
-                let inner =
-                    self.0.entry((*first).to_owned()).or_insert_with(|| Some(Names::default()));
-                if let Some(inner) = inner {
-                    inner.add(rest);
-                }
-            }
+/// The fields of `object` that `routes` lead to. The length of the routes limits the recursion.
+fn select(object: &Object, routes: &[Route<'_>]) -> Object {
+    let (mut shown, mut passed) = (Object::new(), Vec::new());
+    for (name, rest) in routes.iter().flat_map(|route| route.steps()) {
+        match (object.get(name), rest) {
+            (Some(value), None) => drop(shown.insert(name, value)),
+            (Some(value), Some(rest)) => passed.push((name, value, rest)),
+            (None, _) => {}
         }
     }
-
-    fn apply(&self, object: &Object) -> Object {
-        let mut shown = Object::new();
-        for (name, inner) in &self.0 {
-            match (object.get(name), inner) {
-                (Some(value), None) => drop(shown.insert(name.as_str(), value)),
-                (Some(Value::Object(object)), Some(inner)) => {
-                    let inner = inner.apply(object);
-                    if !inner.is_empty() {
-                        shown.insert(name.as_str(), inner);
-                    }
-                }
-                (Some(Value::Array(elements)), Some(inner)) => {
-                    let objects = elements.iter().filter_map(Value::as_object);
-                    let objects: Vec<Object> = objects.map(|object| inner.apply(object)).collect();
-                    if objects.iter().any(|object| !object.is_empty()) {
-                        let elements = objects.into_iter().map(Value::Object).collect();
-                        shown.insert(name.as_str(), Value::Array(elements));
-                    }
-                }
-                _ => {}
-            }
+    passed.sort_by_key(|(name, ..)| *name);
+    for same in passed.chunk_by(|a, b| a.0 == b.0) {
+        let (name, value, _) = same[0];
+        // If a field and a field inside it are both selected, the outer one is returned completely.
+        if shown.contains(name) {
+            continue;
         }
-        shown
+        let routes: Vec<Route<'_>> = same.iter().map(|(.., rest)| *rest).collect();
+        match value {
+            Value::Object(object) => {
+                let inner = select(object, &routes);
+                if !inner.is_empty() {
+                    shown.insert(name, inner);
+                }
+            }
+            Value::Array(elements) => {
+                let objects = elements.iter().filter_map(Value::as_object);
+                let objects: Vec<Object> = objects.map(|object| select(object, &routes)).collect();
+                if objects.iter().any(|object| !object.is_empty()) {
+                    let elements = objects.into_iter().map(Value::Object).collect();
+                    shown.insert(name, Value::Array(elements));
+                }
+            }
+            _ => {}
+        }
     }
+    shown
 }
 
 #[cfg(test)]
@@ -151,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_faulty_field_is_named() {
-        for (field, named) in [("$id", "\"$id\""), ("a..b", "\"a..b\""), ("-a.", "\"-a.\"")] {
+        for (field, named) in [("$id", "\"$id\""), ("", "\"\"")] {
             let error = Projection::parse(&[field.into()]).unwrap_err();
             assert!(error.detail().contains(named), "{error}");
         }

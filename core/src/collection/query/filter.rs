@@ -278,12 +278,8 @@ impl Node {
             Node::And(nodes) => decided(nodes, fields, false),
             Node::Or(nodes) => decided(nodes, fields, true),
             Node::Not(node) => node.if_missing(fields).map(|answer| !answer),
-            Node::Is(Target::Field(path), test) => {
-                let missing =
-                    fields.iter().filter_map(|it| it.field()).any(|it| path.is_or_passes(it));
-                missing.then(|| test.accepts(&Value::Null))
-            }
-            Node::Is(own, test) => fields.contains(&own).then(|| test.accepts(&Value::Null)),
+            // A missing `a` says nothing about `a.b`, which can be one name.
+            Node::Is(target, test) => fields.contains(&target).then(|| test.accepts(&Value::Null)),
         }
     }
 }

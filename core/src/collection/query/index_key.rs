@@ -13,9 +13,10 @@
 //!
 //! `index_key/elements.rs` has the keys for paths that lead through arrays.
 
+mod earlier;
 mod elements;
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
@@ -69,7 +70,7 @@ pub struct IndexKeys {
     pub keys: Vec<Vec<u8>>,
     /// Whether a field is an array or is in one. The index then contains arrays.
     pub from_array: bool,
-    /// Whether a path leads through an array to a value.
+    /// Whether a path leads through an array to a value, or a value behind a name with a dot exceeds a limit.
     pub from_elements: bool,
     /// Whether all fields are missing or null. A sparse index omits such a document.
     pub all_missing: bool,
@@ -127,14 +128,15 @@ impl IndexFields {
         self.0.iter().any(|field| field.target == *target)
     }
 
-    /// Whether a path has several names, so that it can lead through an array.
+    /// Whether a path can lead through an array or to a name with a dot ([`FieldPath::is_nested`]).
     pub fn is_nested(&self) -> bool {
         self.0.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
     /// exceeds its limit, and `invalid_argument` if two fields are arrays. Both errors name the
-    /// fields. Values in the objects of an array are never the reason for an error.
+    /// fields. Values in the objects of an array, and values behind names with dots, are never the reason
+    /// for an error, because earlier versions have stored such records.
     pub fn keys(&self, document: &Object) -> Result<IndexKeys> {
         self.keys_by(document, None)
     }
@@ -142,8 +144,14 @@ impl IndexFields {
     /// [`IndexFields::keys`] for a document that `actor` wrote.
     pub fn keys_by(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
         let actor = self.actor_value(actor);
-        let (keys, has_elements) = self.direct_keys(document, &actor)?;
-        Ok(if has_elements { self.element_keys(document, &actor) } else { keys })
+        match self.direct_keys(document, &actor) {
+            Ok((keys, false)) => Ok(keys),
+            Ok((_, true)) => Ok(self.element_keys(document, &actor)),
+            Err(error) => match self.as_in_earlier_versions().direct_keys(document, &actor) {
+                Ok(_) => Ok(self.element_keys(document, &actor)),
+                Err(_) => Err(error),
+            },
+        }
     }
 
     /// The value of `$actor`. The name is copied only if the index needs it.
@@ -153,16 +161,16 @@ impl IndexFields {
 
     /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier versions. Also
     /// returns whether there are such values.
-    pub fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
+    fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
         let mut has_elements = false;
         let direct = |field: &IndexField| match field.reached(document, actor) {
-            Reached::One(Cow::Borrowed(value)) => value,
-            _ => {
+            Reached::One(value) => value,
+            Reached::Many(_) => {
                 has_elements = true;
-                &Value::Null
+                Cow::Borrowed(&Value::Null)
             }
         };
-        let values: Vec<&Value> = self.0.iter().map(direct).collect();
+        let values: Vec<Cow<'_, Value>> = self.0.iter().map(direct).collect();
         let array = self.array_field(&values)?;
         let keys = IndexKeys {
             from_elements: false,
@@ -170,7 +178,7 @@ impl IndexFields {
             from_array: array.is_some(),
             keys: match array {
                 None => vec![self.key(&values)?],
-                Some(at) => self.array_keys(values, at)?,
+                Some(at) => self.array_keys(values.iter().map(|value| &**value).collect(), at)?,
             },
         };
         Ok((keys, has_elements))
@@ -196,7 +204,7 @@ impl IndexFields {
     }
 
     /// The position of the field that is an array, if any. Refuses two arrays.
-    fn array_field(&self, values: &[&Value]) -> Result<Option<usize>> {
+    fn array_field(&self, values: &[Cow<'_, Value>]) -> Result<Option<usize>> {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
@@ -210,10 +218,10 @@ impl IndexFields {
         }
     }
 
-    fn key(&self, values: &[&Value]) -> Result<Vec<u8>> {
+    fn key(&self, values: &[impl Borrow<Value>]) -> Result<Vec<u8>> {
         let mut key = Vec::with_capacity(values.len() * 12);
         for (field, value) in self.0.iter().zip(values) {
-            encode_field(field, value, &mut key)?;
+            encode_field(field, value.borrow(), &mut key)?;
         }
         Ok(key)
     }
@@ -349,7 +357,6 @@ mod tests {
         for (fields, named) in [
             (["a", "$seq"], "$seq is the record's own value"),
             (["a", "-a"], "field a is given twice"),
-            (["a", "b."], "\"b.\""),
             (["a", "-"], "\"\""),
         ] {
             let error = IndexFields::parse(&fields).unwrap_err();

@@ -3,65 +3,199 @@
 
 use std::fmt;
 
+use super::Reading;
+use crate::document::{PROTECTED, Route, Unescaped};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DOCUMENT_DEPTH_MAX, FIELD_PATH_BYTES_MAX};
 
-/// A dotted path to a field of a document, such as `size` or `address.city`.
+/// The spelling of the field with the empty name at the top of a document. An empty text is more often a mistake.
+const EMPTY_NAME: &str = "$empty";
+
+/// A dotted path to a field of a document, such as `size` or `address.city`, or a reading of it: `$number(size)`.
 ///
-/// A path cannot name a field whose name is empty, contains a dot, or starts with `$` at the top
-/// level of the document.
+/// A dot separates two names. Where that finds no value, dots are tried as parts of names. A backslash makes the next `.`,
+/// `$`, `\`, `,`, `-` or space a part of the name.
+///
+/// ```
+/// use blockdb::collection::query::FieldPath;
+///
+/// let path = FieldPath::from_names(["$ref", "gen_ai.tool"]);
+/// assert_eq!(path.as_str(), r"\$ref.gen_ai\.tool");
+/// assert!(path.names().eq(["$ref", "gen_ai.tool"]));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct FieldPath(String);
+pub struct FieldPath {
+    text: String,
+    /// The start and the end of the names in `text`.
+    span: (usize, usize),
+    reading: Option<Reading>,
+    unescaped: Option<Box<Unescaped>>,
+    /// False only for [`FieldPath::as_in_earlier_versions`].
+    has_dotted_names: bool,
+}
 
 impl FieldPath {
     /// Parses a path. Returns `invalid_argument` if it is malformed.
     pub fn parse(text: &str) -> Result<Self> {
         check_limit("the length of a field path in bytes", text.len(), FIELD_PATH_BYTES_MAX)?;
-        if text.starts_with('$') {
+        let readings = [("$number", Reading::Number), ("$time", Reading::Time)];
+        let read = |(name, reading): (&str, Reading)| Some((argument(name, text)?, Some(reading)));
+        let (names, reading) = readings.into_iter().find_map(read).unwrap_or((text, None));
+        if names.is_empty() {
             return Err(Error::invalid(format!(
-                "{text:?} is not a field of a document: names that begin with $ are operators, or \
-                 the record's own values $key, $seq, $time, $actor, $revision and $transaction"
+                "invalid field path {text:?}: use field names separated by dots, or {EMPTY_NAME} for the empty name"
             )));
         }
-        if text.split('.').any(str::is_empty) {
+        if argument("$each", names).is_some() {
             return Err(Error::invalid(format!(
-                "invalid field path {text:?}: use field names separated by dots"
+                "invalid field path {text:?}: $each(…) works only around a whole field in `by` of groups"
             )));
         }
-        if text.split('.').nth(DOCUMENT_DEPTH_MAX).is_some() {
-            let found = text.split('.').count() as u64;
-            let limit = "the length of a field path in names";
-            return Err(Error::too_large(limit, found, DOCUMENT_DEPTH_MAX as u64));
+        if names.starts_with('$') && names != EMPTY_NAME {
+            return Err(Error::invalid(format!(
+                "{names:?} is not a field of a document: names that begin with $ are operators, the record's own values \
+                 such as $key, or the readings $number(…) and $time(…); for a field with this name, write \\{names} \
+                 (in JSON \\\\{names})"
+            )));
         }
-        Ok(FieldPath(text.to_owned()))
+        let end = text.len() - usize::from(reading.is_some());
+        let start = if names == EMPTY_NAME { end } else { end - names.len() };
+        let path = FieldPath::new(text.to_owned(), (start, end), reading);
+        check_limit(
+            "the length of a field path in names",
+            path.names().count(),
+            DOCUMENT_DEPTH_MAX,
+        )?;
+        Ok(path)
     }
 
-    /// Whether the path has several names. Only such a path can lead through an array.
+    /// The exact spelling for these field names, outermost first. [`FieldPath::parse`] accepts it within its limits.
+    pub fn from_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let mut text = String::new();
+        for (at, name) in names.into_iter().enumerate() {
+            text.extend((at > 0).then_some('.'));
+            let mut characters = name.as_ref().chars().peekable();
+            while let Some(character) = characters.next() {
+                let needs_backslash = match character {
+                    '.' => true,
+                    '$' => text.is_empty(),
+                    '\\' => characters.peek().is_none_or(|next| PROTECTED.contains(next)),
+                    _ => false,
+                };
+                text.extend(needs_backslash.then_some('\\'));
+                text.push(character);
+            }
+        }
+        let span = (0, text.len());
+        FieldPath::new(if text.is_empty() { EMPTY_NAME.to_owned() } else { text }, span, None)
+    }
+
+    fn new(text: String, span: (usize, usize), reading: Option<Reading>) -> Self {
+        let unescaped = Unescaped::of(&text[span.0..span.1]).map(Box::new);
+        FieldPath { text, span, reading, unescaped, has_dotted_names: true }
+    }
+
+    /// Cuts a list of paths at its commas, except at those after a backslash. Spaces around a path are removed, except
+    /// for one after a backslash.
+    pub fn split_list(list: &str) -> Vec<String> {
+        let (mut paths, mut path) = (Vec::new(), String::new());
+        for piece in list.split(',') {
+            path.push_str(piece);
+            if protects_next(&path) {
+                path.push(',');
+                continue;
+            }
+            let trimmed = path.trim();
+            paths.push(if protects_next(trimmed) { path.trim_start() } else { trimmed }.to_owned());
+            path.clear();
+        }
+        // The list ends with a backslash, and not with the comma that was added.
+        paths.extend(path.strip_suffix(',').map(|last| last.trim_start().to_owned()));
+        paths
+    }
+
+    /// Whether the path can lead through an array, or to a name with a dot or a protected character. Earlier versions
+    /// found fewer values at such a path.
     pub fn is_nested(&self) -> bool {
-        self.0.contains('.')
+        self.text.contains(['.', '\\'])
     }
 
-    /// The field names, outermost first.
+    /// The field names, outermost first, if every dot without a backslash separates two of them.
     pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
-        self.0.split('.')
+        self.exact_route().names()
+    }
+
+    /// Like [`FieldPath::names`], but the dot of an abbreviation stays in its name: `No.`, `Amount excl. VAT`. That is a
+    /// dot at an end of the path, before a space, or next to another dot.
+    pub fn likely_names(&self) -> Vec<&str> {
+        let (mut names, mut route) = (Vec::new(), Some(self.exact_route()));
+        let separates = |(name, rest): &(&str, Option<Route<'_>>)| {
+            let begins_name = |next: char| next != '.' && !next.is_whitespace();
+            let ends_name = !name.is_empty() && !name.ends_with('.');
+            rest.is_none_or(|rest| ends_name && rest.text().starts_with(begins_name))
+        };
+        while let Some((name, rest)) = route.and_then(|route| route.steps().find(separates)) {
+            names.push(name);
+            route = rest;
+        }
+        names
     }
 
     /// The path as written.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
-    /// Whether this path equals `other` or leads through it. If `other` is missing, so is this
-    /// path.
-    pub(crate) fn is_or_passes(&self, other: &FieldPath) -> bool {
-        let rest = self.0.strip_prefix(other.as_str());
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    /// The conversion of the stored values, if the path is `$number(…)` or `$time(…)`.
+    pub fn reading(&self) -> Option<Reading> {
+        self.reading
     }
+
+    /// The path with the meaning that it had before names could contain dots. Stored indexes may still follow it.
+    pub(crate) fn as_in_earlier_versions(&self) -> Self {
+        FieldPath { unescaped: None, has_dotted_names: false, ..self.clone() }
+    }
+
+    /// The routes to try, in order.
+    #[inline]
+    pub(crate) fn routes(&self) -> impl Iterator<Item = Route<'_>> {
+        std::iter::once(self.written_route()).chain(self.unescaped.as_deref().map(Unescaped::route))
+    }
+
+    #[inline]
+    fn written_route(&self) -> Route<'_> {
+        let names = &self.text[self.span.0..self.span.1];
+        if self.has_dotted_names {
+            Route::as_written(names)
+        } else {
+            Route::cut_at_every_dot(names)
+        }
+    }
+
+    fn exact_route(&self) -> Route<'_> {
+        self.unescaped.as_deref().map_or_else(|| self.written_route(), Unescaped::route)
+    }
+
+    /// Whether this path can name the same field as `other` or a field in it, in any spelling and with any reading.
+    pub(crate) fn is_or_passes(&self, other: &FieldPath) -> bool {
+        let passes = |route: Route<'_>, name: &str| route.steps().any(|(step, _)| step == name);
+        self.routes().any(|route| other.routes().any(|other| passes(route, other.text())))
+    }
+}
+
+/// The text between the parentheses, if `text` is `function(…)`.
+pub(crate) fn argument<'t>(function: &str, text: &'t str) -> Option<&'t str> {
+    text.strip_prefix(function)?.strip_prefix('(')?.strip_suffix(')')
+}
+
+/// Whether `text` ends with a backslash that is not protected itself.
+fn protects_next(text: &str) -> bool {
+    text.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
 impl fmt::Display for FieldPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
@@ -134,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_malformed_path_is_refused_with_its_text() {
-        for path in ["", ".", "a.", ".a", "a..b", "$", "$id", "$key.x", "$gt"] {
+        for path in ["", "$number()", "$each(a)", "$number(a", "$", "$id", "$key.x", "$gt"] {
             let error = Target::parse(path).unwrap_err();
             assert!(error.detail().contains(&format!("{path:?}")), "{error}");
         }
@@ -151,5 +285,7 @@ mod tests {
         assert!(path("a.b").is_or_passes(&path("a.b")));
         assert!(!path("ab").is_or_passes(&path("a")));
         assert!(!path("a").is_or_passes(&path("a.b")));
+        assert!(path(r"$time(a\.b)").is_or_passes(&path("a.b")));
+        assert!(!path(r"a\.b").is_or_passes(&path("a")));
     }
 }

@@ -1,10 +1,13 @@
 //! The values that a path reaches in a document. At an array, the path continues in each element that is an object.
 //! Filters, sorts, groups and indexes all get their values from this file, so they agree.
+//!
+//! If dots can be parts of names, the first reading that finds a value other than null is used (`document/route.rs`). Each
+//! object of an array decides this for itself.
 
 use std::borrow::Cow;
 
 use super::FieldPath;
-use crate::document::{DocumentRef, Object, Value};
+use crate::document::{DocumentRef, Object, Route, Value};
 use crate::error::Result;
 
 /// The values at a path.
@@ -24,40 +27,61 @@ impl<'a> Reached<'a> {
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {
-        let mut names = path.names();
-        let mut found = names.next().and_then(|name| object.get(name));
-        while let Some(value) = found {
-            found = match (value, names.next()) {
-                (_, None) => return Reached::One(Cow::Borrowed(value)),
-                (Value::Object(inner), Some(name)) => inner.get(name),
-                (Value::Array(_), Some(name)) => {
-                    return Reached::in_array(value, std::iter::once(name).chain(names));
-                }
-                _ => None,
-            };
-        }
-        Reached::MISSING
+        let found = path.routes().find_map(|route| Reached::along(object, route));
+        found.map_or(Reached::MISSING, |found| found.read(path))
     }
 
     /// The values at `path` in an encoded document. Only the value is decoded, or the first array on the path.
     #[inline]
     pub fn in_document(document: DocumentRef<'_>, path: &FieldPath) -> Result<Self> {
-        Ok(match document.follow(path.as_str())? {
-            None => Reached::MISSING,
-            Some((value, 0)) => Reached::One(Cow::Owned(value)),
-            Some((array, left_bytes)) => {
-                let rest = &path.as_str()[path.as_str().len() - left_bytes..];
-                Reached::in_array(&array, rest.split('.')).into_owned()
+        for route in path.routes() {
+            let found = document.follow(route, |value, rest| match rest {
+                None => (!value.is_null()).then_some(Reached::One(Cow::Owned(value))),
+                Some(rest) => Reached::in_array(value.as_array()?, rest).map(Reached::into_owned),
+            })?;
+            if let Some(found) = found {
+                return Ok(found.read(path));
             }
+        }
+        Ok(Reached::MISSING)
+    }
+
+    /// The values at the end of `route`; `None` if all are null. The length of the route limits the recursion.
+    fn along(object: &'a Object, route: Route<'_>) -> Option<Self> {
+        route.steps().find_map(|(name, rest)| match (object.get(name)?, rest) {
+            (Value::Null, _) => None,
+            (value, None) => Some(Reached::One(Cow::Borrowed(value))),
+            (Value::Object(inner), Some(rest)) => Reached::along(inner, rest),
+            (Value::Array(elements), Some(rest)) => Reached::in_array(elements, rest),
+            (_, Some(_)) => None,
         })
     }
 
-    fn in_array<'n>(array: &'a Value, names: impl Iterator<Item = &'n str> + Clone) -> Self {
+    fn in_array(elements: &'a [Value], route: Route<'_>) -> Option<Self> {
         let mut values = Vec::new();
-        collect(array, names, &mut values);
-        match values.iter().all(|value| value.is_null()) {
-            true => Reached::MISSING,
-            false => Reached::Many(values),
+        for object in elements.iter().filter_map(Value::as_object) {
+            match Reached::along(object, route).unwrap_or(Reached::MISSING) {
+                Reached::One(value) => values.push(value),
+                Reached::Many(inner) => values.extend(inner),
+            }
+        }
+        Reached::many(values)
+    }
+
+    fn many(values: Vec<Cow<'a, Value>>) -> Option<Self> {
+        values.iter().any(|value| !value.is_null()).then_some(Reached::Many(values))
+    }
+
+    /// Applies the reading of `path`, if it has one.
+    #[inline]
+    fn read(self, path: &FieldPath) -> Self {
+        let Some(reading) = path.reading() else { return self };
+        match self {
+            Reached::One(value) => Reached::One(Cow::Owned(reading.read(&value))),
+            Reached::Many(values) => {
+                let values = values.iter().map(|value| Cow::Owned(reading.read(value)));
+                Reached::many(values.collect()).unwrap_or(Reached::MISSING)
+            }
         }
     }
 
@@ -92,31 +116,6 @@ impl<'a> Reached<'a> {
                 Cow::Owned(Value::Array(values.map(Cow::into_owned).collect()))
             }
         }
-    }
-}
-
-/// Adds the values that `names` reach from `value`. The length of the path limits the recursion.
-fn collect<'a, 'n>(
-    value: &'a Value,
-    names: impl Iterator<Item = &'n str> + Clone,
-    values: &mut Vec<Cow<'a, Value>>,
-) {
-    let mut rest = names.clone();
-    match (value, rest.next()) {
-        (_, None) => values.push(Cow::Borrowed(value)),
-        (Value::Object(object), Some(name)) => {
-            collect(object.get(name).unwrap_or(&Value::Null), rest, values);
-        }
-        (Value::Array(elements), Some(_)) => {
-            let before = values.len();
-            for element in elements.iter().filter(|element| element.as_object().is_some()) {
-                collect(element, names.clone(), values);
-            }
-            if values.len() == before {
-                values.push(Cow::Borrowed(&Value::Null));
-            }
-        }
-        _ => values.push(Cow::Borrowed(&Value::Null)),
     }
 }
 

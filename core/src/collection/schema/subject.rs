@@ -3,11 +3,13 @@
 //! A document is walked together with the parts of the schema. So a mark can be behind `$ref` and in unions, and a
 //! schema can be recursive. The document need not be valid, because it can be older or newer than the schema.
 
+use std::collections::BTreeMap;
+
 use super::findings::Findings;
 use super::kinds::Kinds;
 use super::part::{Part, PartId, Pointer};
 use super::{order, parse, reference};
-use crate::document::{Object, Value};
+use crate::document::{Object, Route, Unescaped, Value};
 use crate::error::{Error, Result};
 
 /// The annotation.
@@ -36,12 +38,32 @@ impl<'s> SubjectMarks<'s> {
         self.walk(vec![0], document, visit);
     }
 
-    /// Whether the field with this dotted path is marked.
+    /// Whether a field that this dotted path can mean is marked.
     pub fn covers(&self, path: &str) -> bool {
-        let nest = |inner, name| Value::Object(Object::from_iter([(name, inner)]));
-        let document = path.rsplit('.').fold(Value::String(String::new()), nest);
+        let unescaped = Unescaped::of(path);
+        let routes = [Some(Route::as_written(path)), unescaped.as_ref().map(Unescaped::route)];
+        routes.into_iter().flatten().any(|route| self.covers_route(route))
+    }
+
+    fn covers_route(&self, route: Route<'_>) -> bool {
+        let (object, text) = (Value::Object(Object::new()), Value::String(String::new()));
+        // The parts for each rest of the route, by its length. So each rest is visited once.
+        let mut open = BTreeMap::from([(route.text().len(), (route, vec![0]))]);
         let mut is_marked = false;
-        self.for_each_value(&document, &mut |_| is_marked = true);
+        while let Some((_, (route, first))) = open.pop_last() {
+            let applied = self.applied(first, &object);
+            for (name, rest) in route.steps() {
+                let children = applied.iter().flat_map(|at| self.parts[*at].children(name));
+                let children = children.map(|(child, _)| child);
+                match rest {
+                    Some(rest) => {
+                        let entry = open.entry(rest.text().len()).or_insert((rest, Vec::new()));
+                        entry.1.extend(children);
+                    }
+                    None => self.walk(children.collect(), &text, &mut |_| is_marked = true),
+                }
+            }
+        }
         is_marked
     }
 

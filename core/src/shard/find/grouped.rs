@@ -13,9 +13,14 @@ use crate::shard::state::View;
 impl View {
     /// Returns the groups of the records that match `filter`, which replaces the filter of `aggregation`.
     pub fn aggregate(&self, aggregation: &Aggregation, filter: &Filter) -> Result<Vec<Document>> {
-        let mut groups = Groups::new(aggregation);
+        let (mut groups, mut memory) = (Groups::new(aggregation), LargeMemory::default());
         if !self.add_extremes(aggregation, filter, &mut groups)? {
-            self.add_matches(aggregation, filter, &mut groups)?;
+            loop {
+                self.add_matches(aggregation, filter, &mut groups, &mut memory)?;
+                if !groups.next_pass()? {
+                    break;
+                }
+            }
         }
         groups.finish()
     }
@@ -73,6 +78,7 @@ impl View {
         aggregation: &Aggregation,
         filter: &Filter,
         groups: &mut Groups<'_>,
+        memory: &mut LargeMemory,
     ) -> Result<()> {
         // An index also has entries of old revisions. Only a record shows whether it is the newest.
         let has_revisions = self.hides_old_revisions();
@@ -86,7 +92,6 @@ impl View {
         })?;
         note_use(index.as_deref());
         let mut matches = Matches::new(self, &plan, index, None, None)?;
-        let mut memory = LargeMemory::default();
         if is_covered {
             return matches.each_value(|entry, count| {
                 groups.add(entry, count)?;

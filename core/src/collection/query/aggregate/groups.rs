@@ -1,30 +1,30 @@
 //! The groups of an aggregation in memory.
 
+mod passes;
+
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::cmp::Ordering;
+use std::collections::HashMap;
 
 use super::period::Start;
+use super::share::{Distinct, Share, Shares};
 use super::sort::Column;
 use super::total::{Overflow, Total};
-use super::{Aggregation, Function, Measure};
+use super::{Aggregation, Function, Measure, result_names};
 use crate::collection::query::source::{Source, seq_value, time_value};
 use crate::collection::query::{Reached, Target, order};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
-use crate::limits::AGGREGATE_BYTES_MAX;
 
 /// Estimated memory of a group in addition to its key and its values.
 const GROUP_BYTES: u64 = 100;
-/// Estimated memory of a different value in addition to its encoding.
-const DISTINCT_BYTES: u64 = 50;
 
 /// The state of one function.
 enum Measured {
     Total(Total),
     /// The encoding of the lowest or highest value so far. Empty if there is none.
     Extreme(Vec<u8>),
-    /// The encodings of the different values.
-    Distinct(HashSet<Box<[u8]>>),
+    Distinct(Distinct),
 }
 
 impl Measured {
@@ -32,7 +32,7 @@ impl Measured {
         match measure.function {
             Function::Sum | Function::Avg => Measured::Total(Total::default()),
             Function::Min | Function::Max => Measured::Extreme(Vec::new()),
-            Function::Distinct => Measured::Distinct(HashSet::new()),
+            Function::Distinct => Measured::Distinct(Distinct::default()),
         }
     }
 }
@@ -41,6 +41,8 @@ impl Measured {
 struct Group {
     count: u64,
     measured: Box<[Measured]>,
+    /// The estimated memory, without the different values.
+    bytes: u64,
 }
 
 /// The groups of the records that were added so far.
@@ -49,7 +51,15 @@ pub struct Groups<'a> {
     /// The position of each group, by its key.
     positions: HashMap<Box<[u8]>, usize>,
     groups: Vec<Group>,
-    bytes: u64,
+    group_bytes: u64,
+    distinct_bytes: u64,
+    group_shares: Shares,
+    value_shares: Shares,
+    /// Whether an earlier pass has computed everything of these groups, except for some different values.
+    counts_only_values: bool,
+    /// The results of earlier passes.
+    rows: Vec<Row>,
+    rows_bytes: u64,
     /// The key of the record that is being added.
     key: Vec<u8>,
     /// The encoding of a value that is being added.
@@ -62,6 +72,14 @@ struct Row {
     key: Box<[u8]>,
     count: u64,
     values: Vec<Value>,
+    /// The estimated memory of texts and other parts of the values.
+    values_bytes: u64,
+}
+
+impl Row {
+    fn compare(&self, other: &Row) -> Ordering {
+        (&self.position, &self.key).cmp(&(&other.position, &other.key))
+    }
 }
 
 /// The values of a record. Missing fields are null.
@@ -109,7 +127,13 @@ impl<'a> Groups<'a> {
             aggregation,
             positions: HashMap::new(),
             groups: Vec::new(),
-            bytes: 0,
+            group_bytes: 0,
+            distinct_bytes: 0,
+            group_shares: Shares::default(),
+            value_shares: Shares::default(),
+            counts_only_values: false,
+            rows: Vec::new(),
+            rows_bytes: 0,
             key: Vec::new(),
             encoded: Vec::new(),
         };
@@ -125,30 +149,52 @@ impl<'a> Groups<'a> {
         let at = self.groups.len();
         let measured: Box<[Measured]> =
             self.aggregation.measures.iter().map(Measured::new).collect();
-        self.bytes += GROUP_BYTES + (self.key.len() + size_of_val(&*measured)) as u64;
+        let bytes = empty_bytes(&self.key, &measured);
+        self.group_bytes += bytes;
         self.positions.insert(self.key.as_slice().into(), at);
-        self.groups.push(Group { count: 0, measured });
+        self.groups.push(Group { count: 0, measured, bytes });
         at
     }
 
     /// The estimated memory.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.group_bytes + self.distinct_bytes + self.rows_bytes
     }
 
-    /// Adds `times` records with the same values. Returns `too_large` if the groups need too much memory.
+    /// Adds `times` records with the same values. After the last record, call [`Groups::next_pass`]. Returns `too_large` if
+    /// the groups need too many passes.
     pub fn add(&mut self, source: &impl Source, times: u64) -> Result<()> {
-        self.read_key(source)?;
+        let aggregation = self.aggregation;
+        let Some(each) = aggregation.each else { return self.add_to_group(source, times, &[]) };
+        for element in elements(&values_of(source, &aggregation.by[each])?) {
+            self.add_to_group(source, times, &element)?;
+        }
+        Ok(())
+    }
+
+    /// Adds records to one group. `element` is its encoded value for `$each`.
+    fn add_to_group(&mut self, source: &impl Source, times: u64, element: &[u8]) -> Result<()> {
+        self.read_key(source, element)?;
+        if !self.group_shares.current.has(&self.key) {
+            return Ok(());
+        }
         let at = match self.positions.get(&self.key[..]) {
             Some(at) => *at,
             None => self.begin(),
         };
-        let group = &mut self.groups[at];
-        group.count += times;
+        let (group, share) = (&mut self.groups[at], self.value_shares.current);
+        group.count += if self.counts_only_values { 0 } else { times };
         for (measure, measured) in self.aggregation.measures.iter().zip(&mut group.measured) {
-            self.bytes += measured.add(measure, source, times, &mut self.encoded)?;
+            if let Measured::Distinct(distinct) = measured {
+                let value = value_of(source, &measure.target, measure.function.as_str())?;
+                self.distinct_bytes += add_distinct(distinct, &value, share, &mut self.encoded);
+            } else if !self.counts_only_values {
+                let grown = measured.add(measure, source, times, &mut self.encoded)?;
+                group.bytes += grown;
+                self.group_bytes += grown;
+            }
         }
-        self.check_memory()
+        self.make_room()
     }
 
     /// Sets the number of records of the only group. Its extremes are added with [`Groups::add_extreme`].
@@ -160,26 +206,22 @@ impl<'a> Groups<'a> {
     pub fn add_extreme(&mut self, at: usize, source: &impl Source) -> Result<()> {
         let measure = &self.aggregation.measures[at];
         for group in &mut self.groups {
-            self.bytes += group.measured[at].add(measure, source, 1, &mut self.encoded)?;
+            let grown = group.measured[at].add(measure, source, 1, &mut self.encoded)?;
+            group.bytes += grown;
+            self.group_bytes += grown;
         }
-        self.check_memory()
-    }
-
-    fn check_memory(&self) -> Result<()> {
-        if self.bytes <= AGGREGATE_BYTES_MAX {
-            return Ok(());
-        }
-        let limit = "the memory of the groups in bytes";
-        let error = Error::too_large(limit, self.bytes, AGGREGATE_BYTES_MAX);
-        let advice = "use a filter, longer periods, or fields with fewer different values";
-        Err(error.note(advice))
+        self.make_room()
     }
 
     /// Writes the key of the record's group: the encodings of its values, then its period.
-    fn read_key(&mut self, source: &impl Source) -> Result<()> {
+    fn read_key(&mut self, source: &impl Source, element: &[u8]) -> Result<()> {
         self.key.clear();
-        for target in &self.aggregation.by {
-            order::encode(&values_of(source, target)?.into_value(), false, &mut self.key);
+        for (at, target) in self.aggregation.by.iter().enumerate() {
+            if self.aggregation.each == Some(at) {
+                self.key.extend_from_slice(element);
+            } else {
+                order::encode(&values_of(source, target)?.into_value(), false, &mut self.key);
+            }
         }
         let Some(times) = &self.aggregation.times else { return Ok(()) };
         let value = value_of(source, &times.target, "time")?;
@@ -199,27 +241,25 @@ impl<'a> Groups<'a> {
 
     /// Returns the groups in the requested order, at most as many as requested.
     pub fn finish(mut self) -> Result<Vec<Document>> {
-        let groups = std::mem::take(&mut self.groups);
-        let mut keys = vec![Box::default(); groups.len()];
-        self.positions.drain().for_each(|(key, at)| keys[at] = key);
-        let rows = keys.into_iter().zip(groups).map(|(key, group)| self.row(key, group));
-        let mut rows: Vec<Row> = rows.collect::<Result<_>>()?;
-        let compare = |a: &Row, b: &Row| (&a.position, &a.key).cmp(&(&b.position, &b.key));
-        let limit = self.aggregation.limit.and_then(|limit| usize::try_from(limit).ok());
-        if let Some(limit) = limit.filter(|limit| *limit < rows.len()) {
-            rows.select_nth_unstable_by(limit, compare);
-            rows.truncate(limit);
+        if !self.group_shares.is_last() || !self.value_shares.is_last() {
+            return Err(Error::new(
+                Code::Internal,
+                "the groups need another pass over the records",
+            ));
         }
-        rows.sort_unstable_by(compare);
+        self.end_groups()?;
+        let mut rows = std::mem::take(&mut self.rows);
+        rows.sort_unstable_by(Row::compare);
         rows.into_iter().map(|row| self.document(row)).collect()
     }
 
     /// Computes the results of a group, and its position.
     fn row(&self, key: Box<[u8]>, group: Group) -> Result<Row> {
+        let values_bytes = group.bytes - empty_bytes(&key, &group.measured);
         let measures = self.aggregation.measures.iter().zip(group.measured);
         let values = measures.map(|(measure, measured)| measured.finish(measure));
         let values: Vec<Value> = values.collect::<Result<_>>()?;
-        let mut row = Row { position: Vec::new(), key, count: group.count, values };
+        let mut row = Row { position: Vec::new(), key, count: group.count, values, values_bytes };
         let order = &self.aggregation.order.0;
         if !order.is_empty() {
             let (by, start) = self.decode(&row.key)?;
@@ -253,18 +293,21 @@ impl<'a> Groups<'a> {
 
     /// The result of a group as a document.
     fn document(&self, row: Row) -> Result<Document> {
-        let Aggregation { by, times, measures, .. } = self.aggregation;
+        let Aggregation { by, each, times, measures, .. } = self.aggregation;
         let (values, start) = self.decode(&row.key)?;
         let mut result = Object::new();
-        for (target, value) in by.iter().zip(values) {
-            put(&mut result, "by", target, value);
+        for (at, (target, value)) in by.iter().zip(values).enumerate() {
+            match *each == Some(at) {
+                true => put(&mut result, "by", &[format!("$each({target})").as_str()], value),
+                false => put(&mut result, "by", &result_names(target), value),
+            }
         }
         if let Some(times) = times {
             result.insert("time", start.map(|start| times.calendar.text(start)));
         }
         result.insert("count", Value::try_from(row.count)?);
         for (measure, value) in measures.iter().zip(row.values) {
-            put(&mut result, measure.function.as_str(), &measure.target, value);
+            put(&mut result, measure.function.as_str(), &result_names(&measure.target), value);
         }
         Document::from_value(&result)
     }
@@ -276,9 +319,43 @@ fn decoded(bytes: &mut &[u8]) -> Result<Value> {
         .ok_or_else(|| Error::new(Code::Internal, "a value of a group cannot be decoded"))
 }
 
-/// Sets the field `target` of the object `list`. The names of a path are nested, as in documents.
-fn put(result: &mut Object, list: &str, target: &Target, value: Value) {
-    let names = target.field().map_or(vec![target.as_str()], |path| path.names().collect());
+/// The estimated memory of a group without records.
+fn empty_bytes(key: &[u8], measured: &[Measured]) -> u64 {
+    GROUP_BYTES + (key.len() + size_of_val(measured)) as u64
+}
+
+/// The encodings of the different elements other than null. A value that is not an array is its own element. Without any
+/// element, the record belongs to the group of null.
+fn elements(reached: &Reached<'_>) -> Vec<Vec<u8>> {
+    let encode = |value: &Value| {
+        let mut encoded = Vec::new();
+        order::encode(value, false, &mut encoded);
+        encoded
+    };
+    let mut elements = Vec::new();
+    for value in reached.values() {
+        let values = value.as_array().unwrap_or(std::slice::from_ref(&**value));
+        elements.extend(values.iter().filter(|value| !value.is_null()).map(encode));
+    }
+    elements.sort_unstable();
+    elements.dedup();
+    if elements.is_empty() { vec![encode(&Value::Null)] } else { elements }
+}
+
+/// Adds a value other than null, if it belongs to `share`. Returns how much the memory has grown.
+fn add_distinct(
+    distinct: &mut Distinct,
+    value: &Value,
+    share: Share,
+    encoded: &mut Vec<u8>,
+) -> u64 {
+    encoded.clear();
+    order::encode(value, false, encoded);
+    if !value.is_null() && share.has(encoded) { distinct.add(encoded) } else { 0 }
+}
+
+/// Sets a field of the object `list`. The names are nested, as in documents.
+fn put(result: &mut Object, list: &str, names: &[&str], value: Value) {
     let mut object = result;
     for name in std::iter::once(list).chain(names[..names.len() - 1].iter().copied()) {
         if !object.contains(name) {
@@ -331,10 +408,6 @@ impl Measured {
                 known.clone_from(encoded);
                 Ok(grown as u64)
             }
-            Measured::Distinct(known) if !known.contains(&encoded[..]) => {
-                known.insert(encoded.as_slice().into());
-                Ok(DISTINCT_BYTES + encoded.len() as u64)
-            }
             _ => Ok(0),
         }
     }
@@ -353,7 +426,7 @@ impl Measured {
             Measured::Total(total) => total.sum().map_err(overflown),
             Measured::Extreme(known) if known.is_empty() => Ok(Value::Null),
             Measured::Extreme(known) => decoded(&mut &known[..]),
-            Measured::Distinct(known) => known.len().try_into(),
+            Measured::Distinct(distinct) => distinct.count().try_into(),
         }
     }
 }

@@ -12,6 +12,7 @@
 
 mod groups;
 mod period;
+mod share;
 mod sort;
 #[cfg(test)]
 #[cfg(not(explored))]
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use self::period::Calendar;
 use self::sort::Order;
+use super::path::argument;
 use super::{Filter, IndexFields, Target};
 use crate::document::{Object, Timestamp};
 use crate::error::{Error, Result, check_limit};
@@ -205,6 +207,8 @@ pub struct Aggregation {
     /// The condition that records must match.
     pub filter: Filter,
     by: Vec<Target>,
+    /// The position of the field in `by` that has a group for each of its elements.
+    each: Option<usize>,
     times: Option<Times>,
     measures: Vec<Measure>,
     order: Order,
@@ -215,7 +219,7 @@ impl Aggregation {
     /// Parses the description. Returns `invalid_argument` with the invalid part.
     pub fn parse(given: &Aggregate) -> Result<Self> {
         check_limit("the number of fields to group by", given.by.len(), GROUP_FIELDS_MAX)?;
-        let by = targets("by", &given.by)?;
+        let (by, each) = group_targets(&given.by)?;
         let lists = [
             (Function::Sum, &given.sum),
             (Function::Min, &given.min),
@@ -243,9 +247,9 @@ impl Aggregation {
             }
             None => None,
         };
-        let order = Order::parse(&given.sort, &by, times.is_some(), &measures)?;
+        let order = Order::parse(&given.sort, &given.by, times.is_some(), &measures)?;
         let filter = Filter::parse(&given.filter)?;
-        Ok(Aggregation { filter, by, times, measures, order, limit: given.limit })
+        Ok(Aggregation { filter, by, each, times, measures, order, limit: given.limit })
     }
 
     /// Whether all records form one group.
@@ -285,6 +289,29 @@ impl Aggregation {
     }
 }
 
+/// Parses the fields of `by`. Also returns the position of the one that is written as `$each(…)`.
+fn group_targets(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
+    let arrays = fields.iter().enumerate();
+    let mut arrays = arrays.filter_map(|(at, text)| Some((at, argument("$each", text)?)));
+    let Some((at, array)) = arrays.next() else { return Ok((targets("by", fields)?, None)) };
+    if let Some((_, second)) = arrays.next() {
+        return Err(Error::invalid(format!(
+            "`by` has $each({array}) and $each({second}), whose elements would be combined at will; use one $each per call"
+        )));
+    }
+    let mut by = targets("by", &[&fields[..at], &fields[at + 1..]].concat())?;
+    by.insert(at, Target::parse(array).map_err(|error| error.note("it was given in $each(…)"))?);
+    Ok((by, Some(at)))
+}
+
+/// The nested names of a field in the result. A name that begins with `$` stays as it is written.
+fn result_names(target: &Target) -> Vec<&str> {
+    match target.field() {
+        Some(path) if !path.as_str().starts_with('$') => path.likely_names(),
+        _ => vec![target.as_str()],
+    }
+}
+
 /// Parses the fields of one list. In the result they are nested like the fields of a document, so no field may be a part
 /// of another one.
 fn targets(list: &str, fields: &[String]) -> Result<Vec<Target>> {
@@ -292,10 +319,9 @@ fn targets(list: &str, fields: &[String]) -> Result<Vec<Target>> {
     for text in fields {
         let target = Target::parse(text)
             .map_err(|error| error.note(format!("it was given as a field of `{list}`")))?;
-        let overlaps = |other: &&Target| match (other.field(), target.field()) {
-            (Some(a), Some(b)) => a.is_or_passes(b) || b.is_or_passes(a),
-            _ => **other == target,
-        };
+        let names = result_names(&target);
+        let overlaps =
+            |other: &&Target| result_names(other).iter().zip(&names).all(|(a, b)| a == b);
         if let Some(other) = targets.iter().find(overlaps) {
             let other = other.as_str();
             return Err(Error::invalid(match other == text {

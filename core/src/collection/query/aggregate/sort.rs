@@ -1,6 +1,6 @@
 //! The order of the groups in a result.
 
-use super::{Measure, Target};
+use super::Measure;
 use crate::collection::query::index_key::direction;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::SORT_FIELDS_MAX;
@@ -26,14 +26,14 @@ impl Order {
     /// Parses names of values. Returns `invalid_argument` for a value that the result does not have.
     pub fn parse(
         given: &[String],
-        by: &[Target],
+        by: &[String],
         has_times: bool,
         measures: &[Measure],
     ) -> Result<Self> {
         check_limit("the number of fields of a sort", given.len(), SORT_FIELDS_MAX)?;
         let mut columns: Vec<(String, Column)> = Vec::new();
         let by = by.iter().enumerate();
-        columns.extend(by.map(|(at, target)| (format!("by.{}", target.as_str()), Column::By(at))));
+        columns.extend(by.map(|(at, field)| (format!("by.{field}"), Column::By(at))));
         columns.extend(has_times.then(|| ("time".to_owned(), Column::Time)));
         columns.push(("count".to_owned(), Column::Count));
         columns.extend(measures.iter().enumerate().map(|(at, measure)| {

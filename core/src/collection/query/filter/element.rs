@@ -1,6 +1,6 @@
 //! `$elemMatch`: conditions that one element of an array must satisfy together.
 
-use super::{Node, Reached};
+use super::{Node, Reached, Test};
 use crate::document::Value;
 
 /// The conditions on an element.
@@ -23,7 +23,9 @@ impl Element {
             Node::And(nodes) => nodes.iter().all(|node| self.check(node, element)),
             Node::Or(nodes) => nodes.iter().any(|node| self.check(node, element)),
             Node::Not(node) => !self.check(node, element),
-            Node::Is(_, test) if self.is_itself => test.accepts(element),
+            Node::Is(_, test @ Test::Element(_)) if self.is_itself => test.accepts(element),
+            // In an inner array, different values could satisfy the conditions.
+            Node::Is(_, test) if self.is_itself => test.accepts_itself(element),
             Node::Is(target, test) => match target.field().zip(element.as_object()) {
                 Some((path, object)) => test.accepts_any(&Reached::in_object(object, path)),
                 None => test.accepts(&Value::Null),

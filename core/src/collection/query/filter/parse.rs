@@ -4,7 +4,7 @@
 
 use super::element::Element;
 use super::{Filter, Node, Side, Test, fold};
-use crate::collection::query::Target;
+use crate::collection::query::{FieldPath, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, Violation, check_limit};
 use crate::limits::{
@@ -160,8 +160,11 @@ impl Parser {
                 found(operand),
             ));
         };
-        let is_operator =
-            |name: &str| name.starts_with('$') && !matches!(name, "$and" | "$or" | "$not");
+        let is_operator = |name: &str| {
+            name.starts_with('$')
+                && !matches!(name, "$and" | "$or" | "$not")
+                && FieldPath::parse(name).is_err()
+        };
         let is_itself = conditions.iter().any(|(name, _)| is_operator(name) && !is_own(name));
         let node = match is_itself {
             true => self.operators(target, conditions, place, depth)?,

@@ -311,7 +311,7 @@ fn a_filter_error_names_its_path_its_operator_and_the_expected_value() {
             "the string \"x\"",
         ),
         (r#"{"$nor":[{"a":1}]}"#, "", "a field path, $key", "\"$nor\""),
-        (r#"{"a..b":1}"#, "", "a field path", "\"a..b\""),
+        (r#"{"$number()":1}"#, "", "a field path", "\"$number()\""),
         (r#"{"$key":1}"#, "$key", "$eq of $key takes strings", "1"),
         (r#"{"$key":{"$in":["a",null]}}"#, "$key", "$in of $key takes strings", "null"),
         (

@@ -248,7 +248,8 @@ fn draft(
     let entries = Entries {
         fields: index.fields,
         pinned: &walk.pinned,
-        unique: index.unique && !(index.holds_arrays && index.fields.is_nested()),
+        // Earlier versions did not reach all values of a nested path, so old records may share one.
+        unique: index.unique && !index.fields.is_nested(),
         arrays: index.holds_arrays,
     };
     let Directed { order, reverse } = order::of_index(&entries, sort);
