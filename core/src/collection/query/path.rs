@@ -86,7 +86,8 @@ impl FieldPath {
                 text.push(character);
             }
         }
-        let span = (0, text.len());
+        let span =
+            if text.is_empty() { (EMPTY_NAME.len(), EMPTY_NAME.len()) } else { (0, text.len()) };
         FieldPath::new(if text.is_empty() { EMPTY_NAME.to_owned() } else { text }, span, None)
     }
 
