@@ -118,8 +118,8 @@ impl Db {
         operation::perform(&*self.engine, operation, &Control::default())
     }
 
-    /// Creates a collection. Errors: `collection_exists`, unless `if_not_exists` is set and the settings are
-    /// equal; `invalid_argument`.
+    /// Creates a collection. Errors: `collection_exists`, unless `if_not_exists` is set and the named settings
+    /// are equal; `invalid_argument`.
     pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
         self.perform(&CreateCollection {
             name: name.to_owned(),

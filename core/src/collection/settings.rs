@@ -91,7 +91,7 @@ impl Default for Settings {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CollectionOptions {
     changes: Vec<(String, Value)>,
-    /// Return an existing collection if it has the same settings.
+    /// Return an existing collection if it has the settings and the schema that these options name.
     pub if_not_exists: bool,
     /// The JSON Schema for new documents.
     pub schema: Option<Object>,
@@ -135,7 +135,7 @@ impl CollectionOptions {
         self.set("seal_interval_ms", interval_ms as i64)
     }
 
-    /// Returns an existing collection with the same settings instead of `collection_exists`.
+    /// Returns an existing collection instead of `collection_exists`, unless a setting of these options differs.
     pub fn if_not_exists(mut self, on: bool) -> Self {
         self.if_not_exists = on;
         self

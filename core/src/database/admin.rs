@@ -18,8 +18,8 @@ use crate::shard::retention::Retention;
 use crate::shard::state::View;
 
 impl Database {
-    /// Creates a collection. With `if_not_exists`, an existing collection with the same settings
-    /// and schema is returned instead of an error.
+    /// Creates a collection. With `if_not_exists`, an existing collection is returned instead of an error, if it has the
+    /// settings and the schema that `options` name.
     pub fn create_collection(
         &self,
         name: &str,
@@ -215,14 +215,24 @@ fn existing(view: &View, options: &CollectionOptions, settings: &Settings) -> Re
     if !options.if_not_exists {
         return Err(Error::new(Code::CollectionExists, format!("collection {name:?} exists")));
     }
+    // An operator may have changed other settings since the program first ran.
+    let (has, wanted) = (view.descriptor.settings.to_object(), settings.to_object());
+    let is_different = |key: &&str| has.get(key) != wanted.get(key);
+    let named = options.changes().iter().map(|(key, _)| key.as_str());
+    let mut different: Vec<&str> = named.filter(is_different).collect();
     let schema = view.descriptor.schema.as_ref().map(|schema| &schema.source);
-    match view.descriptor.settings == *settings && schema == options.schema.as_ref() {
-        true => Ok(view.clone()),
-        false => Err(Error::new(
-            Code::CollectionExists,
-            format!("collection {name:?} exists with other settings or schema; see describe"),
-        )),
+    if options.schema.is_some() && schema != options.schema.as_ref() {
+        different.push("schema");
     }
+    if different.is_empty() {
+        return Ok(view.clone());
+    }
+    let detail = format!(
+        "collection {name:?} exists with another value for {}; describe shows it, and configure or set_schema \
+         changes it",
+        different.join(", ")
+    );
+    Err(Error::new(Code::CollectionExists, detail))
 }
 
 pub(super) fn refuse_system(name: &str, what: &str) -> Result<()> {

@@ -81,8 +81,8 @@ class Database:
     ) -> Collection[Any]:
         """Creates a collection.
 
-        With `if_not_exists`, an existing collection with the same settings is returned. `model` is
-        the type of its documents, as in `collection`.
+        With `if_not_exists`, an existing collection is returned if it has the settings that the
+        call names. `model` is the type of its documents, as in `collection`.
 
         >>> orders = db.create_collection("orders", key_field="id", seal_interval_ms=100)
         >>> orders.insert({"id": "o-1", "amount_cents": 1200}).key

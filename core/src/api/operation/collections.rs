@@ -66,7 +66,7 @@ pub struct CreateCollection {
     /// The JSON Schema for new documents.
     #[serde(default)]
     pub schema: Option<Object>,
-    /// Accept an existing collection if its settings are equal.
+    /// Accept an existing collection if it has the given settings and the given schema.
     #[serde(default)]
     pub if_not_exists: bool,
 }
