@@ -142,8 +142,12 @@ impl<'s> Reader<'s, '_> {
     /// Binary and timestamp replace the type string, or all types if `type` is absent.
     fn format(&mut self, at: PartId, written_type: Option<&Value>, value: &'s Value) {
         let Some(word) = self.text(at, "format", value) else { return };
-        let Some(kind) = Kinds::of_format(word) else { return };
         let part = &mut self.parts.list[at];
+        // Generators of schemas describe a time like this, because JSON has no other type for it.
+        if word == "date-time" && part.kinds.meets(Kinds::STRING) {
+            part.kinds = part.kinds.or(Kinds::TIMESTAMP);
+        }
+        let Some(kind) = Kinds::of_format(word) else { return };
         if !part.kinds.meets(Kinds::STRING) {
             let expected = "type string, or no type, with a format of binary or timestamp";
             let found = written_type.unwrap_or(value);

@@ -64,8 +64,15 @@ fn a_time_as_text_is_refused_with_the_form_of_a_timestamp() {
 }
 
 #[test]
+fn a_string_with_the_format_date_time_can_be_a_timestamp() {
+    let schema = r#"{"type":"string","format":"date-time"}"#;
+    judge(schema, &[(r#""not a date""#, &[]), (TIME, &[]), ("1", &["type"])]);
+    judge(r#"{"type":"integer","format":"date-time"}"#, &[(TIME, &["type"])]);
+}
+
+#[test]
 fn other_formats_are_annotations() {
-    for format in ["date-time", "email", "binaries", "Timestamp", ""] {
+    for format in ["date", "email", "binaries", "Timestamp", ""] {
         let schema = format!(r#"{{"type":"string","format":"{format}"}}"#);
         judge(&schema, &[(r#""not a date""#, &[]), (TIME, &["type"]), ("1", &["type"])]);
         judge(&format!(r#"{{"format":"{format}"}}"#), &[(TIME, &[]), ("1", &[])]);
