@@ -123,8 +123,8 @@ fn not_utf8(
     Error::invalid(format!("{what}; save its source file as UTF-8, or set the terminal to UTF-8"))
 }
 
-/// Advice for two mistakes of new users, about which the parser knows nothing: JSON without quotes, which the shell
-/// splits at spaces, and commands for deleting records.
+/// Advice for mistakes of new users, about which the parser knows nothing: JSON without quotes, which the shell splits
+/// at spaces, and the commands of other programs for deleting and listing.
 fn tip(kind: UsageKind, words: impl Iterator<Item = String>) -> Option<&'static str> {
     let mut words = words.skip(1);
     match kind {
@@ -134,9 +134,14 @@ fn tip(kind: UsageKind, words: impl Iterator<Item = String>) -> Option<&'static 
             )
         }
         UsageKind::InvalidSubcommand => {
-            words.any(|word| ["delete", "remove", "rm"].contains(&&*word)).then_some(
-                "records are never deleted; blockdb put appends a revision, and blockdb drop drops a collection",
-            )
+            words.find_map(|word| match &*word {
+                "delete" | "remove" | "rm" => Some(
+                    "records are never deleted; blockdb put appends a revision, blockdb erase erases a document for \
+                     ever, and blockdb drop drops a collection",
+                ),
+                "ls" | "list" => Some("blockdb collections lists the collections, and blockdb scan the records of one"),
+                _ => None,
+            })
         }
         _ => None,
     }

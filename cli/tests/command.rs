@@ -253,6 +253,8 @@ fn split_json_and_attempts_to_delete_are_answered_with_advice() {
     for (line, advice) in [
         ("insert events {\"user\": \"u1\"}", "put JSON in single quotes"),
         ("delete events e-1", "records are never deleted"),
+        ("rm events e-1", "blockdb erase erases a document"),
+        ("ls", "blockdb collections lists the collections"),
     ] {
         let ran = Shell::new().run(&format!("blockdb {line}"));
         assert!(ran.status == 2 && ran.stderr.contains(advice), "{ran:?}");

@@ -105,7 +105,10 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
         std::thread::sleep(Duration::from_millis(100));
     }
     let audit = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
-    assert_eq!(audit.find(doc! { "operation": "add_groups" }).unwrap().count().unwrap(), 1);
+    for outcome in ["begun", "done"] {
+        let events = audit.find(doc! { "operation": "add_groups", "outcome": outcome }).unwrap();
+        assert_eq!(events.count().unwrap(), 1, "{outcome}");
+    }
 
     // The groups that erase the records about a person do not know the caller, and still keep to its tenant.
     let all = cluster.options.connect(&cluster.urls()).unwrap();
