@@ -58,7 +58,10 @@ fn known_blocks_are_there(db: &Db, found: &Model) -> Result<(), String> {
 /// Checks that all files are still encrypted, if that was acknowledged.
 fn encryption_is_kept(db: &Db, history: &History) -> Result<(), String> {
     let status = db.database().encryption().map_err(|error| format!("encryption: {error}"))?;
-    let has_lost_files = status.files_left > 0 && !history.has_earlier_keys;
+    // Files of an earlier master key wait for the next encryption. Plain files must never be accepted again.
+    let may_be_plain = db.database().accepts_plain_files();
+    let has_lost_files = may_be_plain.map_err(|error| format!("encryption: {error}"))?
+        || (status.files_left > 0 && !history.has_earlier_keys);
     match history.is_encrypted && (!status.is_encrypted || has_lost_files) {
         true => Err(format!("the database was encrypted, and now it is {status:?}")),
         false => Ok(()),

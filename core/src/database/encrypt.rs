@@ -116,6 +116,11 @@ impl Database {
         })
     }
 
+    /// Whether the database is encrypted, and still reads files that are not.
+    pub fn accepts_plain_files(&self) -> Result<bool> {
+        is_unfinished(&self.shard)
+    }
+
     /// Returns `precondition_failed` if the database is encrypted, but not with the last master key in the source.
     pub fn check_master_key(&self) -> Result<()> {
         let env = &self.shard.env;
