@@ -171,6 +171,37 @@ impl AuditLog {
         self.pass_on(event.to_document()?, event.user)
     }
 
+    /// Records that an operation has succeeded. If that fails, the caller must not conclude that the operation has failed.
+    /// So this is only an error if the log may lack its start too.
+    pub fn note_done(&self, event: &Event<'_>) -> Result<()> {
+        match self.note(&Event { outcome: Outcome::Done, ..event.clone() }) {
+            Err(error) if self.has_failed(event) => {
+                Err(error.note("the operation was carried out"))
+            }
+            // As after a crash, the log shows that the operation has begun.
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Records the start of an operation that has no user, runs it, and records how it has ended.
+    pub(crate) fn recorded<T>(
+        &self,
+        begun: &Event<'_>,
+        act: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        self.note(begun)?;
+        match act() {
+            Ok(done) => self.note_done(begun).map(|()| done),
+            Err(error) => {
+                let detail = Some(error.detail());
+                match self.note(&Event { outcome: Outcome::Failed, detail, ..begun.clone() }) {
+                    Ok(()) => Err(error),
+                    Err(unwritten) => Err(error.note(unwritten.detail())),
+                }
+            }
+        }
+    }
+
     fn pass_on(&self, event: Document, user: Option<&str>) -> Result<()> {
         quick::check()?;
         let stored = match self.database.other_leader() {

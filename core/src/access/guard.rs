@@ -124,7 +124,7 @@ impl Guard {
         }
     }
 
-    /// Records the start of an operation, runs it, and records a failure.
+    /// Records the start of an operation, runs it, and records how it has ended.
     pub fn recorded<T>(
         &self,
         operation: &str,
@@ -139,33 +139,48 @@ impl Guard {
         &self,
         operation: &str,
         object: Option<&str>,
-        Part { index, hold }: Part<'_>,
+        part: Part<'_>,
         act: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        let event = |outcome| Event { index, hold, ..self.event(operation, object, outcome) };
+        self.record_start(operation, object, part)?;
+        self.record_end(operation, object, part, act())
+    }
+
+    /// Records that an operation is about to run.
+    pub fn record_start(
+        &self,
+        operation: &str,
+        object: Option<&str>,
+        Part { index, hold }: Part<'_>,
+    ) -> Result<()> {
         self.audit.check_user(&self.principal.name)?;
-        let begun = event(Outcome::Begun);
+        let begun = Event { index, hold, ..self.event(operation, object, Outcome::Begun) };
         // If an equal operation has failed within the last minute, its event names this one, too. Then only a success is
         // recorded, so that a client that repeats a failing call does not fill the log.
-        let has_failed = self.audit.has_failed(&begun);
-        if !has_failed {
-            self.audit.note(&begun)?;
-        }
-        match act() {
-            Ok(done) if has_failed => self.audit.note(&event(Outcome::Done)).map(|()| done),
-            Ok(done) => Ok(done),
-            Err(error) => {
-                let detail = match object.and_then(|name| self.audit.has_personal_keys(name)) {
-                    // The detail can contain a personal key.
-                    Some(true) => error.code().as_str(),
-                    Some(false) | None => error.detail(),
-                };
-                let failed = Event { detail: Some(detail), ..event(Outcome::Failed) };
-                match self.audit.note_once(&failed) {
-                    Ok(_) => Err(error),
-                    Err(unwritten) => Err(error.note(unwritten.detail())),
-                }
-            }
+        if self.audit.has_failed(&begun) { Ok(()) } else { self.audit.note(&begun) }
+    }
+
+    /// Records the result of an operation, and returns it.
+    pub fn record_end<T>(
+        &self,
+        operation: &str,
+        object: Option<&str>,
+        Part { index, hold }: Part<'_>,
+        result: Result<T>,
+    ) -> Result<T> {
+        let event = |outcome| Event { index, hold, ..self.event(operation, object, outcome) };
+        let error = match result {
+            Ok(done) => return self.audit.note_done(&event(Outcome::Done)).map(|()| done),
+            Err(error) => error,
+        };
+        let detail = match object.and_then(|name| self.audit.has_personal_keys(name)) {
+            // The detail can contain a personal key.
+            Some(true) => error.code().as_str(),
+            Some(false) | None => error.detail(),
+        };
+        match self.audit.note_once(&Event { detail: Some(detail), ..event(Outcome::Failed) }) {
+            Ok(_) => Err(error),
+            Err(unwritten) => Err(error.note(unwritten.detail())),
         }
     }
 

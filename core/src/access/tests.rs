@@ -211,12 +211,15 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
         shown,
         [
             "- create_token begun ada -",
+            "- create_token done ada -",
             "ada create_collection begun pay.roll -",
+            "ada create_collection done pay.roll -",
             "ada create_collection begun pay.roll -",
             "ada create_collection failed pay.roll -",
             "ada get begun pay.roll x-1",
             "ada backup refused - -",
             "ada purge_collection begun pay.roll -",
+            "ada purge_collection done pay.roll -",
         ]
     );
     assert_eq!(code(served.db.drop_collection(AUDIT_NAME, false)), Code::InvalidArgument);

@@ -170,12 +170,17 @@ pub fn unpack(receipt: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>> {
 
 /// Records an operation on the database's files in the audit log, if there is one. The event names no user,
 /// because anyone who can write the files can run the operation.
-fn note_operation(database: &Arc<Database>, operation: &str, object: Option<&str>) -> Result<()> {
+fn recorded(
+    database: &Arc<Database>,
+    operation: &str,
+    object: Option<&str>,
+    act: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     if database.shard.snapshot().by_name(AUDIT_NAME).is_err() {
-        return Ok(());
+        return act();
     }
     let event = Event::new(None, operation, Outcome::Begun);
-    AuditLog::new(database).note(&Event { object, ..event })
+    AuditLog::new(database).recorded(&Event { object, ..event }, act)
 }
 
 impl Db {
@@ -201,8 +206,7 @@ impl Db {
     /// also sign.
     pub fn rotate_key_with(&self, source: &KeySource, overlap: std::time::Duration) -> Result<()> {
         let database = self.embedded()?;
-        note_operation(database, "rotate_key", None)?;
-        database.rotate_key(source, overlap).map(drop)
+        recorded(database, "rotate_key", None, || database.rotate_key(source, overlap).map(drop))
     }
 
     /// Revokes an old key by its id (eight hexadecimal digits). For each log, the key's signatures remain
@@ -212,7 +216,6 @@ impl Db {
             || Error::invalid(format!("invalid key id {id:?}; use eight hexadecimal digits"));
         let id = u32::from_str_radix(id, 16).map_err(|_| wrong())?;
         let database = self.embedded()?;
-        note_operation(database, "revoke_key", Some(&format!("{id:08x}")))?;
-        database.revoke_key(id)
+        recorded(database, "revoke_key", Some(&format!("{id:08x}")), || database.revoke_key(id))
     }
 }

@@ -57,6 +57,6 @@ impl Access {
         })?;
         let guard = self.guard(principal, Some(from), false);
         guard.check(JOIN, Needs::One(Permission::Grant), None)?;
-        if leads { guard.recorded(JOIN, None, || Ok(())) } else { Ok(()) }
+        if leads { guard.record_start(JOIN, None, Default::default()) } else { Ok(()) }
     }
 }

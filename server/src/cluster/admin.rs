@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use blockdb::access::Part;
 use blockdb::cluster::members;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
@@ -31,22 +32,32 @@ fn refused(error: &Error) -> Status {
     }
 }
 
-/// Records an operation of an authenticated operator before it is carried out.
-async fn record<T>(request: &Request<T>, operation: &'static str, node: u64) -> Result<(), Status> {
-    record_on(request, operation, format!("node {node}")).await
-}
-
-/// [`record`] for an operation on any object.
-async fn record_on<T>(
-    request: &Request<T>,
+/// Carries out an operation on `object`. If the operator is authenticated, its start and its end are recorded.
+async fn recorded<R, T: Send + 'static>(
+    request: &Request<R>,
     operation: &'static str,
     object: String,
-) -> Result<(), Status> {
-    let Some(Caller { guard }) = request.extensions().get().cloned() else { return Ok(()) };
-    let noted =
-        tokio::task::spawn_blocking(move || guard.recorded(operation, Some(&object), || Ok(())));
-    let noted = noted.await.map_err(|_| Status::internal("recording the operation panicked"))?;
+    act: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Status> {
+    let Some(Caller { guard }) = request.extensions().get().cloned() else {
+        return act.await.map_err(|error| refused(&error));
+    };
+    let (first, named) = (guard.clone(), object.clone());
+    blocking(move || first.record_start(operation, Some(&named), Part::default())).await?;
+    let result = act.await;
+    blocking(move || guard.record_end(operation, Some(&object), Part::default(), result)).await
+}
+
+async fn blocking<T: Send + 'static>(
+    record: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Status> {
+    let noted = tokio::task::spawn_blocking(record).await;
+    let noted = noted.map_err(|_| Status::internal("recording the operation panicked"))?;
     noted.map_err(|error| refused(&error))
+}
+
+fn node_name(number: u64) -> String {
+    format!("node {number}")
 }
 
 type Answer = Result<Response<StatusResponse>, Status>;
@@ -58,16 +69,18 @@ impl ClusterService for Admin {
     }
 
     async fn transfer_lead(&self, request: Request<NodeRequest>) -> Answer {
-        record(&request, "transfer_lead", request.get_ref().node).await?;
-        let number = request.into_inner().node;
-        members::transfer(self.0.node(), number).await.map_err(|error| refused(&error))?;
+        let number = request.get_ref().node;
+        let transfer = members::transfer(self.0.node(), number);
+        recorded(&request, "transfer_lead", node_name(number), transfer).await?;
         Ok(Response::new(self.0.status()))
     }
 
     async fn drain(&self, request: Request<Empty>) -> Answer {
-        record(&request, "drain", self.0.identity().node).await?;
-        self.0.drain().await.map_err(|error| refused(&error))?;
-        self.1.drain().await.map_err(|error| refused(&error))?;
+        let drain = async {
+            self.0.drain().await?;
+            self.1.drain().await
+        };
+        recorded(&request, "drain", node_name(self.0.identity().node), drain).await?;
         Ok(Response::new(self.0.status()))
     }
 
@@ -80,14 +93,16 @@ impl ClusterService for Admin {
         }
         if number == identity.node {
             // Another leader has to remove this one. `forward.rs` sends the request to it after this refusal.
-            record(&request, "drain", number).await?;
-            members::check_removal(node, number).await.map_err(|error| refused(&error))?;
-            self.0.drain().await.map_err(|error| refused(&error))?;
+            let drain = async {
+                members::check_removal(node, number).await?;
+                self.0.drain().await
+            };
+            recorded(&request, "drain", node_name(number), drain).await?;
             let detail = format!("node {number} has handed over the lead: run the command again");
             return Err(Status::unavailable(detail));
         }
-        record(&request, "remove_node", number).await?;
-        members::remove(node, database, number).await.map_err(|error| refused(&error))?;
+        let remove = members::remove(node, database, number);
+        recorded(&request, "remove_node", node_name(number), remove).await?;
         Ok(Response::new(self.0.status()))
     }
 
@@ -96,23 +111,27 @@ impl ClusterService for Admin {
     }
 
     async fn add_groups(&self, request: Request<AddGroupsRequest>) -> OfGroups {
-        record_on(&request, "add_groups", request.get_ref().count.to_string()).await?;
-        answer(self.1.add(request.into_inner()).await)
+        let (object, act) =
+            (request.get_ref().count.to_string(), self.1.add(request.get_ref().clone()));
+        recorded(&request, "add_groups", object, act).await.map(Response::new)
     }
 
     async fn move_collection(&self, request: Request<MoveRequest>) -> OfGroups {
-        record_on(&request, "move_collection", request.get_ref().collection.clone()).await?;
-        answer(self.1.move_collection(request.into_inner()).await)
+        let (object, act) = (
+            request.get_ref().collection.clone(),
+            self.1.move_collection(request.get_ref().clone()),
+        );
+        recorded(&request, "move_collection", object, act).await.map(Response::new)
     }
 
     async fn balance(&self, request: Request<SwitchRequest>) -> OfGroups {
-        record_on(&request, "balance", word(request.get_ref())).await?;
-        answer(self.1.balance(request.get_ref().on).await)
+        let (object, act) = (word(request.get_ref()), self.1.balance(request.get_ref().on));
+        recorded(&request, "balance", object, act).await.map(Response::new)
     }
 
     async fn spread(&self, request: Request<SwitchRequest>) -> OfGroups {
-        record_on(&request, "spread", word(request.get_ref())).await?;
-        answer(self.1.spread(request.get_ref().on).await)
+        let (object, act) = (word(request.get_ref()), self.1.spread(request.get_ref().on));
+        recorded(&request, "spread", object, act).await.map(Response::new)
     }
 }
 

@@ -34,6 +34,7 @@ fn the_audit_log_names_the_hold() {
     events.hold("case-7", &["e-1"], None).unwrap();
     events.release("case-7").unwrap();
     let named = served.events().into_iter().filter(|event| event["hold"] == "case-7");
-    let named: Vec<_> = named.map(|event| event["operation"].clone()).collect();
+    let named: Vec<_> = named.filter(|event| event["outcome"] == "done").collect();
+    let named: Vec<_> = named.iter().map(|event| event["operation"].clone()).collect();
     assert_eq!(named, ["hold", "release"]);
 }

@@ -77,6 +77,11 @@ fn errors_quote_records_only_for_callers_who_may_read_them() {
     let staged = transaction.collection("mails").insert(("own", doc! { "mail": "a" })).unwrap_err();
     assert_eq!((refused.code(), staged.code()), (Code::DuplicateKey, Code::DuplicateKey));
     assert_eq!(many.errors[0].code, Code::DuplicateKey);
+    let guess = [("key-1", doc! { "mail": "a" })];
+    let cause = |of: &crate::Collection| {
+        of.insert_many_with(guess.clone(), options, &mut |_, _| {}).unwrap().causes[0].cause.clone()
+    };
+    assert_eq!((&*cause(&own), &*cause(&mails)), ("duplicate_key", "identical"));
     let shown = format!("{refused} {staged} {many:?}");
     assert!(!shown.contains("key-1"), "{shown}");
     assert!(served.events().iter().all(|event| !format!("{event:?}").contains("secret")));
@@ -94,7 +99,7 @@ fn an_operation_that_fails_again_and_again_has_few_events() {
             Code::CollectionExists
         );
     }
-    assert_eq!(served.events_with("user", "app").len(), 3);
+    assert_eq!(served.events_with("user", "app").len(), 4);
     clock.advance_us(61 * SECOND_US as u64);
     served.audit.note_repeated(false).unwrap();
     let events = served.events_with("user", "app");

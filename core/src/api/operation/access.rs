@@ -77,11 +77,12 @@ impl Operation for ManageAccess {
 
     fn run(&self, on: &Context<'_>) -> Result<access::Answer> {
         let (operation, object) = self.act.words();
+        let act = || access::carry_out(on.database, &self.act, on.actor);
         if on.guard.is_none() && on.actor.is_none() && self.act.is_change() {
             // The caller has the files of the database, so no user was checked, and nothing has been recorded yet.
             let event = Event { object, ..Event::new(None, operation, Outcome::Begun) };
-            AuditLog::new(on.database).note(&event)?;
+            return AuditLog::new(on.database).recorded(&event, act);
         }
-        access::carry_out(on.database, &self.act, on.actor)
+        act()
     }
 }
