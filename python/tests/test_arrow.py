@@ -179,3 +179,14 @@ def test_a_stream_keeps_its_database_open_until_it_is_released(folder: Path) -> 
     del capsule
     with blockdb.open(folder / "db") as db:
         assert db["events"].count() == 1
+
+
+def test_pandas_keeps_large_integers_next_to_missing_values(db: blockdb.Database) -> None:
+    events, large = db.create_collection("events"), 1234567890123456789
+    events.insert({"account": large, "all": 1, "list": [large, None], "of": {"id": large}}, "a")
+    events.insert({"all": 2, "of": {"other": 1}}, "b")
+    frame = events.scan().to_pandas()
+    assert list(frame.columns) == events.scan().to_arrow().column_names
+    assert (str(frame["account"].dtype), str(frame["all"].dtype)) == ("Int64", "int64")
+    found = [frame["account"][0], frame["list"][0][0], frame["of"][0]["id"]]
+    assert [int(each) for each in found] == [large] * 3

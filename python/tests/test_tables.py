@@ -148,6 +148,13 @@ def workbook(path: Path, rows: list[list[Any]]) -> None:
     book.save(path)
 
 
+def test_the_escapes_of_an_excel_file_are_decoded_once(folder: Path) -> None:
+    texts = ["Main Street 1_x000D_\nBern", "_x005F_x000D_", "box005F_1", "_xD83D__xDE00_"]
+    workbook(folder / "file.xlsx", [["a_x0009_b"], *([text] for text in texts)])
+    read = [row["a\tb"] for _, row in blockdb.read_excel(folder / "file.xlsx")]
+    assert read == ["Main Street 1\r\nBern", "_x000D_", "box005F_1", "\U0001f600"]
+
+
 def test_the_rows_of_an_excel_file_are_documents(db: blockdb.Database, folder: Path) -> None:
     noon = datetime(2026, 1, 31, 12)
     rows: list[list[Any]] = [

@@ -7,6 +7,7 @@ cells and sheets that may not be read as their author meant them.
 from __future__ import annotations
 
 import os
+import re
 import warnings
 from collections.abc import Generator, Iterator
 from contextlib import closing
@@ -70,16 +71,46 @@ def read_excel(
 
 def _open(path: str | os.PathLike[str], *, has_results: bool) -> Any:
     """Opens a workbook. Its cells have the results of formulas, or else the formulas."""
-    import openpyxl
+    from openpyxl.reader.excel import ExcelReader
     from openpyxl.utils.exceptions import InvalidFileException
 
     try:
-        return openpyxl.load_workbook(path, read_only=True, data_only=has_results)
+        reader: Any = ExcelReader(path, read_only=True, data_only=has_results)
+        reader.read_strings = lambda: _read_texts(reader)
+        reader.read()
+        return reader.wb
     except (BadZipFile, InvalidFileException) as error:
         raise InvalidArgument(
             f"{os.fspath(path)} is empty, damaged or not in the format .xlsx; "
             "save it as .xlsx, or import CSV with the command blockdb import"
         ) from error
+
+
+def _read_texts(reader: Any) -> None:
+    """Reads the texts that cells share, with their escapes.
+
+    openpyxl would decode only the escape of an underscore, after which the others are ambiguous.
+    """
+    from openpyxl.cell.text import Text
+    from openpyxl.xml.constants import SHARED_STRINGS, SHEET_MAIN_NS
+    from openpyxl.xml.functions import iterparse
+
+    part = reader.package.find(SHARED_STRINGS)
+    if part is None:
+        return
+    with reader.archive.open(part.PartName[1:]) as source:
+        for _, node in iterparse(source):
+            if node.tag == f"{{{SHEET_MAIN_NS}}}si":
+                reader.shared_strings.append(Text.from_tree(node).content)
+                node.clear()
+
+
+def _unescaped(text: str) -> str:
+    """Decodes `_xHHHH_`, a unit of UTF-16 that XML cannot contain (ECMA-376, ST_Xstring)."""
+    if "_x" not in text:
+        return text
+    units = re.sub("_x([0-9A-Fa-f]{4})_", lambda found: chr(int(found[1], 16)), text)
+    return units.encode("utf-16-le", "surrogatepass").decode("utf-16-le", "surrogatepass")
 
 
 def _choose(workbook: Any, sheet: str | None) -> int:
@@ -167,6 +198,8 @@ def _value(cell: Any) -> Any:
     value = cell.value
     if cell.data_type == "e":
         return None
+    if isinstance(value, str):
+        return _unescaped(value)
     is_midnight = isinstance(value, datetime) and value.time() == time()
     if is_midnight and is_datetime(cell.number_format) == "date":
         return value.date()

@@ -89,7 +89,7 @@ class Records(Generic[D]):
 
     def to_pandas(self, schema: Mapping[str, str] | None = None) -> pandas.DataFrame:
         """Returns all records as a `pandas.DataFrame` with the columns of `to_arrow`."""
-        return self.to_arrow(schema).to_pandas()
+        return tables.frame(self.to_arrow(schema))
 
     def to_arrow_stream(self, schema: Mapping[str, str] | None = None) -> ArrowStream:
         """Returns the records for libraries that read Arrow streams, such as DuckDB and Polars.

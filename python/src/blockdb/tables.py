@@ -12,6 +12,7 @@ from blockdb import _native
 from blockdb._native import Record
 
 if TYPE_CHECKING:
+    import pandas
     import pyarrow
 
 
@@ -51,3 +52,22 @@ def arrow_table(
     Nested values that do not fit into one column are refused.
     """
     return read(_native.arrow_of(records, chosen(schema)))
+
+
+def frame(table: pyarrow.Table) -> pandas.DataFrame:
+    """Converts a table without rounding integers, which pyarrow does if values are missing."""
+    import pandas
+    import pyarrow
+
+    nullable = {pyarrow.int64(): pandas.Int64Dtype()}
+    gaps = [
+        (place, name, column)
+        for place, (name, column) in enumerate(zip(table.column_names, table.columns, strict=True))
+        if column.type in nullable and column.null_count
+    ]
+    # Integers within arrays and objects become Python objects.
+    others = table.drop_columns([name for _, name, _ in gaps])
+    result: pandas.DataFrame = others.to_pandas(integer_object_nulls=True)
+    for place, name, column in gaps:
+        result.insert(place, name, column.to_pandas(types_mapper=nullable.get))
+    return result

@@ -52,7 +52,7 @@ class Records(Generic[D]):
 
     async def to_pandas(self, schema: Mapping[str, str] | None = None) -> pandas.DataFrame:
         """`blockdb.Records.to_pandas`"""
-        return await asyncio.to_thread((await self.to_arrow(schema)).to_pandas)
+        return await asyncio.to_thread(tables.frame, await self.to_arrow(schema))
 
     def to_arrow_stream(self, schema: Mapping[str, str] | None = None) -> ArrowStream:
         """`blockdb.Records.to_arrow_stream`
