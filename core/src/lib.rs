@@ -69,13 +69,13 @@ mod schedules;
 
 pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
-    AgainstReport, BlockInfo, BulkError, BulkResult, Checked, Collection, CollectionInfo,
-    CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo, InsertMany,
-    IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Observed, OperationList, OperationResult,
-    OperationResults, Page, Place, Record, RecordRef, Records, RequestId, Scan, SchemaInfo,
-    Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind, Trust,
-    VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check, check_with,
-    unpack,
+    AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
+    CollectionInfo, CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo,
+    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Observed, OperationList,
+    OperationResult, OperationResults, Page, Place, Record, RecordRef, Records, RequestId, Scan,
+    SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
+    Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
+    check_with, unpack,
 };
 #[cfg(feature = "client")]
 pub use api::{ConnectOptions, Reads, aio};

@@ -4,7 +4,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { inspect } from 'node:util'
 import { AbortError, BlockDBError } from './errors.js'
-import { checkSource, Pieces } from './import.js'
+import { checkSource, overdue, Pieces, WAIT_MS_MAX } from './import.js'
 import {
   changed,
   contentOf,
@@ -278,11 +278,11 @@ export class Feed<T> implements AsyncIterableIterator<T> {
 async function insertMany(
   asked: Request,
   items: Iterable<unknown> | AsyncIterable<unknown>,
-  model?: Model<object>,
+  model?: Model<object, unknown>,
 ): Promise<BulkResult> {
   checkSource(items, Symbol.iterator, Symbol.asyncIterator)
-  const { signal, onError } = asked.options ?? {}
-  const pieces = new Pieces(onError === 'skip', model)
+  const { signal } = asked.options ?? {}
+  const pieces = new Pieces(asked.options, model)
   const handle = await hold(asked, itself)
   const give = async (request: Written) => {
     try {
@@ -295,17 +295,45 @@ async function insertMany(
     await give(pieces.take())
     return pieces.outcome(await give(written('finish')))
   }
+  const pause = async () => {
+    const { mayPause } = pieces
+    await give(pieces.take())
+    if (mayPause) await give(written('pause'))
+  }
+  const takeAsync = async (source: AsyncIterable<unknown>) => {
+    let timer: NodeJS.Timeout | undefined
+    let pausing: Promise<void> | undefined
+    const onTime = () => {
+      pausing = pause()
+      // The error is thrown when the source has its next item, or ends.
+      pausing.catch(() => {})
+    }
+    try {
+      for await (const item of source) {
+        if (pausing !== undefined) {
+          await pausing
+          timer = pausing = undefined
+        }
+        if (pieces.add(item)) {
+          clearTimeout(timer)
+          timer = undefined
+          await give(pieces.take())
+        }
+        if (pieces.isOver) break
+        timer ??= setTimeout(onTime, WAIT_MS_MAX)
+      }
+    } finally {
+      clearTimeout(timer)
+      await pausing
+    }
+  }
   const takeAll = async () => {
-    if (Symbol.asyncIterator in items) {
-      for await (const item of items) {
-        if (pieces.add(item)) await give(pieces.take())
-        if (pieces.isOver) break
-      }
-    } else {
-      for (const item of items) {
-        if (pieces.add(item)) await give(pieces.take())
-        if (pieces.isOver) break
-      }
+    if (Symbol.asyncIterator in items) return takeAsync(items)
+    const isOverdue = overdue(items)
+    for (const item of items) {
+      if (pieces.add(item)) await give(pieces.take())
+      if (pieces.isOver) break
+      if (isOverdue()) await pause()
     }
   }
   try {

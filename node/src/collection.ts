@@ -81,10 +81,10 @@ import type { Transaction } from './transaction.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** A handle on a collection, returned by `db.collection(name)` or `db.createCollection(name)`. */
-export class Collection<D extends object = Document, M extends Mode = 'async'> {
+export class Collection<D extends object = Document, M extends Mode = 'async', I = D> {
   readonly #line: Line<M>
   readonly #handle: Handle
-  readonly #model: Model<D> | undefined
+  readonly #model: Model<D, unknown> | undefined
   readonly #begin: () => Answer<M, Transaction<M>>
   /** Reads a record whose document may have a model. */
   readonly #read: (answer: Reader) => Record<D> | null
@@ -96,7 +96,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     handle: Handle,
     name: string,
     begin: () => Answer<M, Transaction<M>>,
-    model?: Model<D>,
+    model?: Model<D, I>,
   ) {
     this.#line = line
     this.#handle = handle
@@ -149,7 +149,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
    * Inserts a document under a new key: the given key, or the one in the collection's `keyField`, or a new UUIDv7.
    * Fails with `duplicate_key` if the key exists.
    */
-  insert(document: D, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
+  insert(document: D | I, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
     return this.#ask(
       'insert',
       this.#read as Reads<Record<D>>,
@@ -166,7 +166,11 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
    * `revisions`. If `expect` is given, it must be the number of the newest revision; 0 means that the key must not
    * exist.
    */
-  put(key: string, document: D, options: { expect?: number } & Waiting = {}): Answer<M, Record<D>> {
+  put(
+    key: string,
+    document: D | I,
+    options: { expect?: number } & Waiting = {},
+  ): Answer<M, Record<D>> {
     return this.#ask(
       'put',
       this.#read as Reads<Record<D>>,
@@ -197,7 +201,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     change: (document: D) => Given<M, D | void>,
     options: { default?: D } = {},
   ): Answer<M, Record<D>> {
-    const own = (tx: Transaction<M>) => tx.collection<D>(this.name, this.#model)
+    const own = (tx: Transaction<M>) => tx.collection<D, unknown>(this.name, this.#model)
     return this.#line.update(this.#begin, {
       read: tx => own(tx).get(key, { forUpdate: true }),
       change: found => {
@@ -212,7 +216,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
   }
 
   /** Returns the newest revision of a key. If there is none, inserts the document. */
-  getOrInsert(key: string, document: D): Answer<M, Record<D>> {
+  getOrInsert(key: string, document: D | I): Answer<M, Record<D>> {
     return this.#line.getOrInsert(
       () => this.get(key),
       () => this.insert(document, { key }),
@@ -230,10 +234,11 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
   /**
    * Inserts many documents, or pairs of key and document, in batches. Each batch is committed atomically. The first
    * rejected item ends the insert, and nothing of its batch is stored. With `onError: 'skip'`, rejected items are
-   * skipped. If `items` throws an error, the items that precede it are inserted.
+   * skipped. If `items` throws an error, the items that precede it are inserted. Without `batch`, the items of a slow
+   * stream are stored within a second.
    */
   insertMany(
-    items: Source<M, D | readonly [key: string | undefined, document: D]>,
+    items: Source<M, D | I | readonly [key: string | undefined, document: D | I]>,
     options: { batch?: number; onError?: 'stop' | 'skip' } & Pick<Waiting, 'signal'> = {},
   ): Answer<M, BulkResult> {
     const request = this.#request(
@@ -370,7 +375,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async'> {
     )
     const read = (answer: Reader) => {
       const event = readEvent<D>(answer)
-      event.record.document = documentOf(this.#model, event.record.document)
+      if (this.#model) event.record.document = this.#model.parse(event.record.document)
       return event
     }
     return this.#line.following(request, read)

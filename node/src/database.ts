@@ -28,7 +28,7 @@ import {
   type Mode,
   type Waiting,
 } from './line.js'
-import type { Model } from './models.js'
+import { isModel, type Model } from './models.js'
 import type { Handle } from './native.js'
 import {
   type PublishedOptions,
@@ -102,11 +102,25 @@ export class Database<M extends Mode = 'async'> {
     return this.#line.ask(request, answer => readAnswer<T>(answer, field))
   }
 
-  /** Creates a collection. Fails with `collection_exists` if it exists, unless `ifNotExists` is set. */
+  /**
+   * Creates a collection. Fails with `collection_exists` if it exists, unless `ifNotExists` is set and it has the settings
+   * that the call names. `model` is the type of its documents, as in `collection`.
+   */
+  createCollection<D extends object = Document, I = D>(
+    name: string,
+    model: Model<D, I>,
+    options?: CollectionOptions & Waiting,
+  ): Answer<M, Collection<D, M, I>>
   createCollection<D extends object = Document>(
     name: string,
-    options: CollectionOptions & Waiting = {},
-  ): Answer<M, Collection<D, M>> {
+    options?: CollectionOptions & Waiting,
+  ): Answer<M, Collection<D, M>>
+  createCollection(
+    name: string,
+    first: Model<object, unknown> | (CollectionOptions & Waiting) = {},
+    second: CollectionOptions & Waiting = {},
+  ): Answer<M, Collection<object, M, unknown>> {
+    const [model, options] = isModel(first) ? [first, second] : [undefined, first]
     const args = () => {
       const { schema, ifNotExists, signal: _, timeoutMs: __, ...settings } = options
       checkOptions({ ifNotExists }, 'ifNotExists')
@@ -118,7 +132,7 @@ export class Database<M extends Mode = 'async'> {
       }
     }
     const request = performing(this.#handle, 'database.create_collection', args, options)
-    return this.#line.ask(request, () => this.collection<D>(name))
+    return this.#line.ask(request, () => this.collection(name, model))
   }
 
   /**
@@ -126,9 +140,12 @@ export class Database<M extends Mode = 'async'> {
    * collection does not exist. Only `default` is created by the first write. `model` is the type of its documents, for
    * example an object type of zod: `db.collection('events', Event)`.
    */
-  collection<D extends object = Document>(name = 'default', model?: Model<D>): Collection<D, M> {
+  collection<D extends object = Document, I = D>(
+    name = 'default',
+    model?: Model<D, I>,
+  ): Collection<D, M, I> {
     const begin = () => this.begin()
-    return new Collection<D, M>(this.#line, this.#handle, textOf('name', name), begin, model)
+    return new Collection<D, M, I>(this.#line, this.#handle, textOf('name', name), begin, model)
   }
 
   /** Returns the collections whose names begin with `prefix`. */

@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
-import { checkSource, Pieces } from './import.js'
+import { checkSource, overdue, Pieces } from './import.js'
 import {
   changed,
   contentOf,
@@ -135,9 +135,13 @@ export class DirectFeed<T> implements IterableIterator<T> {
   }
 }
 
-function insertMany(asked: Request, items: Iterable<unknown>, model?: Model<object>): BulkResult {
+function insertMany(
+  asked: Request,
+  items: Iterable<unknown>,
+  model?: Model<object, unknown>,
+): BulkResult {
   checkSource(items, Symbol.iterator)
-  const pieces = new Pieces(asked.options?.['onError'] === 'skip', model)
+  const pieces = new Pieces(asked.options, model)
   const handle = carryOut(asked) as Handle
   const give = (request: Written) => {
     try {
@@ -152,9 +156,13 @@ function insertMany(asked: Request, items: Iterable<unknown>, model?: Model<obje
   }
   try {
     try {
+      const isOverdue = overdue(items)
       for (const item of items) {
         if (pieces.add(item)) give(pieces.take())
         if (pieces.isOver) break
+        if (!isOverdue()) continue
+        give(pieces.take())
+        if (pieces.mayPause) give(written('pause'))
       }
     } catch (error) {
       // If the source threw an error, insert the items that precede it.

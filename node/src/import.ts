@@ -3,6 +3,7 @@
 
 import { BlockDBError, invalid } from './errors.js'
 import { keyOf } from './arguments.js'
+import type { Options } from './line.js'
 import { documentOf, type Model } from './models.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
@@ -12,6 +13,8 @@ import { Encoded, Writer, type Written } from './writer.js'
 /** Maximum size of a chunk in bytes and items. Encoding it takes one or two milliseconds. */
 const PIECE_BYTES = 256 << 10
 const PIECE_ITEMS = 1000
+/** The longest time for which an item of a slow source waits for further ones. */
+export const WAIT_MS_MAX = 250
 
 /** Throws if `items` cannot be iterated in any of these ways. */
 export function checkSource(items: unknown, ...ways: symbol[]): void {
@@ -32,12 +35,14 @@ export class Pieces {
   readonly #writer = new Writer()
   readonly #refused = new Map<number, BlockDBError>()
   readonly #skips: boolean
-  readonly #model: Model<object> | undefined
+  readonly #batch: number | undefined
+  readonly #model: Model<object, unknown> | undefined
   #count = 0
   #inPiece = 0
 
-  constructor(skips: boolean, model: Model<object> | undefined) {
-    this.#skips = skips
+  constructor(options: Options | undefined, model: Model<object, unknown> | undefined) {
+    this.#skips = options?.['onError'] === 'skip'
+    this.#batch = options?.['batch']
     this.#model = model
     this.#begin()
   }
@@ -68,10 +73,11 @@ export class Pieces {
   }
 
   /** Returns the document as its model defines it. A refusal becomes the error of this item. */
-  #parsed(document: object): object {
+  #parsed(document: unknown): unknown {
     try {
       return documentOf(this.#model, document)
     } catch (error) {
+      if (error instanceof BlockDBError) throw error
       const reason = error instanceof Error ? error.message : String(error)
       throw invalid(`the model refuses the document: ${reason}`)
     }
@@ -87,12 +93,27 @@ export class Pieces {
     return piece
   }
 
+  /** Whether the items so far may be committed. A batch whose size the caller has chosen is never split. */
+  get mayPause(): boolean {
+    return this.#batch === undefined || this.#count % this.#batch === 0
+  }
+
   /** Decodes the result of the whole insert. */
   outcome(answer: Reader): BulkResult {
     const result = readInfo<BulkResult>(answer)
     for (const told of result.errors) {
       const own = this.#refused.get(told.index)
       if (own !== undefined) Object.assign(told, { code: own.code, detail: own.detail })
+    }
+    const tooLarge = [...this.#refused.values()].filter(own => own.code === 'too_large').length
+    const counted = result.causes.find(({ cause }) => cause === 'invalid_argument')
+    if (tooLarge > 0 && counted !== undefined) {
+      // The engine has counted them as items with an empty key.
+      counted.count -= tooLarge
+      const known = result.causes.find(({ cause }) => cause === 'too_large')
+      if (known === undefined) result.causes.push({ cause: 'too_large', count: tooLarge })
+      else known.count += tooLarge
+      result.causes = result.causes.filter(({ count }) => count > 0)
     }
     return result
   }
@@ -106,5 +127,17 @@ export class Pieces {
       if (place >= 0) return new BlockDBError(own.code, own.detail + error.detail.slice(place))
     }
     return error
+  }
+}
+
+/** Returns the function that says, after each item of a source that blocks, whether the items so far are overdue. */
+export function overdue(items: Iterable<unknown>): () => boolean {
+  if (Array.isArray(items)) return () => false
+  let since = performance.now()
+  return () => {
+    const now = performance.now()
+    if (now - since < WAIT_MS_MAX) return false
+    since = now
+    return true
   }
 }

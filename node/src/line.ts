@@ -68,7 +68,7 @@ export interface Line<M extends Mode> {
   insertMany(
     request: Request,
     items: Source<M, unknown>,
-    model?: Model<object>,
+    model?: Model<object, unknown>,
   ): Answer<M, BulkResult>
   /** Runs `body` in a transaction, and retries after conflicts. */
   transact<T>(

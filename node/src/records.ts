@@ -19,6 +19,8 @@ export interface BulkResult {
   rejected: number
   /** The first 100 rejected items. */
   errors: { index: number; code: string; detail: string }[]
+  /** The number of rejected items for each error code. `identical` counts keys that exist with the same document. */
+  causes: { cause: string; count: number }[]
   firstSeq: number | null
   lastSeq: number | null
 }

@@ -10,7 +10,7 @@ import type { Document } from './records.js'
 import type { Transaction as AnyTransaction } from './transaction.js'
 
 export type Database = AnyDatabase<'sync'>
-export type Collection<D extends object = Document> = AnyCollection<D, 'sync'>
+export type Collection<D extends object = Document, I = D> = AnyCollection<D, 'sync', I>
 export type Transaction = AnyTransaction<'sync'>
 export * from './public.js'
 export { DirectFeed as Feed, DirectResults as Results } from './direct.js'

@@ -44,10 +44,10 @@ export class Transaction<M extends Mode = 'async'> {
   }
 
   /** Returns a collection within the transaction, including the transaction's uncommitted writes. */
-  collection<D extends object = Document>(
+  collection<D extends object = Document, I = D>(
     name = 'default',
-    model?: Model<D>,
-  ): TransactionCollection<D, M> {
+    model?: Model<D, I>,
+  ): TransactionCollection<D, M, I> {
     return new TransactionCollection(this.#line, this.#handle, name, model)
   }
 
@@ -99,15 +99,15 @@ export class Transaction<M extends Mode = 'async'> {
 }
 
 /** A collection within a transaction. */
-export class TransactionCollection<D extends object = Document, M extends Mode = 'async'> {
+export class TransactionCollection<D extends object = Document, M extends Mode = 'async', I = D> {
   readonly #line: Line<M>
   readonly #handle: Handle
-  readonly #model: Model<D> | undefined
+  readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
   readonly name: string
 
   /** @internal */
-  constructor(line: Line<M>, handle: Handle, name: string, model?: Model<D>) {
+  constructor(line: Line<M>, handle: Handle, name: string, model?: Model<D, I>) {
     this.#model = model
     this.#read = modelled(model)
     this.#line = line
@@ -120,7 +120,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   /** Inserts a document under a new key. Returns the key. */
-  insert(document: D, options: { key?: string } & Waiting = {}): Answer<M, string> {
+  insert(document: D | I, options: { key?: string } & Waiting = {}): Answer<M, string> {
     const request = this.#request(
       'insert',
       () => {
@@ -133,7 +133,11 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   /** Appends the next revision. Returns the key. `expect` also counts uncommitted writes of the transaction. */
-  put(key: string, document: D, options: { expect?: number } & Waiting = {}): Answer<M, string> {
+  put(
+    key: string,
+    document: D | I,
+    options: { expect?: number } & Waiting = {},
+  ): Answer<M, string> {
     const request = this.#request(
       'put',
       () => {

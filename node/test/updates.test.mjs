@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { open } from 'blockdb'
 import * as sync from 'blockdb/sync'
+import { setTimeout } from 'node:timers/promises'
 import { z } from 'zod'
 import { folder } from './support/after.mjs'
 
@@ -71,3 +72,40 @@ for (const [name, module] of Object.entries({ blockdb: { open }, 'blockdb/sync':
     assert.deepEqual(records[0].document, { role: 'guest' })
   })
 }
+
+test('a model that would refuse or change its own result stores nothing', async t => {
+  const db = await open(':memory:')
+  t.after(() => db.close())
+  const prices = await db.createCollection(
+    'prices',
+    z.object({ cents: z.number().transform(euros => euros * 100) }),
+    { revisions: true },
+  )
+  await assert.rejects(prices.insert({ cents: 12 }), /changes its own result/)
+  await assert.rejects(prices.insertMany([{ cents: 12 }]), /changes its own result/)
+  const strict = db.collection('prices', z.object({ cents: z.bigint() }))
+  await assert.rejects(strict.put('a', { cents: 5n }), /z\.coerce\.bigint/)
+  assert.equal(await prices.count(), 0)
+
+  const coerced = db.collection('prices', z.object({ cents: z.coerce.bigint(), at: z.date() }))
+  assert.equal((await coerced.put('a', { cents: 5n, at: new Date() })).document.cents, 5n)
+})
+
+test('the items of a stream are stored while it waits', async t => {
+  const db = await open(':memory:')
+  t.after(() => db.close())
+  const log = await db.createCollection('log')
+  async function* lines() {
+    for (let n = 0; n < 1006; n++) {
+      if (n === 3 || n === 1003) while ((await log.count()) < n) await setTimeout(20)
+      yield [`l-${n}`, { n }]
+    }
+  }
+  assert.equal((await log.insertMany(lines())).inserted, 1006)
+  const items = [['l-1', { n: 1 }], ['l-2', {}], { n: NaN }, { text: 'x'.repeat(17 << 20) }]
+  const { causes } = await log.insertMany(items, { onError: 'skip' })
+  assert.deepEqual(
+    causes.map(({ cause, count }) => `${cause} ${count}`),
+    ['duplicate_key 1', 'identical 1', 'invalid_argument 1', 'too_large 1'],
+  )
+})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickle
 import uuid
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any
@@ -102,3 +103,63 @@ def test_a_secret_is_refused_and_not_stored_as_asterisks(db: blockdb.Database) -
 def test_a_dataclass_can_contain_a_pydantic_model(db: blockdb.Database) -> None:
     refund = Refund(Payment(user="ada", cents=5))
     assert db.collection("default", Refund).insert(refund).document == refund
+
+
+class Price(pydantic.BaseModel):
+    cents: int
+
+    @pydantic.field_validator("cents")
+    @classmethod
+    def from_euros(cls, euros: int) -> int:
+        return euros * 100
+
+
+class Person(pydantic.BaseModel):
+    mail: str
+    id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+
+    @pydantic.field_validator("mail")
+    @classmethod
+    def in_lower_case(cls, mail: str) -> str:
+        return mail.lower()
+
+
+def test_no_write_stores_a_document_that_the_model_cannot_read(db: blockdb.Database) -> None:
+    payments: Any = db.create_collection("payments", Payment, revisions=True)
+    payments.insert(Payment(user="ada", cents=5), key="p-1")
+
+    def refund(payment: Payment) -> None:
+        payment.cents -= 10
+
+    def in_transaction(tx: blockdb.Transaction) -> None:
+        tx.collection("payments", Payment).insert({"usr": "bo"})
+
+    writes: list[Callable[[], object]] = [
+        lambda: payments.update("p-1", refund),
+        lambda: payments.insert({"usr": "bo"}),
+        lambda: payments.put("p-1", Person(mail="bo@example.org")),
+        lambda: payments.get_or_insert("p-2", {"user": "bo", "cents": 0}),
+        lambda: db.transaction(in_transaction),
+    ]
+    for write in writes:
+        with pytest.raises(pydantic.ValidationError):
+            write()
+    with pytest.raises(blockdb.InvalidArgument, match="the model refuses the document"):
+        payments.insert_many([{"usr": "bo"}])
+    assert len(payments.changes().all()) == 1
+
+
+def test_a_model_may_correct_a_document_once_but_not_on_each_read(db: blockdb.Database) -> None:
+    prices: Any = db.create_collection("prices", Price)
+    for price in (Price(cents=12), {"cents": 12}):
+        with pytest.raises(blockdb.InvalidArgument, match="changes its own result"):
+            prices.insert(price)
+    assert prices.count() == 0
+    people: Any = db.create_collection("people", Person)
+    assert people.insert({"mail": "Ada@Example.org"}).document.mail == "ada@example.org"
+
+
+def test_an_object_with_a_time_meets_the_schema_of_its_model(db: blockdb.Database) -> None:
+    visits = db.create_collection("visits", Visit, schema=Visit.model_json_schema())
+    visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=timezone.utc))
+    assert visits.insert(visit).document == visit

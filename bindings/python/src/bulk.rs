@@ -3,12 +3,19 @@
 //!
 //! A batch is passed on only when it is complete, with the same batch limits as in the engine. If an item is rejected
 //! here, or the program's iterator raises an exception, nothing of the current batch is written.
+//!
+//! A generator can block for any time. So the writing thread takes the incomplete batch itself if it has waited too
+//! long, unless the program has chosen the size of batches.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{
+    Receiver, RecvTimeoutError, SyncSender, TrySendError, channel, sync_channel,
+};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::api::calls::stop_flag;
+use blockdb::api::incoming::{Incoming, WAIT_US_MAX};
 use blockdb::api::transaction::Running;
 use blockdb::limits::BATCH_BYTES_MAX;
 use blockdb::{BulkError, BulkResult, Code, Collection, Error, InsertMany, Keyed, OnError, Result};
@@ -21,7 +28,7 @@ use crate::argument;
 use crate::ending;
 use crate::error::{OrRaise, raise, told};
 use crate::port;
-use crate::value;
+use crate::record::Model;
 use crate::wait::{Given, Style, await_answer, begin};
 
 /// Maximum number of errors with details, as in the engine.
@@ -34,8 +41,11 @@ const LOOK: Duration = Duration::from_micros(200);
 /// A bulk insert that has not begun.
 pub struct Bulk {
     collection: Collection,
+    model: Model,
     items: Py<PyIterator>,
     batch: usize,
+    /// Whether a batch ends early if its items come slowly.
+    splits: bool,
     skip: bool,
 }
 
@@ -56,12 +66,16 @@ impl Bulk {
     /// `items` are documents, or pairs of key and document.
     pub fn new(
         collection: Collection,
+        model: Model,
         items: &Bound<'_, PyAny>,
-        batch: usize,
+        batch: Option<usize>,
         skip: bool,
     ) -> PyResult<Self> {
+        // The items of a list are all there, however long they take on a busy machine.
+        let splits = batch.is_none() && !items.hasattr("__len__")?;
+        let batch = batch.unwrap_or(InsertMany::default().batch).max(1);
         let items = argument::items("items", items)?.unbind();
-        Ok(Bulk { collection, items, batch: batch.max(1), skip })
+        Ok(Bulk { collection, model, items, batch, splits, skip })
     }
 
     /// Inserts the items. An awaited insert takes them on another thread, because the program's iterator may block.
@@ -78,23 +92,25 @@ impl Bulk {
     }
 
     fn run(self, py: Python<'_>, is_cancelled: &AtomicBool) -> PyResult<String> {
-        let Bulk { collection, items, batch, skip } = self;
+        let Bulk { collection, model, items, batch, splits, skip } = self;
         let on_error = if skip { OnError::Skip } else { OnError::Stop };
-        let refused = Refused::default();
+        let (items, refused, open) = (items.into_bound(py), Refused::default(), Open::default());
+        let (give, batches) = sync_channel::<Vec<Keyed>>(BATCHES_AHEAD);
+        let mut taker = Taker { batches, open: open.clone(), splits, is_paused: true };
         let mut source =
-            Source { items: items.into_bound(py), batch, skip, is_cancelled, taken: 0, refused };
-        let (give, take) = sync_channel::<Vec<Keyed>>(BATCHES_AHEAD);
+            Source { items, model, batch, open, skip, is_cancelled, taken: 0, refused };
         let (answer, answers) = channel();
         let running = Running::here();
         begin(move || {
             let options = InsertMany { batch, on_error };
-            let items = take.into_iter().flatten();
-            let insert = || collection.insert_many_with(items, options, &mut |_, _| {});
+            let items = std::iter::from_fn(|| taker.next()).flatten();
+            let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
             let _ = answer.send(running.within(insert));
         })
         .or_raise(py)?;
         let drawn = source.give_all(py, &give);
+        source.open.lock().clear();
         drop(give);
         let drawn = match drawn {
             // After Ctrl-C, return without waiting for the writing thread.
@@ -120,6 +136,47 @@ impl Bulk {
     }
 }
 
+/// The items of the batch that is not complete yet.
+#[derive(Clone, Default)]
+struct Open(Arc<Mutex<Vec<Keyed>>>);
+
+impl Open {
+    fn lock(&self) -> MutexGuard<'_, Vec<Keyed>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The side of the writing thread.
+struct Taker {
+    batches: Receiver<Vec<Keyed>>,
+    open: Open,
+    splits: bool,
+    /// Whether all items so far were followed by a pause.
+    is_paused: bool,
+}
+
+impl Taker {
+    /// Returns the next batch. It is followed by a pause if the next complete one is late.
+    fn next(&mut self) -> Option<impl Iterator<Item = Incoming> + use<>> {
+        let (items, pauses) = match self.batches.recv_timeout(Duration::from_micros(WAIT_US_MAX)) {
+            Ok(batch) => (batch, false),
+            Err(RecvTimeoutError::Disconnected) => return None,
+            Err(RecvTimeoutError::Timeout) => {
+                // With this lock no later batch begins, so one that has just arrived keeps its place.
+                let mut open = self.open.lock();
+                match self.batches.try_recv() {
+                    Ok(batch) => (batch, false),
+                    Err(_) if self.splits => (std::mem::take(&mut *open), true),
+                    Err(_) => (Vec::new(), true),
+                }
+            }
+        };
+        let is_new_pause = pauses && !(items.is_empty() && self.is_paused);
+        self.is_paused = pauses;
+        Some(items.into_iter().map(Incoming::Item).chain(is_new_pause.then_some(Incoming::Pause)))
+    }
+}
+
 /// The reason why no more items are taken.
 enum Stop {
     /// The iterator raised an exception, or the user pressed Ctrl-C.
@@ -132,7 +189,9 @@ struct Source<'py> {
     /// Whether nothing waits for the result. The remaining items are not inserted then.
     is_cancelled: &'py AtomicBool,
     items: Bound<'py, PyIterator>,
+    model: Model,
     batch: usize,
+    open: Open,
     skip: bool,
     taken: u64,
     refused: Refused,
@@ -169,27 +228,34 @@ impl Source<'_> {
 
     /// Takes as many items as the engine commits at once.
     fn batch(&mut self) -> std::result::Result<Vec<Keyed>, Stop> {
-        let mut batch = Vec::with_capacity(self.batch.min(4096));
-        let mut bytes = 0;
-        while batch.len() < self.batch && bytes < BATCH_BYTES_MAX / 2 {
+        let (mut count, mut bytes) = (0, 0);
+        self.open.lock().reserve(self.batch.min(4096));
+        while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
             let Some(next) = self.items.next() else { break };
-            match item(&next.map_err(Stop::Raised)?) {
+            // Without a taker, the writing thread has ended with an error.
+            if self.is_cancelled.load(Ordering::Relaxed) || Arc::strong_count(&self.open.0) == 1 {
+                break;
+            }
+            match item(&self.model, &next.map_err(Stop::Raised)?) {
                 Ok(item) => {
-                    bytes += item.document.len_bytes();
-                    batch.push(item);
+                    let mut open = self.open.lock();
+                    // The writing thread may have taken the earlier items.
+                    bytes = item.document.len_bytes() + if open.is_empty() { 0 } else { bytes };
+                    open.push(item);
+                    count = open.len();
                 }
                 Err(error) if self.skip => self.refused.add(self.taken, &error),
                 Err(error) => return Err(Stop::Refused(error)),
             }
             self.taken += 1;
         }
-        Ok(batch)
+        Ok(std::mem::take(&mut *self.open.lock()))
     }
 }
 
-fn item(item: &Bound<'_, PyAny>) -> Result<Keyed> {
+fn item(model: &Model, item: &Bound<'_, PyAny>) -> Result<Keyed> {
     let Ok(pair) = item.cast::<PyTuple>() else {
-        return Ok(Keyed { key: None, document: value::document(item)? });
+        return Ok(Keyed { key: None, document: model.item(item)? });
     };
     let wrong = || Error::invalid("an item must be a document, or a pair of key and document");
     let (key, document) =
@@ -201,36 +267,37 @@ fn item(item: &Bound<'_, PyAny>) -> Result<Keyed> {
         Err(_) if key.is_none() => None,
         Err(_) => return Err(wrong()),
     };
-    Ok(Keyed { key, document: value::document(&document)? })
+    Ok(Keyed { key, document: model.item(&document)? })
 }
 
 /// Items rejected before they reached the engine, whose own result does not include them.
 #[derive(Default)]
 struct Refused {
-    count: u64,
-    first: Vec<BulkError>,
+    result: BulkResult,
 }
 
 impl Refused {
     fn add(&mut self, index: u64, error: &Error) {
-        self.count += 1;
-        if self.first.len() < ERRORS_MAX {
+        self.result.add_rejected(error.code().as_str(), 1);
+        if self.result.errors.len() < ERRORS_MAX {
             let (code, detail): (Code, _) = (error.code(), error.detail().to_owned());
-            self.first.push(BulkError { index, code, detail });
+            self.result.errors.push(BulkError { index, code, detail });
         }
     }
 
     /// Adds these items to the engine's result. All indexes then refer to the caller's sequence of items.
     fn merge(self, mut done: BulkResult) -> BulkResult {
         for error in &mut done.errors {
-            for refused in &self.first {
+            for refused in &self.result.errors {
                 if refused.index <= error.index {
                     error.index += 1;
                 }
             }
         }
-        done.rejected += self.count;
-        done.errors.extend(self.first);
+        for counted in &self.result.causes {
+            done.add_rejected(&counted.cause, counted.count);
+        }
+        done.errors.extend(self.result.errors);
         done.errors.sort_by_key(|error| error.index);
         done.errors.truncate(ERRORS_MAX);
         done

@@ -94,7 +94,7 @@ impl Collection {
         timeout_ms: Arg<Option<u64>>,
     ) -> Given {
         let handle = self.0.get().or_raise(py)?.clone();
-        let item = Keyed { key: key.0, document: value::document(document).or_raise(py)? };
+        let item = Keyed { key: key.0, document: handle.model.document(document)? };
         let home = handle.home.clone();
         let insert = move || Ok(handle.model.record(handle.insert(item.clone())?));
         home.write(py, timeout_ms.0, insert)
@@ -109,7 +109,7 @@ impl Collection {
         timeout_ms: Arg<Option<u64>>,
     ) -> Given {
         let handle = self.0.get().or_raise(py)?.clone();
-        let document = value::document(document).or_raise(py)?;
+        let document = handle.model.document(document)?;
         let home = handle.home.clone();
         let put = move || {
             let record = handle.put(&key.0, document.clone(), expect.0)?;
@@ -122,11 +122,12 @@ impl Collection {
         &self,
         py: Python<'_>,
         items: &Bound<'_, PyAny>,
-        batch: Arg<usize>,
+        batch: Arg<Option<usize>>,
         skip: Arg<bool>,
     ) -> Given {
         let handle = self.0.get().or_raise(py)?;
-        let bulk = Bulk::new(handle.collection.clone(), items, batch.0, skip.0)?;
+        let bulk =
+            Bulk::new(handle.collection.clone(), handle.model.clone(), items, batch.0, skip.0)?;
         bulk.insert(py, handle.home.style)
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use blockdb::{Document, Timestamp};
+use blockdb::{Document, Error, Timestamp};
 use pyo3::basic::CompareOp;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -11,6 +11,9 @@ use pyo3::types::{PyBytes, PyDict, PyIterator, PyType};
 
 use crate::error::OrRaise;
 use crate::value;
+
+const UNSTABLE: &str = "the model changes its own result, so each read would return other values than were stored; \
+                        convert the values before you write them, and let the model only check them";
 
 /// The function that converts a `dict` to the type of a collection's documents, if the caller has chosen one. Native
 /// threads clone it without the interpreter.
@@ -20,6 +23,38 @@ pub struct Model(Option<Arc<Py<PyAny>>>);
 impl Model {
     pub fn new(convert: Option<Py<PyAny>>) -> Self {
         Model(convert.map(Arc::new))
+    }
+
+    /// Converts a value for a write. Raises the error of the model if it could not read the document again.
+    pub fn document(&self, given: &Bound<'_, PyAny>) -> PyResult<Document> {
+        let document = value::document(given).or_raise(given.py())?;
+        self.check(given.py(), &document)?;
+        Ok(document)
+    }
+
+    /// [`Model::document`] for an item of a bulk insert.
+    pub fn item(&self, given: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
+        let document = value::document(given)?;
+        let refused = |error: PyErr| {
+            Error::invalid(format!("the model refuses the document: {}", error.value(given.py())))
+        };
+        self.check(given.py(), &document).map_err(refused)?;
+        Ok(document)
+    }
+
+    fn check(&self, py: Python<'_>, document: &Document) -> PyResult<()> {
+        let Some(convert) = &self.0 else { return Ok(()) };
+        // What an update without a change would store. `None` if it would be refused, for example because of a secret.
+        let updated = |document: &Document| -> PyResult<Option<Document>> {
+            let read = convert.bind(py).call1((value::dict(py, document)?,))?;
+            Ok(value::document(&read).ok())
+        };
+        // The model may complete or correct a document once.
+        let Some(once) = updated(document)?.filter(|once| once != document) else { return Ok(()) };
+        match updated(&once)?.is_none_or(|twice| twice == once) {
+            true => Ok(()),
+            false => Err(Error::invalid(UNSTABLE)).or_raise(py),
+        }
     }
 
     pub fn record(&self, record: blockdb::Record) -> Record {

@@ -94,8 +94,9 @@ impl Transaction {
         collection: Arg<String>,
         document: &Bound<'_, PyAny>,
         key: Arg<Option<String>>,
+        model: Option<Py<PyAny>>,
     ) -> Given {
-        let item = Keyed { key: key.0, document: value::document(document).or_raise(py)? };
+        let item = Keyed { key: key.0, document: Model::new(model).document(document)? };
         self.call(py, move |session| session.collection(&collection.0).insert(item.clone()))
     }
 
@@ -106,8 +107,9 @@ impl Transaction {
         key: Arg<String>,
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
+        model: Option<Py<PyAny>>,
     ) -> Given {
-        let document = value::document(document).or_raise(py)?;
+        let document = Model::new(model).document(document)?;
         self.call(py, move |session| {
             session.collection(&collection.0).put(&key.0, document.clone(), expect.0)
         })

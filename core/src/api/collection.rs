@@ -116,7 +116,7 @@ impl Collection {
         self.insert_incoming(items, options, committed)
     }
 
-    /// [`Collection::insert_many_with`] for a server, whose clients can send items slowly. When `items` returns
+    /// [`Collection::insert_many_with`] for servers and bindings, whose items can come slowly. When `items` returns
     /// [`Incoming::Pause`], the items before are committed and reported, although their batch is not full.
     #[doc(hidden)]
     pub fn insert_incoming(

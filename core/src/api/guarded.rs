@@ -21,7 +21,7 @@ use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::{BulkCause, BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::database::Database;
@@ -246,8 +246,20 @@ impl Engine for Guarded {
             (records, bytes) = (records + 1, bytes + length);
             end.is_none().then_some(Incoming::Item(item))
         });
-        let result = self.engine.insert_many(name, &mut allowed, options, committed);
+        // A caller who may not read must not learn whether a stored document equals its guess.
+        let hide_identical = |result: &mut BulkResult| {
+            if !self.guard.may_see_documents(name) {
+                result.change_cause(BulkCause::IDENTICAL, Code::DuplicateKey.as_str(), u64::MAX);
+            }
+        };
+        let mut committed = |done: u64, result: &BulkResult| {
+            let mut result = result.clone();
+            hide_identical(&mut result);
+            committed(done, &result);
+        };
+        let result = self.engine.insert_many(name, &mut allowed, options, &mut committed);
         let mut result = result.map_err(|error| self.guard.without_data(name, error))?;
+        hide_identical(&mut result);
         for error in &mut result.errors {
             let whole = Error::new(error.code, std::mem::take(&mut error.detail));
             error.detail = self.guard.without_data(name, whole).detail().to_owned();

@@ -18,7 +18,7 @@ pub enum Incoming {
 }
 
 /// The longest time for which an item waits until its batch is full.
-const WAIT_US_MAX: u64 = 250_000;
+pub const WAIT_US_MAX: u64 = 250_000;
 
 /// Decides when a source pauses. Batches that become full in time are never split, so this does not slow down a fast
 /// import.

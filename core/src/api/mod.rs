@@ -65,7 +65,7 @@ pub use remote::ConnectOptions;
 #[cfg(feature = "client")]
 pub use remote::reads::Reads;
 pub use request::RequestId;
-pub use results::{BulkError, BulkResult, InsertMany, Scan};
+pub use results::{BulkCause, BulkError, BulkResult, InsertMany, Scan};
 pub use subjects::SubjectOptions;
 pub use transaction::{
     CommitInfo, Transaction, TransactionCollection, TransactionFind, WrittenInfo,

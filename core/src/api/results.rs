@@ -114,6 +114,20 @@ pub struct BulkError {
     pub detail: String,
 }
 
+/// The number of items that a bulk insert rejected for one cause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BulkCause {
+    /// The error code, or [`BulkCause::IDENTICAL`].
+    pub cause: String,
+    /// The number of items.
+    pub count: u64,
+}
+
+impl BulkCause {
+    /// The cause of an item whose key exists with the same document, as in a repeated import.
+    pub const IDENTICAL: &str = "identical";
+}
+
 /// The result of a bulk insert.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BulkResult {
@@ -127,4 +141,30 @@ pub struct BulkResult {
     pub first_seq: Option<u64>,
     /// Sequence number of the last record written.
     pub last_seq: Option<u64>,
+    /// The number of rejected items for each cause, ordered by cause.
+    #[serde(default)]
+    pub causes: Vec<BulkCause>,
+}
+
+impl BulkResult {
+    /// Counts further rejected items.
+    #[doc(hidden)]
+    pub fn add_rejected(&mut self, cause: &str, count: u64) {
+        self.rejected += count;
+        match self.causes.binary_search_by(|known| known.cause.as_str().cmp(cause)) {
+            Ok(at) => self.causes[at].count += count,
+            Err(at) => self.causes.insert(at, BulkCause { cause: cause.to_owned(), count }),
+        }
+    }
+
+    /// Gives up to `count` items of the cause `from` the cause `to`.
+    #[doc(hidden)]
+    pub fn change_cause(&mut self, from: &str, to: &str, count: u64) {
+        let Some(known) = self.causes.iter_mut().find(|known| known.cause == from) else { return };
+        let count = count.min(known.count);
+        known.count -= count;
+        self.rejected -= count;
+        self.add_rejected(to, count);
+        self.causes.retain(|known| known.count > 0);
+    }
 }

@@ -132,14 +132,23 @@ pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
     )
 }
 
+/// The ends of the errors for a key that exists.
+const IDENTICAL: &str = "an identical document";
+const DIFFERENT: &str = "a different document";
+
+/// Whether `error` refuses an item because its key exists with the same document.
+pub fn is_identical(error: &Error) -> bool {
+    error.code() == Code::DuplicateKey && error.detail().ends_with(IDENTICAL)
+}
+
 fn repeated_key(first: &Item, item: &Item) -> Error {
     let identical = first.document == item.document;
     Error::new(
         Code::DuplicateKey,
         format!(
-            "key {:?} occurs twice in the batch, with {} document",
+            "key {:?} occurs twice in the batch, with {}",
             item.key,
-            if identical { "an identical" } else { "a different" }
+            if identical { IDENTICAL } else { DIFFERENT }
         ),
     )
 }
@@ -160,10 +169,10 @@ pub(super) fn duplicate(core: &Core, hit: &Hit, item: &Item) -> Result<Error> {
     Ok(Error::new(
         Code::DuplicateKey,
         format!(
-            "key {:?} exists at seq {} with {} document",
+            "key {:?} exists at seq {} with {}",
             item.key,
             hit.seq,
-            if identical { "an identical" } else { "a different" }
+            if identical { IDENTICAL } else { DIFFERENT }
         ),
     ))
 }

@@ -73,6 +73,11 @@ export async function promises(): Promise<void> {
   ;(await users.findOne({ age: 7 }, { sort: '-name' }))?.document.name.toUpperCase()
   // @ts-expect-error the type of zod has no such field
   users.find({ nmae: 'ada' })
+  const Guest = z.object({ name: z.string(), role: z.string().default('guest') })
+  const guests = await db.createCollection('guests', Guest, { ifNotExists: true })
+  ;(await guests.insert({ name: 'ada' })).document.role.toUpperCase()
+  // @ts-expect-error only fields with a default may be missing
+  guests.insert({ role: 'admin' })
   const orders = db.collection<Order>('orders')
   orders.find({ 'customer.city': 'Turku', $or: [{ $key: 'a' }, { 'extra.any': 5 }] })
   orders.find({ 'customer.tags': 'new' }, { sort: ['-customer.city', '$time'], fields: 'lines' })

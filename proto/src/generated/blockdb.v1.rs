@@ -291,6 +291,9 @@ pub struct InsertManyRequest {
     pub options: ::core::option::Option<InsertManyOptions>,
     #[prost(message, repeated, tag = "2")]
     pub items: ::prost::alloc::vec::Vec<Item>,
+    /// The client has no further item at the moment. All items so far are committed, even if their batch is not full.
+    #[prost(bool, tag = "3")]
+    pub pause: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InsertManyOptions {
@@ -332,6 +335,17 @@ pub struct BulkResult {
     /// Sequence number of the last record written.
     #[prost(uint64, optional, tag = "5")]
     pub last_seq: ::core::option::Option<u64>,
+    /// The number of rejected items for each cause.
+    #[prost(message, repeated, tag = "6")]
+    pub causes: ::prost::alloc::vec::Vec<BulkCause>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkCause {
+    /// An error code, or `identical` for items whose key exists with the same document.
+    #[prost(string, tag = "1")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BulkError {

@@ -12,7 +12,7 @@ from blockdb._answers import discard, read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts, whole
 from blockdb._types import D
-from blockdb.errors import DuplicateKey, NotFound
+from blockdb.errors import DuplicateKey, Erased, NotFound
 from blockdb.groups import Groups, described
 from blockdb.models import before_update, reader
 from blockdb.records import Find, Records, Watch, moment, names
@@ -119,14 +119,15 @@ class Collection(Generic[D]):
         self,
         items: Iterable[D | Mapping[str, Any] | tuple[str | None, D | Mapping[str, Any]]],
         *,
-        batch: int = 1000,
+        batch: int | None = None,
         on_error: Literal["stop", "skip"] = "stop",
     ) -> results.BulkResult:
         """Inserts many items in batches. Each is a document, or a pair of key and document.
 
         Each batch is committed atomically. The first rejected item raises an exception, and nothing
         of its batch is stored. With `on_error="skip"`, rejected items are skipped and listed in the
-        result.
+        result. A batch has `batch` items. Without this argument it has 1,000, or fewer if a
+        generator is slow, so that each item is stored within a second.
 
         >>> events.insert_many({"user": f"u{n}"} for n in range(10_000)).inserted
         10000
@@ -167,7 +168,10 @@ class Collection(Generic[D]):
         return record
 
     def __contains__(self, key: str) -> bool:
-        return self._native.get(key, None) is not None
+        try:
+            return self._native.get(key, None) is not None
+        except Erased:
+            return False
 
     def get_many(self, keys: Sequence[str]) -> list[Record[D] | None]:
         """Returns the newest revisions of several keys as of one snapshot, in the given order.
@@ -206,7 +210,7 @@ class Collection(Generic[D]):
             document = before_update(before, default, key, self.name)
             changed = function(document)
             changed = document if changed is None else changed
-            tx._native.put(self.name, key, changed, None)
+            tx._native.put(self.name, key, changed, None, self._model)
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:

@@ -2,22 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, overload
 
 from blockdb import _native, results
 from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._types import D
-from blockdb.errors import Error, NotFound
+from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.groups import Groups, described
-from blockdb.models import reader
+from blockdb.models import before_update, reader
 from blockdb.records import Records, names
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _T = TypeVar("_T")
+
+Item: TypeAlias = _T | Mapping[str, Any] | tuple[str | None, _T | Mapping[str, Any]]
+"""A document, or a pair of key and document."""
+
+
+def keyed(item: Any) -> tuple[str | None, Any]:
+    """Returns the key and the document of an item."""
+    if not isinstance(item, tuple):
+        return None, item
+    if len(item) != 2:
+        raise InvalidArgument("an item must be a document, or a pair of key and document")
+    return item[0], item[1]
 
 
 class Transaction:
@@ -145,11 +157,27 @@ class TransactionCollection(Generic[D]):
 
     def insert(self, document: D | Mapping[str, Any], key: str | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
-        return self._native.insert(self.name, document, key)
+        return self._native.insert(self.name, document, key, self._model)
 
     def put(self, key: str, document: D | Mapping[str, Any], expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
-        return self._native.put(self.name, key, document, expect)
+        return self._native.put(self.name, key, document, expect, self._model)
+
+    def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
+        """Inserts documents, or pairs of key and document. Returns the keys."""
+        return [self.insert(document, key) for key, document in map(keyed, items)]
+
+    def update(self, key: str, function: Callable[[D], D | None], default: D | None = None) -> str:
+        """Changes a record, like `Collection.update`. Returns the key."""
+        found = self.get(key, for_update=True)
+        document = before_update(None if found is None else found.document, default, key, self.name)
+        changed = function(document)
+        return self.put(key, document if changed is None else changed)
+
+    def get_or_insert(self, key: str, document: D) -> Record[D]:
+        """Returns the newest revision of a key. If there is none, inserts the document."""
+        found = self.get(key, for_update=True)
+        return self[self.insert(document, key)] if found is None else found
 
     def get(self, key: str, *, for_update: bool = False) -> Record[D] | None:
         """Returns the newest revision or `None`; `tx["events"]["e-1"]` raises `NotFound`.
@@ -166,7 +194,10 @@ class TransactionCollection(Generic[D]):
         return record
 
     def __contains__(self, key: str) -> bool:
-        return self.get(key) is not None
+        try:
+            return self.get(key) is not None
+        except Erased:
+            return False
 
     __iter__ = None
     """Not iterable: use `scan`."""

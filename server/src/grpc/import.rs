@@ -34,6 +34,7 @@ pub async fn insert_many(
         let batch = chosen.unwrap_or(InsertMany::default().batch);
         let mut items = Items {
             app,
+            ends_in_pause: first.as_ref().is_some_and(|first| first.pause),
             ready: first.map(|first| first.items).unwrap_or_default().into_iter(),
             requests,
             pauses: Pauses::new(Arc::new(RealClock::new()), chosen),
@@ -65,6 +66,8 @@ struct Items<'a> {
     app: &'a App,
     requests: Streaming<v1::InsertManyRequest>,
     ready: std::vec::IntoIter<v1::Item>,
+    /// Whether the client pauses after the items in `ready`.
+    ends_in_pause: bool,
     pauses: Pauses,
     failure: Option<Error>,
 }
@@ -75,6 +78,10 @@ impl Items<'_> {
             if let Some(item) = self.ready.next() {
                 self.pauses.note_item();
                 return wire::read_item(item).map(|item| Some(Incoming::Item(item)));
+            }
+            if std::mem::take(&mut self.ends_in_pause) {
+                self.pauses.note_pause();
+                return Ok(Some(Incoming::Pause));
             }
             let (patience, message) = (self.pauses.patience(), self.requests.message());
             let message = self.app.hear(async {
@@ -88,7 +95,9 @@ impl Items<'_> {
                 return Ok(Some(Incoming::Pause));
             };
             match message.map_err(|status| error_of(&status))? {
-                Some(message) => self.ready = message.items.into_iter(),
+                Some(message) => {
+                    (self.ready, self.ends_in_pause) = (message.items.into_iter(), message.pause);
+                }
                 None => return Ok(None),
             }
         }

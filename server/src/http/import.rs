@@ -127,6 +127,8 @@ fn insert(app: &App, name: &str, options: InsertMany, mut items: Items) -> Resul
                     (refused.code, refused.detail) = (fault.code(), fault.detail().to_owned());
                 }
             }
+            let (counted, right) = (placeholder().code().as_str(), Code::TooLarge.as_str());
+            result.change_cause(counted, right, items.too_large);
             Ok(result)
         }
         // Batches are committed in order, so the error belongs to the first unreadable line.
@@ -152,13 +154,15 @@ struct Items {
     count: u64,
     /// The errors of the first unreadable lines, each with the index of its item.
     faults: Vec<(u64, Error)>,
+    /// Number of lines that are unreadable because they exceed a limit.
+    too_large: u64,
 }
 
 impl Items {
     /// `batch` is the batch size, if the client has chosen one.
     fn new(lines: Lines, batch: Option<usize>) -> Self {
         let pauses = Pauses::new(Arc::new(RealClock::new()), batch);
-        Items { lines, pauses, count: 0, faults: Vec::new() }
+        Items { lines, pauses, count: 0, faults: Vec::new(), too_large: 0 }
     }
 }
 
@@ -180,6 +184,7 @@ impl Iterator for Items {
         let index = self.count;
         self.count += 1;
         Some(Incoming::Item(item.unwrap_or_else(|fault| {
+            self.too_large += u64::from(fault.code() == Code::TooLarge);
             if self.faults.len() < FAULTS_MAX {
                 self.faults.push((index, fault));
             }

@@ -271,6 +271,7 @@ fn records() -> Value {
             "errors": list(object(json!({ "index": count(), "code": text(), "detail": text() }))),
             "first_seq": optional_count(),
             "last_seq": optional_count(),
+            "causes": list(object(json!({ "cause": text(), "count": count() }))),
         })),
         "Written": object(json!({
             "collection": text(), "key": key(), "seq": count(), "revision": count(),

@@ -88,7 +88,7 @@ fn an_import_over_grpc_ends_when_its_token_is_revoked() {
         key: None,
         document: Some(v1::Document { form: Some(v1::document::Form::Json("{}".to_owned())) }),
     };
-    let first = v1::InsertManyRequest { options: Some(options), items: vec![item()] };
+    let first = v1::InsertManyRequest { options: Some(options), items: vec![item()], pause: false };
     send.send(first).unwrap();
     let import = async {
         let endpoint = Endpoint::from_shared(served.url()).unwrap();
@@ -104,7 +104,7 @@ fn an_import_over_grpc_ends_when_its_token_is_revoked() {
         tokio::time::timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err()
     };
     assert_eq!(served.runtime.block_on(import).code(), Status::Unauthenticated);
-    let _ = send.send(v1::InsertManyRequest { options: None, items: vec![item()] });
+    let _ = send.send(v1::InsertManyRequest { options: None, items: vec![item()], pause: false });
     drop(send);
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(served.db.collection("events").count().unwrap(), 1);

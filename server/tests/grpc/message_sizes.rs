@@ -364,13 +364,14 @@ fn items_that_arrive_slowly_are_stored_and_reported_before_their_batch_is_full()
     let mut client = served.client();
     let (give, take) = tokio::sync::mpsc::unbounded_channel();
     let options = v1::InsertManyOptions { collection: "events".to_owned(), ..Default::default() };
-    give.send(v1::InsertManyRequest { options: Some(options), items: Vec::new() }).unwrap();
+    give.send(v1::InsertManyRequest { options: Some(options), items: Vec::new(), pause: false })
+        .unwrap();
     served.runtime.block_on(async {
         let answers = client.insert_many(UnboundedReceiverStream::new(take)).await;
         let mut answers = answers.unwrap().into_inner();
         for count in 1..=3 {
             let items = vec![wire::item(&Keyed { key: None, document: doc! {} })];
-            give.send(v1::InsertManyRequest { options: None, items }).unwrap();
+            give.send(v1::InsertManyRequest { options: None, items, pause: false }).unwrap();
             let answer = answers.message().await.unwrap().unwrap();
             assert_eq!((answer.items, answer.done), (count, false));
         }

@@ -75,6 +75,13 @@ pub const REPORTS: &[Row] = &[
         INLINE,
         Doc("The result of a bulk insert."),
         Note("errors", "The first 100 rejected items."),
+        Added("causes"),
+        Note("causes", "The number of rejected items for each cause."),
+    ]),
+    ("BulkCause", "BulkResult.causes", &[
+        INLINE,
+        Doc("The number of items that a bulk insert rejected for one cause."),
+        Note("cause", "An error code, or `identical` if the key exists with the same document."),
     ]),
     ("BulkError", "BulkResult.errors", &[
         INLINE,

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::sync::{Mutex, PoisonError};
 
 use blockdb::api::calls::Calls;
-use blockdb::api::range::Keyed;
+use blockdb::api::incoming::Incoming;
 use blockdb::api::results::InsertMany;
 use blockdb::{BulkResult, Code, Collection, Error, Result};
 
@@ -19,34 +19,35 @@ const PIECES_AHEAD: usize = 1;
 
 /// The JavaScript side of an import. Dropping it ends the source; the items pushed so far are inserted.
 pub struct Import {
-    pieces: Mutex<Option<SyncSender<Vec<Keyed>>>>,
+    pieces: Mutex<Option<SyncSender<Vec<Incoming>>>>,
     outcome: Mutex<Receiver<Result<BulkResult>>>,
 }
 
 impl Import {
     /// Starts an insert into `events`.
     pub fn begin(events: Collection, options: InsertMany) -> Self {
-        let (pieces, taken) = sync_channel::<Vec<Keyed>>(PIECES_AHEAD);
+        let (pieces, taken) = sync_channel::<Vec<Incoming>>(PIECES_AHEAD);
         let (told, outcome) = channel();
         let mut taken = Some(taken);
         let insert = move || {
             let items = taken.take().into_iter().flatten().flatten();
-            events.insert_many_with(items, options, &mut |_, _| {})
+            events.insert_incoming(items, options, &mut |_, _| {})
         };
         // The caller may have dropped the import.
         Calls::shared().start(insert, move |done| drop(told.send(done)));
         Import { pieces: Mutex::new(Some(pieces)), outcome: Mutex::new(outcome) }
     }
 
-    /// `push` adds the items in the request. `finish` returns the result of the whole import.
+    /// `push` adds the items in the request, and `pause` commits all items so far. `finish` returns the result of the whole import.
     pub fn carry_out(&self, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
         let mut pieces = self.pieces.lock().unwrap_or_else(PoisonError::into_inner);
         match operation {
-            "push" => {
+            "push" | "pause" => {
                 let mut items = Vec::new();
                 while ask.has_more() {
-                    items.push(ask.item()?);
+                    items.push(Incoming::Item(ask.item()?));
                 }
+                items.extend((operation == "pause").then_some(Incoming::Pause));
                 let given = pieces.as_ref().map(|pieces| pieces.send(items));
                 match given {
                     Some(Ok(())) => Ok(().into()),

@@ -27,7 +27,7 @@ use self::stages::Stages;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Committed;
 use crate::api::incoming::Incoming;
-use crate::api::results::{BulkError, BulkResult, InsertMany};
+use crate::api::results::{BulkCause, BulkError, BulkResult, InsertMany};
 use crate::error::{Code, Error, Result};
 use crate::host::Background;
 use crate::host::supervision::{self, LargeMemory};
@@ -297,7 +297,9 @@ impl<'a> Bulk<'a> {
         if ends_the_call(self.options.on_error, &error) {
             return Err(error.note(format!("it is item {index}, {}", self.before())));
         }
-        self.result.rejected += 1;
+        let is_identical = transaction::is_identical(&error);
+        let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };
+        self.result.add_rejected(cause, 1);
         if self.result.errors.len() < BULK_ERRORS_MAX {
             self.result.errors.push(BulkError {
                 index,

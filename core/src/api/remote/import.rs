@@ -38,6 +38,7 @@ pub fn insert_many(
             skip: options.on_error == OnError::Skip,
         }),
         items: Vec::new(),
+        pause: false,
     };
     // The server answers before it has any item. Until then, the call can be repeated at another address.
     let opened = Arc::new(Mutex::new(None));
@@ -100,17 +101,21 @@ struct Messages<'a> {
 impl Messages<'_> {
     fn next(&mut self) -> Option<v1::InsertManyRequest> {
         let mut items = Vec::new();
-        let mut bytes = 0;
-        while items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_ITEM_BYTES {
+        let (mut bytes, mut pause) = (0, false);
+        while !pause && items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_ITEM_BYTES {
             match self.items.next() {
                 Some(Incoming::Item(item)) => {
                     bytes += item.document.len_bytes();
                     items.push(wire::item(&item));
                 }
-                Some(Incoming::Pause) if items.is_empty() => {}
-                Some(Incoming::Pause) | None => break,
+                Some(Incoming::Pause) => pause = true,
+                None => break,
             }
         }
-        (!items.is_empty()).then_some(v1::InsertManyRequest { options: None, items })
+        (pause || !items.is_empty()).then_some(v1::InsertManyRequest {
+            options: None,
+            items,
+            pause,
+        })
     }
 }

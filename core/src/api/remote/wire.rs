@@ -10,7 +10,7 @@ use crate::api::place::{Event, LogBound, Place};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkError, BulkResult};
+use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -249,7 +249,9 @@ pub fn bulk(result: &BulkResult, is_done: bool) -> v1::BulkResult {
         code: error.code.as_str().to_owned(),
         detail: error.detail.clone(),
     });
+    let causes = result.causes.iter().cloned();
     v1::BulkResult {
+        causes: causes.map(|BulkCause { cause, count }| v1::BulkCause { cause, count }).collect(),
         inserted: result.inserted,
         rejected: result.rejected,
         errors: errors.collect(),
@@ -265,7 +267,9 @@ pub fn read_bulk(result: v1::BulkResult) -> BulkResult {
         code: Code::parse(&error.code).unwrap_or(Code::Internal),
         detail: error.detail,
     });
+    let causes = result.causes.into_iter();
     BulkResult {
+        causes: causes.map(|v1::BulkCause { cause, count }| BulkCause { cause, count }).collect(),
         inserted: result.inserted,
         rejected: result.rejected,
         errors: errors.collect(),

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, overload
+from typing import Any, Generic, Literal, overload
 
 import blockdb
+from blockdb import results
 from blockdb._calls import awaited, start
 from blockdb._native import Record
 from blockdb._types import D
+from blockdb.aio._sources import blocking
 from blockdb.aio.records import Find, Records, Watch
 from blockdb.aio.transaction import Transaction, transact
 from blockdb.errors import DuplicateKey
 from blockdb.models import before_update
+from blockdb.transaction import Item
 
 
 class Collection(Generic[D]):
@@ -23,7 +26,6 @@ class Collection(Generic[D]):
         self._twin = twin
         self.name = twin.name
 
-    insert_many = awaited(blockdb.Collection.insert_many)
     count = awaited(blockdb.Collection.count)
     aggregate = awaited(blockdb.Collection.aggregate)
     seal = awaited(blockdb.Collection.seal)
@@ -99,6 +101,17 @@ class Collection(Generic[D]):
         """`blockdb.Collection.put`"""
         return await start(self._twin._native.put, key, document, expect, timeout_ms)
 
+    async def insert_many(
+        self,
+        items: Iterable[Item[D]] | AsyncIterable[Item[D]],
+        *,
+        batch: int | None = None,
+        on_error: Literal["stop", "skip"] = "stop",
+    ) -> results.BulkResult:
+        """`blockdb.Collection.insert_many`. The items may come from an asynchronous generator."""
+        with blocking(items) as source:
+            return await start(self._twin.insert_many, source, batch=batch, on_error=on_error)
+
     async def get(
         self,
         key: str,
@@ -138,7 +151,7 @@ class Collection(Generic[D]):
             changed = function(document)
             changed = await changed if isinstance(changed, Awaitable) else changed
             changed = document if changed is None else changed
-            await start(native.put, twin.name, key, changed, None)
+            await start(native.put, twin.name, key, changed, None, twin._model)
             return await start(tx._twin._commit_record, twin.name, key, twin._model)
 
         async def begin() -> Transaction:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, overload
 
 import blockdb
@@ -13,6 +13,8 @@ from blockdb._native import Record
 from blockdb._types import D
 from blockdb.aio.records import Records
 from blockdb.errors import Error
+from blockdb.models import before_update
+from blockdb.transaction import Item, keyed
 
 _T = TypeVar("_T")
 
@@ -28,6 +30,31 @@ class TransactionCollection(Generic[D]):
     put = awaited(blockdb.TransactionCollection.put)
     count = awaited(blockdb.TransactionCollection.count)
     aggregate = awaited(blockdb.TransactionCollection.aggregate)
+
+    async def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
+        """`blockdb.TransactionCollection.insert_many`"""
+        return [await start(self._twin.insert, each, key) for key, each in map(keyed, items)]
+
+    async def update(
+        self,
+        key: str,
+        function: Callable[[D], D | None | Awaitable[D | None]],
+        default: D | None = None,
+    ) -> str:
+        """`blockdb.TransactionCollection.update`. The function may be asynchronous."""
+        found = await self.get(key, for_update=True)
+        document = before_update(None if found is None else found.document, default, key, self.name)
+        changed = function(document)
+        changed = await changed if isinstance(changed, Awaitable) else changed
+        return await start(self._twin.put, key, document if changed is None else changed)
+
+    async def get_or_insert(self, key: str, document: D) -> Record[D]:
+        """`blockdb.TransactionCollection.get_or_insert`"""
+        found = await self.get(key, for_update=True)
+        if found is None:
+            found = await self.get(await start(self._twin.insert, document, key))
+            assert found is not None
+        return found
 
     async def get(self, key: str, *, for_update: bool = False) -> Record[D] | None:
         """`blockdb.TransactionCollection.get`"""

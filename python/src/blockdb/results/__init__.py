@@ -30,6 +30,7 @@ from blockdb.results.erasure import (
 )
 from blockdb.results.reading import read, time
 from blockdb.results.records import (
+    BulkCause,
     BulkError,
     BulkResult,
     CommitInfo,
@@ -74,6 +75,7 @@ __all__ = [
     "AgainstReport",
     "BackupReport",
     "BlockInfo",
+    "BulkCause",
     "BulkError",
     "BulkResult",
     "Checked",

@@ -8,9 +8,25 @@ from typing import Generic
 
 from blockdb._native import Record
 from blockdb._types import D
-from blockdb.results.generated import BulkError, BulkResult, CommitInfo, Explain, WrittenInfo
+from blockdb.results.generated import (
+    BulkCause,
+    BulkError,
+    BulkResult,
+    CommitInfo,
+    Explain,
+    WrittenInfo,
+)
 
-__all__ = ["BulkError", "BulkResult", "CommitInfo", "Explain", "Page", "RunResult", "WrittenInfo"]
+__all__ = [
+    "BulkCause",
+    "BulkError",
+    "BulkResult",
+    "CommitInfo",
+    "Explain",
+    "Page",
+    "RunResult",
+    "WrittenInfo",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
