@@ -10,6 +10,8 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use blockdb::disk::Vfs;
+use blockdb::disk::real::RealVfs;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +105,7 @@ pub fn create_folder(dir: &Path) -> Result<()> {
     })
 }
 
-/// Replaces a file atomically, so that a running server never reads a partial file.
+/// Replaces a file atomically and durably, so that a running server never reads a partial file.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     replace_with(path, bytes, false)
 }
@@ -126,7 +128,9 @@ fn replace_with(path: &Path, bytes: &[u8], is_private: bool) -> Result<()> {
         let mut file = create_new(&new, is_private)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        std::fs::rename(&new, path)
+        std::fs::rename(&new, path)?;
+        // Without this, a power failure could bring the earlier file back.
+        RealVfs.sync_dir(path.parent().unwrap_or(Path::new(".")))
     };
     write().map_err(|error| Error::storage("write", path, error))
 }

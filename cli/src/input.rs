@@ -4,12 +4,13 @@
 //! ```text
 //!   bytes ──packing──▶ encoding (to UTF-8) ──▶ reader: one document after the other
 //!                                                ├─ table: converts rows to documents
-//!                                                └─ format: names input that cannot be read
+//!                                                └─ format, logs: name input that cannot be read
 //! ```
 
 mod archive;
 mod encoding;
 mod format;
+mod logs;
 mod packing;
 mod reader;
 mod table;
@@ -28,7 +29,7 @@ use crate::output::progress_bar;
 
 pub use encoding::Encoding;
 pub use reader::{Documents, Place};
-pub use table::{StoredTypes, Structure, TableOptions, Type, Types};
+pub use table::{EarlierTables, StoredTypes, Structure, TableOptions, Type, Types};
 
 /// Maximum length of a document in JSON. A document of the maximum size of 16 MiB fits, including base64 and escapes.
 /// The server has the same limit per line.

@@ -11,6 +11,7 @@
 
 mod batches;
 mod columns;
+mod contents;
 mod dots;
 mod dynamodb;
 mod equality;
@@ -24,9 +25,11 @@ mod keys;
 mod missing;
 mod mongodb;
 mod parse;
+mod pass;
 mod position;
 mod preview;
 mod question;
+mod resume;
 mod seen;
 mod sources;
 mod state;
@@ -97,7 +100,8 @@ in it any more. find, count and scan leave them out, and history shows them.
 
 Several files are read in the order of the arguments. A folder stands for all files in it, except
 for hidden ones. With --state, a repeated import skips the files that are stored already, and
-continues within a file after an interruption. Nothing is stored twice.
+continues within a file after an interruption. A file is recognised by its documents, also after it
+was renamed, copied or compressed.
 
 --dry-run shows what would be stored. If the collection does not exist, but others do, import asks on
 a terminal before it creates the collection.
@@ -214,8 +218,10 @@ impl Import {
         if !self.dry_run && question::can_ask() && cli.has_database() {
             question::confirm_collection(&cli.open_to_read()?, &self.name)?;
         }
-        let tables = TableOptions { is_plain: self.as_is, ..self.table.clone() };
-        let inputs = Inputs::new(sources, are_several, self.encoding, self.place(), tables)?;
+        let (contents, tables) = state.as_ref().map(|it| (it.contents(), it.tables())).unzip();
+        let tables = TableOptions { is_plain: self.as_is, tables, ..self.table.clone() };
+        let mut inputs = Inputs::new(sources, are_several, self.encoding, self.place(), tables)?;
+        inputs.contents = contents;
         let progress = inputs.progress();
         // Until here a read from standard input may block, and nothing is stored yet. So Ctrl-C may end the process.
         let stop = interrupt::watch()?;

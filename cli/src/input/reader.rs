@@ -28,7 +28,7 @@ use super::encoding::{Encoding, Transcoder};
 use super::packing::unpack;
 use super::table::{Structure, Table, TableOptions};
 use super::watched::Watched;
-use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format};
+use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format, logs};
 
 use nesting::Nesting;
 use tables::Layout;
@@ -73,6 +73,8 @@ pub struct Documents {
     structure: Option<Structure>,
     /// Sentences for the user about the table.
     notes: Vec<String>,
+    /// The line of the last row, if it was not read because it may be incomplete.
+    waiting_row: Option<u64>,
     is_waiting: Arc<AtomicBool>,
 }
 
@@ -141,6 +143,7 @@ impl Documents {
             table: None,
             structure: None,
             notes: Vec::new(),
+            waiting_row: None,
             is_waiting,
         })
     }
@@ -249,7 +252,8 @@ impl Documents {
         }
         let text = &self.buffer[self.start..];
         if self.has_lines.is_none()
-            && let Some(refusal) = format::text(text).or_else(|| format::plain(text))
+            && let Some(refusal) =
+                logs::refusal(text).or_else(|| format::text(text)).or_else(|| format::plain(text))
         {
             return Err(refusal);
         }

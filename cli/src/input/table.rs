@@ -9,7 +9,9 @@
 //! The beginning of the table decides once. A later row that does not fit is rejected alone.
 
 pub mod copy;
+mod earlier;
 mod header;
+mod heading;
 mod inference;
 mod known;
 mod layout;
@@ -18,9 +20,12 @@ mod options;
 mod rows;
 mod structure;
 mod types;
+pub mod values;
 
+use blockdb::text::without_mark;
 use blockdb::{Error, Result};
 
+pub use earlier::EarlierTables;
 pub use header::not_utf8;
 pub use known::{StoredTypes, Types};
 pub use options::{Format, TableOptions};
@@ -32,6 +37,7 @@ use crate::input::FENCE;
 use crate::spreadsheet::restore;
 
 use copy::Statement;
+use heading::{Heading, Likeness};
 use rows::{NULL, Notation, Splitter};
 use types::Column;
 
@@ -50,6 +56,10 @@ pub struct Table {
     names: Vec<Vec<u8>>,
     /// The column with the key, if `export` has written the table.
     key: Option<usize>,
+    /// The header, unless rows are read as by an earlier build.
+    heading: Option<Heading>,
+    /// Whether the apostrophe before a formula is removed.
+    restores: bool,
     /// The document of the current row.
     document: Vec<u8>,
     /// Sentences for the user about the table.
@@ -62,6 +72,10 @@ pub enum Found<'a> {
     Document(&'a [u8]),
     /// The row is empty.
     Nothing,
+    /// The row repeats the header.
+    Header,
+    /// The row has the names of the header in another order.
+    OtherHeader,
     /// The table ends before this row.
     End,
 }
@@ -101,7 +115,10 @@ impl Table {
             names.push([name?.as_slice(), b":"].concat());
         }
         let splitter = Splitter::new(structure.dialect);
-        Ok(Some(Table { splitter, structure, names, key, document: Vec::new(), notes }))
+        let heading = structure.heading.as_deref().map(Heading::new);
+        let restores = !options.is_plain && structure.dialect.notation != Notation::Escaped;
+        let document = Vec::new();
+        Ok(Some(Table { splitter, structure, names, key, heading, restores, document, notes }))
     }
 
     /// Whether [`Table::document`] returns an object with `key` and `document`.
@@ -121,8 +138,15 @@ impl Table {
         if notation == Notation::Escaped && copy::is_end(row) {
             return Ok(Found::End);
         }
-        self.splitter.split(row)?;
+        // Each of several joined files can begin with a byte-order mark.
+        let may_have_mark = self.heading.is_some() && notation != Notation::Escaped;
+        self.splitter.split(if may_have_mark { without_mark(row) } else { row })?;
         let fields = &self.splitter.fields;
+        match self.heading.as_ref().map(|heading| heading.likeness(fields)) {
+            Some(Likeness::Same) => return Ok(Found::Header),
+            Some(Likeness::OtherOrder) => return Ok(Found::OtherHeader),
+            Some(Likeness::None) | None => {}
+        }
         // In a dump, such a row has missing values and empty texts.
         let is_data = notation == Notation::Escaped && fields.len() == columns.len();
         if fields.filled() == 0 && !is_data {
@@ -159,7 +183,7 @@ impl Table {
             }
             let value = std::str::from_utf8(value).map_err(|_| not_utf8())?;
             let value = match column.kind {
-                Type::Text if notation != Notation::Escaped => restore(value).unwrap_or(value),
+                Type::Text if self.restores => restore(value).unwrap_or(value),
                 _ => value,
             };
             if column.name.is_none() {

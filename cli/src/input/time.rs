@@ -1,29 +1,43 @@
 //! Times as other programs write them.
 
-use std::borrow::Cow;
+use blockdb::collection::query::Reading;
+use blockdb::{Error, Result, Timestamp, Value};
 
-use blockdb::{Result, Timestamp};
+/// Number of decimals of a second that a timestamp keeps.
+const DECIMALS_KEPT: usize = 6;
+/// Numbers of digits of seconds, milliseconds and microseconds since 1970. Other lengths could be dates without marks, such
+/// as 20260304 and 202603040930.
+const EPOCH_DIGITS: [usize; 4] = [9, 10, 13, 16];
+/// Number of characters of a value that the error shows.
+const SHOWN_CHARS: usize = 48;
 
-/// Length of a time with seconds but without fraction and offset.
-const SECONDS_CHARS: usize = 19;
-
-/// Parses a time. Apart from RFC 3339, this accepts a space before the hours, and offsets such as +0100 and +01, which
-/// PostgreSQL and MongoDB write.
+/// Parses a time with an offset, see [`Timestamp::parse_loosely`]. A time that would be rounded is refused.
 pub fn parse(text: &str) -> Result<Timestamp> {
-    let mut text = Cow::Borrowed(text);
-    if text.is_ascii() && text.len() > SECONDS_CHARS {
-        if text.as_bytes()[10] == b' ' {
-            text.to_mut().replace_range(10..11, "T");
-        }
-        let offset = text.rfind(['+', '-']).filter(|at| *at >= SECONDS_CHARS);
-        let length = text.len();
-        match offset.map(|at| length - at) {
-            Some(3) => *text.to_mut() += ":00",
-            Some(5) if !text[length - 5..].contains(':') => text.to_mut().insert(length - 2, ':'),
-            _ => {}
-        }
+    Timestamp::parse_loosely(text).filter(|_| is_exact(text)).ok_or_else(|| {
+        let shown: String = text.chars().take(SHOWN_CHARS).collect();
+        Error::invalid(format!(
+            "{shown:?} is not a time with an offset from UTC and at most six decimals, such as \
+             2026-03-04 10:30:00 +0100"
+        ))
+    })
+}
+
+/// Like [`parse`], but also reads seconds, milliseconds and microseconds since 1970.
+pub fn parse_or_count(text: &str) -> Result<Timestamp> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    if EPOCH_DIGITS.contains(&digits)
+        && is_exact(text)
+        && let Value::Timestamp(time) = Reading::Time.read(&Value::from(text))
+    {
+        return Ok(time);
     }
-    Timestamp::parse(&text)
+    parse(text)
+}
+
+/// Whether all decimals after the sixth are zeros.
+fn is_exact(text: &str) -> bool {
+    let decimals = text.split_once(['.', ',']).map_or("", |(_, decimals)| decimals);
+    decimals.bytes().take_while(u8::is_ascii_digit).skip(DECIMALS_KEPT).all(|digit| digit == b'0')
 }
 
 #[cfg(test)]

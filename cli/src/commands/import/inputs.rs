@@ -1,15 +1,22 @@
 //! The inputs of an import. The reading thread opens one after the other, so there can be any number of them.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use blockdb::Result;
+use blockdb::host::Host;
 use indicatif::ProgressBar;
 
-use super::position::Position;
+use super::contents::Contents;
 use super::sources::Source;
 use crate::commands::rejected::InputLine;
-use crate::input::{self, Documents, Encoding, Place, TableOptions};
+use crate::files;
+use crate::input::{self, Documents, Encoding, Place, Structure, TableOptions};
+
+/// A file that has not changed for an hour counts as complete. A program that buffers its output can leave half a row for
+/// many minutes.
+const SETTLED_US: u64 = 3_600_000_000;
 
 /// All inputs of an import.
 pub struct Inputs {
@@ -23,6 +30,8 @@ pub struct Inputs {
     progress: ProgressBar,
     /// The only input. It is opened first, so that an unreadable one is reported before anything else happens.
     only: Option<Documents>,
+    /// What earlier imports have stored, if there is a state file.
+    pub contents: Option<Contents>,
 }
 
 impl Inputs {
@@ -36,8 +45,16 @@ impl Inputs {
     ) -> Result<Self> {
         let length = sources.iter().map(|source| source.stamp.length).sum();
         let progress = input::progress(length);
-        let mut inputs =
-            Inputs { sources, are_several, encoding, place, tables, progress, only: None };
+        let mut inputs = Inputs {
+            sources,
+            are_several,
+            encoding,
+            place,
+            tables,
+            progress,
+            only: None,
+            contents: None,
+        };
         if !are_several && !inputs.sources.is_empty() {
             inputs.only = Some(inputs.open(0)?);
         }
@@ -50,7 +67,7 @@ impl Inputs {
         let source = Source {
             path: "test".into(),
             stamp: Default::default(),
-            begin: Default::default(),
+            name: "test".into(),
             table: None,
         };
         Inputs {
@@ -61,6 +78,7 @@ impl Inputs {
             tables: TableOptions::default(),
             progress: ProgressBar::hidden(),
             only: Some(documents),
+            contents: None,
         }
     }
 
@@ -72,12 +90,6 @@ impl Inputs {
     /// The source at this position.
     pub fn source(&self, file: usize) -> &Source {
         &self.sources[file]
-    }
-
-    /// Notes that everything in the input at this position is new.
-    pub fn begin_again(&mut self, file: usize) {
-        let source = &mut self.sources[file];
-        (source.begin, source.table) = (Position::default(), None);
     }
 
     /// The progress bar over all inputs.
@@ -106,9 +118,27 @@ impl Inputs {
         }
         let documents = input::open(&self.sources[file].path, self.encoding, &self.progress)?;
         let tables = TableOptions {
+            may_grow: self.tables.tables.is_some() && may_grow(&self.sources[file].path)?,
             earlier: self.sources[file].table.clone().map(Box::new),
             ..self.tables.clone()
         };
         Ok(documents.at(self.place.clone()).tables(tables))
     }
+
+    /// Opens a file that an earlier import has read, to compare it with an input.
+    pub fn open_other(&self, path: &Path) -> Result<Documents> {
+        let documents = input::open(path, self.encoding, &ProgressBar::hidden())?;
+        Ok(documents.at(self.place.clone()).tables(self.tables.clone()))
+    }
+
+    /// Notes how a table is read, so that a copy of it is read in the same way.
+    pub fn add_table(&self, structure: &Structure) {
+        self.tables.tables.iter().for_each(|tables| tables.add(structure));
+    }
+}
+
+/// Whether another program may still write a file.
+fn may_grow(path: &Path) -> Result<bool> {
+    let now_us = u64::try_from(Host::real().clock.wall_us()).unwrap_or_default();
+    Ok(path.is_file() && now_us.abs_diff(files::stamp(path)?.modified_us) < SETTLED_US)
 }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::batches::Open;
 use super::exports::{self, Kind};
 use super::keys::KeyField;
-use super::position::Position;
+use super::position::{Position, Reached};
 use super::times::Times;
 use super::{dots, dynamodb, journald, mongodb};
 use crate::commands::rejected::{InputLine, Rejection};
@@ -75,11 +75,9 @@ pub struct Batch {
     /// Names of the formats of the inputs.
     pub formats: Vec<&'static str>,
     /// The position in each file after its last document in the batch, if positions are stored.
-    pub reached: Vec<(usize, Position)>,
-    /// How the tables are read that begin in this batch, if positions are stored.
-    pub tables: Vec<(usize, Structure)>,
-    /// Files that are imported again from their beginning.
-    pub repeated: Vec<usize>,
+    pub reached: Vec<Reached>,
+    /// How the tables are read that begin in this batch, by the id of their content, if positions are stored.
+    pub tables: Vec<(String, Structure)>,
     /// The setup of the exported collection, if the batch has the first record of an export.
     pub setup: Option<Box<Setup>>,
     /// Size of the encoded documents.
@@ -121,11 +119,17 @@ impl Batch {
         }
     }
 
-    /// Sets the position after the last document of a file.
-    pub fn reach(&mut self, file: usize, position: Position) {
+    /// Sets the position after the last document of a file. `content` is the id of its content.
+    pub fn reach(&mut self, file: usize, content: &str, position: Position, head: &[u64]) {
         match self.reached.last_mut() {
-            Some((last, reached)) if *last == file => *reached = position,
-            _ => self.reached.push((file, position)),
+            Some(last) if last.file == file => {
+                last.position = position;
+                head.clone_into(&mut last.head);
+            }
+            _ => {
+                let (content, head) = (content.to_owned(), head.to_vec());
+                self.reached.push(Reached { file, content, position, head });
+            }
         }
     }
 

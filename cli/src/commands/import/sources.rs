@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use blockdb::{Error, Result};
 use glob::MatchOptions;
 
-use super::position::Position;
 use crate::files::{self, Stamp};
 use crate::input::Structure;
 
@@ -22,17 +21,18 @@ const MATCHING: MatchOptions = MatchOptions {
 #[derive(Clone, Debug)]
 pub struct Source {
     pub path: PathBuf,
+    /// The complete path, by which a state file knows it.
+    pub name: String,
     /// Length and time before the file is read.
     pub stamp: Stamp,
-    /// How far earlier imports have stored it.
-    pub begin: Position,
-    /// How they have read it, if it is a table.
+    /// How earlier imports have read the file of this name, if it was a table.
     pub table: Option<Structure>,
 }
 
 impl Source {
     fn new(path: &Path, stamp: Stamp) -> Self {
-        Source { path: path.to_owned(), stamp, begin: Position::default(), table: None }
+        let name = whole(path).to_string_lossy().into_owned();
+        Source { path: path.to_owned(), name, stamp, table: None }
     }
 }
 

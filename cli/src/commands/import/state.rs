@@ -1,9 +1,10 @@
 //! The state file of an import (`--state`). It contains how far each file is stored, so that the next import continues
-//! there. It has one JSON value per line, and lines are only appended:
+//! there. `contents.rs` explains how a file is recognised. The state file has one JSON value per line, and lines are only appended:
 //!
 //! ```text
-//!   {"import":{"version":1,"collection":"events","log":"…"}}    the log of the collection, always first
-//!   {"file":{…}}                                                the state of a file when the import began
+//!   {"import":{"version":2,"collection":"events","log":"…"}}    the log of the collection, always first
+//!   {"file":{…}}                                                the state of a content when the import began
+//!   {"name":{…}}                                                the content that a path had then
 //!   {"table":{…}}                                               how a table is read, before its first batch
 //!   {"batch":[{…}]}                                             the next batch, before it is committed
 //!   "stored"                                                    all batches are committed
@@ -11,7 +12,7 @@
 //!
 //! So after a crash only the last batch is in doubt. `interrupted.rs` finds out which of its documents are stored.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,17 +20,18 @@ use std::path::{Path, PathBuf};
 use blockdb::{Code, Collection, CollectionInfo, Error, Result};
 use serde::{Deserialize, Serialize};
 
+use super::contents::{Content, Contents};
 use super::equality::Equality;
 use super::generated::GeneratedKeys;
 use super::interrupted::Interrupted;
 use super::parse::{Batch, Item};
-use super::position::Position;
+use super::position::{Position, Reached};
 use super::sources::Source;
 use crate::files::{self, Stamp};
-use crate::input::Structure;
+use crate::input::{EarlierTables, Structure};
 
-/// The version of the file.
-const VERSION: u32 = 1;
+/// The version of the file. In version 1, each path has its own content, whose id is the path.
+const VERSION: u32 = 2;
 /// The beginning of every state file. A file with another one is not overwritten.
 const BEGINNING: &[u8] = b"{\"import\":{\"version\":";
 
@@ -38,6 +40,7 @@ const BEGINNING: &[u8] = b"{\"import\":{\"version\":";
 enum Line {
     Import(Target),
     File(FileState),
+    Name(NameState),
     Table(TableState),
     Batch(Vec<FileState>),
     Stored,
@@ -51,12 +54,18 @@ struct Target {
     log: String,
 }
 
-/// How far a file is stored.
+/// How far the content of a file is stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct FileState {
-    /// The complete path.
+    /// The id of the content.
     file: String,
+    /// The complete path of the file that was read last, and its stamp. `None` in version 1.
+    #[serde(default)]
+    path: Option<String>,
     stamp: Stamp,
+    /// The hashes of the positions after the first documents.
+    #[serde(default)]
+    head: Vec<u64>,
     /// Source of the keys for documents without one.
     keys: GeneratedKeys,
     /// Everything before this position is stored.
@@ -68,10 +77,34 @@ struct FileState {
     after_seq: u64,
 }
 
+/// The file that was read under a path.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct NameState {
+    /// The complete path.
+    path: String,
+    stamp: Stamp,
+    /// The id of its content.
+    file: String,
+    /// Whether all of the file is stored. Then it is not opened again while it has the same stamp.
+    is_complete: bool,
+}
+
+impl FileState {
+    /// The file that was read last.
+    fn name(&self) -> NameState {
+        NameState {
+            path: self.path.clone().unwrap_or_else(|| self.file.clone()),
+            stamp: self.stamp,
+            file: self.file.clone(),
+            is_complete: self.stored.has_ended && self.doubtful <= self.stored.documents,
+        }
+    }
+}
+
 /// How a file with a table is read, so that the rest of its rows get the same types.
 #[derive(Clone, Serialize, Deserialize)]
 struct TableState {
-    /// The complete path.
+    /// The id of the content.
     file: String,
     structure: Structure,
 }
@@ -82,11 +115,13 @@ pub struct State {
     /// The locked file. `None` only while it is replaced.
     file: Option<File>,
     target: Option<Target>,
-    files: HashMap<String, FileState>,
+    /// The contents by their ids.
+    files: BTreeMap<String, FileState>,
+    names: BTreeMap<String, NameState>,
     /// The tables among them.
     tables: BTreeMap<String, TableState>,
     /// Files of the last batch.
-    batch: Vec<String>,
+    batch: Vec<FileState>,
     /// The names and stamps of the inputs, in order.
     inputs: Vec<(String, Stamp)>,
     interrupted: Option<Interrupted>,
@@ -100,7 +135,8 @@ impl State {
             path: path.to_owned(),
             file,
             target: None,
-            files: HashMap::new(),
+            files: BTreeMap::new(),
+            names: BTreeMap::new(),
             tables: BTreeMap::new(),
             batch: Vec::new(),
             inputs: Vec::new(),
@@ -138,38 +174,63 @@ impl State {
         self.target.is_some()
     }
 
-    /// Returns the files that are not completely stored, with the position where each continues. Replaces the state file by a
-    /// short one.
+    /// Returns the files that are not completely stored. Replaces the state file by a short one.
     pub fn begin(&mut self, sources: Vec<Source>) -> Result<Vec<Source>> {
         // If the last import was interrupted, its last batch remains in doubt.
         self.batch.clear();
         let mut left = Vec::new();
         for mut source in sources {
-            let path = source.path.canonicalize().unwrap_or_else(|_| source.path.clone());
-            let name = path.to_string_lossy().into_owned();
-            if let Some(known) = self.files.get(&name) {
-                let is_complete =
-                    known.stored.has_ended && known.doubtful <= known.stored.documents;
-                if is_complete && known.stamp == source.stamp {
+            if let Some(known) = self.names.get(&source.name) {
+                if known.is_complete && known.stamp == source.stamp {
                     continue;
                 }
-                source.begin = known.stored;
-                source.table = self.tables.get(&name).map(|table| table.structure.clone());
+                source.table = self.tables.get(&known.file).map(|table| table.structure.clone());
             }
-            self.inputs.push((name, source.stamp));
+            self.inputs.push((source.name.clone(), source.stamp));
             left.push(source);
         }
-        let mut text = self.target.clone().map_or_else(Vec::new, |it| to_json(&Line::Import(it)));
-        let mut files: Vec<&FileState> = self.files.values().collect();
-        files.sort_by(|one, next| one.file.cmp(&next.file));
-        for file in files {
-            text.extend(to_json(&Line::File(file.clone())));
+        // A content without documents is only needed for its name.
+        let named: HashSet<&String> = self.names.values().map(|name| &name.file).collect();
+        self.files.retain(|id, file| file.doubtful > 0 || named.contains(id));
+        self.tables.retain(|id, _| self.files.contains_key(id));
+        let target = self.target.clone().map(|target| Target { version: VERSION, ..target });
+        let mut text = target.map_or_else(Vec::new, |target| to_json(&Line::Import(target)));
+        for file in self.files.values() {
+            let path = Some(file.name().path);
+            text.extend(to_json(&Line::File(FileState { path, ..file.clone() })));
+        }
+        for name in self.names.values() {
+            text.extend(to_json(&Line::Name(name.clone())));
         }
         for table in self.tables.values() {
             text.extend(to_json(&Line::Table(table.clone())));
         }
         self.replace(&text)?;
         Ok(left)
+    }
+
+    /// What is stored, for the comparison with the files that [`State::begin`] has returned.
+    pub fn contents(&self) -> Contents {
+        let mut paths = HashMap::<&String, Vec<String>>::new();
+        for name in self.names.values() {
+            paths.entry(&name.file).or_default().push(name.path.clone());
+        }
+        let all = self.files.values().map(|file| Content {
+            id: file.file.clone(),
+            stored: file.stored,
+            sent: file.sent,
+            head: file.head.clone(),
+            stamp: file.stamp,
+            paths: paths.remove(&file.file).unwrap_or_default(),
+        });
+        Contents::new(all.collect(), &self.inputs.iter().map(|(name, _)| name.as_str()).collect())
+    }
+
+    /// How the stored tables were read.
+    pub fn tables(&self) -> EarlierTables {
+        let tables = EarlierTables::default();
+        self.tables.values().for_each(|table| tables.add(&table.structure));
+        tables
     }
 
     fn replace(&mut self, text: &[u8]) -> Result<()> {
@@ -224,29 +285,33 @@ impl State {
             text.extend(to_json(&Line::Import(target.clone())));
             self.target = Some(target);
         }
-        for file in &batch.repeated {
-            self.files.remove(&self.inputs[*file].0);
-        }
         for (file, structure) in std::mem::take(&mut batch.tables) {
-            let line = Line::Table(TableState { file: self.inputs[file].0.clone(), structure });
+            let line = Line::Table(TableState { file, structure });
             text.extend(to_json(&line));
             self.apply(line);
         }
         let size = collection.describe()?.size;
         let mut files = Vec::new();
         let mut doubts = HashMap::new();
-        for (file, reached) in &batch.reached {
+        // A batch can have several files with the same new content.
+        let mut new_keys = HashMap::new();
+        for Reached { file, content, position: reached, head } in &batch.reached {
             let (name, stamp) = self.inputs[*file].clone();
-            let known = self.files.get(&name);
+            let known = self.files.get(content);
             let stored = known.map(|known| known.stored).unwrap_or_default();
             let doubt = known.filter(|known| known.doubtful > stored.documents);
             if let Some(known) = doubt {
                 doubts.insert(*file, (known.doubtful, known.after_seq));
             }
             files.push(FileState {
-                file: name,
+                file: content.clone(),
+                path: Some(name),
                 stamp,
-                keys: known.map_or_else(|| GeneratedKeys::begin(*file), |known| known.keys),
+                head: head.clone(),
+                keys: match known {
+                    Some(known) => known.keys,
+                    None => *new_keys.entry(content).or_insert_with(|| GeneratedKeys::begin(*file)),
+                },
                 stored,
                 sent: *reached,
                 doubtful: doubt.map_or(0, |known| known.doubtful).max(reached.documents),
@@ -257,7 +322,7 @@ impl State {
             .reached
             .iter()
             .zip(&files)
-            .map(|((file, _), state)| (*file, state.keys))
+            .map(|(reached, state)| (reached.file, state.keys))
             .collect();
         for item in batch.items.iter_mut().filter(|item| item.key.is_none()) {
             item.key = keys.get(&item.line.file).map(|keys| keys.key(item.number));
@@ -310,17 +375,22 @@ impl State {
         match line {
             Line::Import(target) => self.target = Some(target),
             Line::File(file) => {
+                if file.path.is_none() {
+                    self.set_name(file.name());
+                }
                 self.files.insert(file.file.clone(), file);
             }
+            Line::Name(name) => self.set_name(name),
             Line::Table(table) => {
                 self.tables.insert(table.file.clone(), table);
             }
             Line::Batch(files) => {
                 self.settle();
-                for file in files {
-                    self.batch.push(file.file.clone());
-                    self.files.insert(file.file.clone(), file);
+                for file in &files {
+                    self.set_name(NameState { is_complete: false, ..file.name() });
+                    self.files.insert(file.file.clone(), file.clone());
                 }
+                self.batch = files;
             }
             Line::Stored => self.settle(),
         }
@@ -328,11 +398,15 @@ impl State {
 
     /// Notes that the last batch is committed.
     fn settle(&mut self) {
-        for name in self.batch.drain(..) {
-            if let Some(file) = self.files.get_mut(&name) {
-                file.stored = file.sent;
-            }
+        for mut file in std::mem::take(&mut self.batch) {
+            file.stored = file.sent;
+            self.set_name(file.name());
+            self.files.insert(file.file.clone(), file);
         }
+    }
+
+    fn set_name(&mut self, name: NameState) {
+        self.names.insert(name.path.clone(), name);
     }
 }
 

@@ -6,13 +6,15 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use blockdb::{Code, Error, InsertMany, Result};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batches::{Batches, Open, locked};
+use super::contents::Contents;
 use super::exports::{self, Kind};
 use super::inputs::Inputs;
 use super::parse::{Batch, Parse, Reading};
+use super::pass::{Pass, Text};
 use super::position::Position;
+use super::resume::{Resumed, resume};
 use crate::commands::rejected::{InputLine, Rejection};
 use crate::exit;
 
@@ -25,13 +27,14 @@ const REJECTIONS_HELD: usize = 100_000;
 
 /// Starts the reading thread. It ends at the end of the last input, or when the receiver is dropped. If `stop` is set, the
 /// next batch is an error with the code `unavailable`.
-pub fn spawn(inputs: Inputs, parse: Parse, stop: Arc<AtomicBool>) -> Result<Batches> {
+pub fn spawn(mut inputs: Inputs, parse: Parse, stop: Arc<AtomicBool>) -> Result<Batches> {
     let (sender, receiver) = sync_channel(BATCHES_WAITING);
     let open = Arc::<Mutex<Open>>::default();
     // A chosen batch size may be relied upon, for example to store all documents or none.
     let splits = parse.batch == InsertMany::default().batch;
     let waiting = inputs.is_waiting().filter(|_| splits).map(|waiting| (open.clone(), waiting));
-    let reader = Reader { inputs, parse, open, sender };
+    let contents = inputs.contents.take().unwrap_or_default();
+    let reader = Reader { inputs, parse, open, sender, contents, progress: None };
     let thread = std::thread::Builder::new()
         .name("import".to_owned())
         .spawn(move || reader.run())
@@ -51,14 +54,26 @@ struct Reader {
     /// The batch that is being filled.
     open: Arc<Mutex<Open>>,
     sender: SyncSender<Result<Batch>>,
+    /// What is stored, or is in a batch. Empty without a state file.
+    contents: Contents,
+    /// How far the current input is in batches. `None` without a state file.
+    progress: Option<Progress>,
+}
+
+/// How far the content of an input is stored, or is in batches.
+struct Progress {
+    /// The place of the content, and its id.
+    content: usize,
+    id: String,
+    /// The position after the last document that was not rejected.
+    position: Position,
+    head: Vec<u64>,
 }
 
 /// Why an input is not read any further.
 enum End {
     /// The rest of it is unreadable.
     Broken(Error),
-    /// It does not begin with the documents that an earlier import has read.
-    Changed(Error),
     /// The writing thread has stopped. It has already reported the reason.
     Unwanted,
 }
@@ -72,18 +87,17 @@ impl From<Error> for End {
 impl Reader {
     fn run(mut self) {
         for file in 0..self.inputs.len() {
-            let read = match self.read(file) {
-                Err(End::Changed(_)) if self.parse.repeats => self.read_again(file),
-                read => read,
-            };
-            match read {
+            match self.read(file) {
                 Ok(()) => {}
                 Err(End::Unwanted) => return,
-                Err(End::Broken(error) | End::Changed(error)) => {
+                Err(End::Broken(error)) => {
                     if !self.refuse(file, error) {
                         return;
                     }
                 }
+            }
+            if let Some(Progress { content, position, head, .. }) = self.progress.take() {
+                self.contents.advance(content, position, head, &self.inputs.source(file).name);
             }
         }
         let mut open = locked(&self.open);
@@ -95,71 +109,55 @@ impl Reader {
         }
     }
 
-    /// Reads a changed file from its beginning.
-    fn read_again(&mut self, file: usize) -> Result<(), End> {
-        let mut open = locked(&self.open);
-        let name = self.inputs.source(file).path.display().to_string();
-        open.batch.note(format!(
-            "{name} is not as it was when it was imported, so all of it is imported again"
-        ));
-        open.batch.repeated.push(file);
-        drop(open);
-        self.inputs.begin_again(file);
-        self.read(file)
+    /// Opens an input, and returns it with its first text that is not stored.
+    fn begin(&mut self, file: usize) -> Result<(Pass, Option<Text>)> {
+        locked(&self.open).begin_input();
+        if !self.parse.is_tracked {
+            let mut pass = Pass::new(self.inputs.open(file)?, &self.parse)?;
+            let next = pass.read()?;
+            return Ok((pass, next));
+        }
+        let Resumed { pass, next, content, note } =
+            resume(&mut self.inputs, file, &self.parse, &mut self.contents)?;
+        note.into_iter().for_each(|note| locked(&self.open).batch.note(note));
+        let known = self.contents.get(content);
+        // The state files of earlier builds have no heads.
+        let heads = [&known.head[..], pass.head_to(known.stored)];
+        let head = heads[usize::from(known.head.is_empty())].to_vec();
+        self.progress =
+            Some(Progress { content, id: known.id.clone(), position: known.stored, head });
+        Ok((pass, next))
     }
 
     /// Reads one input, except for the documents that are stored already.
     fn read(&mut self, file: usize) -> Result<(), End> {
-        let begin = self.inputs.source(file).begin;
         let shared = self.open.clone();
-        locked(&shared).begin_input();
-        let mut documents = self.inputs.open(file)?;
+        let (mut pass, mut next) = self.begin(file)?;
         let whole = self.inputs.line(file);
-        let mut reading = Reading::new(&self.parse);
-        if documents.is_table()? {
-            reading.begin_table(documents.has_keys())?;
-        }
-        if documents.is_converted() {
+        if pass.documents.is_converted() {
             locked(&shared).batch.note("the input is UTF-16 and is converted to UTF-8".to_owned());
         }
-        let (mut position, mut accepted) = (Position::default(), begin);
-        // Documents that are stored already are parsed too, because the meaning of later ones can depend on them.
-        let mut past = Open::default();
         let mut has_list = false;
-        loop {
-            // The lock is not held while the input is read, so that the writing thread can take the batch meanwhile.
-            let mut hash = position.hash;
-            let next = documents.next(&mut |text| {
-                if self.parse.is_tracked {
-                    hash = xxh3_64_with_seed(text, position.hash);
-                }
-                reading.read(text)
-            })?;
-            let Some((number, parsed)) = next else { break };
-            position = Position { documents: position.documents + 1, hash, has_ended: false };
-            reading.number = position.documents;
+        while let Some((number, parsed)) = next {
             let line = InputLine { number, ..whole.clone() };
-            if position.documents <= begin.documents {
-                reading.add(&mut past, line, parsed)?;
-                past.take();
-                if position.documents == begin.documents && position.hash != begin.hash {
-                    let documents = begin.documents;
-                    return Err(changed(format!("its first {documents} documents have changed")));
-                }
-                continue;
-            }
             let mut open = locked(&shared);
-            documents.take_notes().into_iter().for_each(|note| open.batch.note(note));
-            if let Some(table) = documents.take_structure().filter(|_| self.parse.is_tracked) {
-                open.batch.tables.push((file, table));
+            pass.documents.take_notes().into_iter().for_each(|note| open.batch.note(note));
+            if let Some((table, progress)) =
+                pass.documents.take_structure().zip(self.progress.as_ref())
+            {
+                self.inputs.add_table(&table);
+                open.batch.tables.push((progress.id.clone(), table));
             }
             let count = open.batch.items.len();
-            reading.add(&mut open, line, parsed)?;
-            if self.parse.is_tracked && open.batch.items.len() > count {
-                accepted = position;
-                open.batch.reach(file, accepted);
+            pass.reading.add(&mut open, line, parsed)?;
+            if let Some(progress) =
+                self.progress.as_mut().filter(|_| open.batch.items.len() > count)
+            {
+                progress.position = pass.position;
+                pass.head.clone_into(&mut progress.head);
+                open.batch.reach(file, &progress.id, progress.position, &progress.head);
             }
-            if !has_list && let Some(format) = documents.list() {
+            if !has_list && let Some(format) = pass.documents.list() {
                 has_list = true;
                 open.batch.add_format(format);
                 open.batch.note(format!(
@@ -167,28 +165,43 @@ impl Reader {
                      --as-is stores the whole object as one record"
                 ));
             }
-            open.is_held = self.must_hold(&reading, &open);
+            open.is_held = self.must_hold(&pass.reading, &open);
             let is_full =
                 open.batch.len() >= self.parse.batch || open.batch.bytes >= BATCH_BYTES_MAX;
-            if is_full && !open.is_held {
-                let batch = open.take();
-                drop(open);
+            let full = (is_full && !open.is_held).then(|| open.take());
+            // The lock is not held while the input is read, so that the writing thread can take the batch meanwhile.
+            drop(open);
+            if let Some(batch) = full {
                 self.sender.send(Ok(batch)).map_err(|_| End::Unwanted)?;
             }
+            next = pass.read()?;
         }
-        if position.documents < begin.documents {
-            let (found, documents) = (position.documents, begin.documents);
-            return Err(changed(format!("it has {found} instead of {documents} documents")));
-        }
-        if let Some(refusal) = reading.keys.refusal(true) {
+        if let Some(refusal) = pass.reading.keys.refusal(true) {
             return Err(refusal.into());
         }
         let mut open = locked(&shared);
-        if self.parse.is_tracked {
-            // A rejected document at the end may be incomplete, so it is read again when the file has grown.
-            open.batch.reach(file, Position { has_ended: true, ..accepted });
+        // After the last document, there can be a repeated header.
+        if pass.documents.take_structure().is_none() {
+            pass.documents.take_notes().into_iter().for_each(|note| open.batch.note(note));
         }
-        self.note_likely_list(&reading, file, &mut open.batch);
+        let waiting = pass.documents.waiting_row();
+        if let Some(line) = waiting {
+            open.batch.note(format!(
+                "the row in line {line} of {} has no line end, so it may be incomplete; the next import stores it if \
+                 it has one then, or if the file has not changed for an hour",
+                self.inputs.source(file).path.display()
+            ));
+        }
+        if let Some(Progress { id, position, head, .. }) = &self.progress {
+            // A rejected document at the end may be incomplete, so it is read again when the file has grown.
+            open.batch.reach(
+                file,
+                id,
+                Position { has_ended: waiting.is_none(), ..*position },
+                head,
+            );
+        }
+        self.note_likely_list(&pass.reading, file, &mut open.batch);
         Ok(())
     }
 
@@ -218,6 +231,9 @@ impl Reader {
         let mut open = locked(&self.open);
         // If the input proves unreadable before any of its documents was handed over, reject it as a whole.
         let is_whole = error.code() == Code::InvalidArgument && open.forget_input();
+        if is_whole {
+            self.progress = None;
+        }
         if self.parse.skips_inputs {
             open.batch.rejected.push(Rejection::new(line, &error));
             return true;
@@ -237,16 +253,6 @@ impl Reader {
         let _ = self.sender.send(Err(error));
         false
     }
-}
-
-fn changed(what: String) -> End {
-    End::Changed(Error::new(
-        Code::PreconditionFailed,
-        format!(
-            "the file is not as it was when it was imported: {what}; import it again with --on-existing revise, which \
-             compares keys, or put new documents into a new file"
-        ),
-    ))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;
 
 use super::{Documents, Place, RECORD_SEPARATOR, format, too_long, without_comma};
+use crate::input::logs;
 use crate::input::table::copy::{self, Statement};
 use crate::input::table::{
     Extent, Format, Found, Mistake, Sample, Structure, Table, TableOptions, Types,
@@ -23,6 +24,9 @@ const SIGNS_BYTES: usize = 4096;
 const PACKED: [&str; 5] = [".gz", ".zst", ".xz", ".bz2", ".zip"];
 /// Endings of tables.
 const TABLES: [&str; 3] = [".csv", ".tsv", ".tab"];
+
+/// The note about joined files.
+const HEADER_REPEATED: &str = "rows that repeat the header are left out";
 
 /// The kind of an input.
 #[derive(Debug, Default)]
@@ -47,7 +51,9 @@ pub(super) struct Dump {
 impl Documents {
     /// Sets how tables are read. Call this before the first document is read.
     pub fn tables(mut self, options: TableOptions) -> Self {
-        self.table_options = options;
+        // A compressed file has a mark at its end, so an incomplete one is an error.
+        let may_grow = options.may_grow && !has_packed_name(&self.name);
+        self.table_options = TableOptions { may_grow, ..options };
         self
     }
 
@@ -62,6 +68,16 @@ impl Documents {
     /// Whether each document of the table is in an object with its key.
     pub fn has_keys(&self) -> bool {
         self.table.as_ref().is_some_and(|table| table.has_keys())
+    }
+
+    /// Whether an earlier import has read the same table with other options.
+    pub fn has_other_options(&self) -> bool {
+        self.table.as_ref().is_some_and(|table| table.structure.has_other_options)
+    }
+
+    /// The line of the last row, if it was not read because it may be incomplete.
+    pub fn waiting_row(&self) -> Option<u64> {
+        self.waiting_row
     }
 
     /// Takes the structure of the table that was begun.
@@ -102,15 +118,16 @@ impl Documents {
             self.has_lines = Some(true);
             return Ok(());
         }
-        if is_named.is_none() {
-            let signs = &beginning[..beginning.len().min(SIGNS_BYTES)];
-            if let Some(refusal) = format::text(signs) {
-                return Err(refusal);
-            }
-        }
         let is_certain = is_named.is_some()
             || has_table_name(&self.name)
             || self.table_options.only_for_tables().is_some();
+        if is_named.is_none() {
+            let signs = &beginning[..beginning.len().min(SIGNS_BYTES)];
+            let log = logs::refusal(signs).filter(|_| !is_certain);
+            if let Some(refusal) = log.or_else(|| format::text(signs)) {
+                return Err(refusal);
+            }
+        }
         if !self.begin_table(None, is_certain)? {
             let refusal = match self.has_ended {
                 true => format::lone_header(&self.buffer[self.start..]),
@@ -188,7 +205,8 @@ impl Documents {
     fn begin_table(&mut self, statement: Option<&Statement>, is_certain: bool) -> Result<bool> {
         let text = &self.buffer[self.start..];
         let length = self.sample_length().unwrap_or(text.len());
-        let has_ended = self.has_ended && length == text.len();
+        let is_complete = !self.table_options.may_grow || text.ends_with(b"\n");
+        let has_ended = self.has_ended && length == text.len() && is_complete;
         let text = &text[..length];
         let sample = Sample { text, has_ended, line: self.line };
         let begun = Table::begin(sample, &self.table_options, statement, is_certain)?;
@@ -237,11 +255,10 @@ impl Documents {
             }
             let text = &self.buffer[self.start..];
             let number = self.line;
-            let extent = match dialect.extent(text, self.has_ended) {
+            let is_complete = self.has_ended && !self.table_options.may_grow;
+            let extent = match dialect.extent(text, is_complete) {
                 // The rest of the line was not read yet.
-                Extent::Broken(_)
-                    if !self.has_ended && memchr(dialect.line_end, text).is_none() =>
-                {
+                Extent::Broken(_) if !is_complete && memchr(dialect.line_end, text).is_none() => {
                     Extent::Open
                 }
                 extent => extent,
@@ -253,6 +270,18 @@ impl Documents {
                 Extent::Whole { length, next } => match table.document(&text[..length]) {
                     Ok(Found::Document(document)) => (next, Some(read(document))),
                     Ok(Found::Nothing) => (next, None),
+                    Ok(Found::Header) => {
+                        if !self.notes.iter().any(|note| note == HEADER_REPEATED) {
+                            self.notes.push(HEADER_REPEATED.to_owned());
+                        }
+                        (next, None)
+                    }
+                    Ok(Found::OtherHeader) => {
+                        return Err(Error::invalid(format!(
+                            "line {number} is a header with the columns in another order; if files were joined, \
+                             name each of them instead"
+                        )));
+                    }
                     Ok(Found::End) => {
                         let lines = dialect.lines(&text[..next]);
                         self.consume(next, lines);
@@ -263,6 +292,11 @@ impl Documents {
                 Extent::Open if text.len() > self.text_bytes_max => {
                     let cause = "the row exceeds the limit; a quote may not be closed";
                     return Err(self.at_line(number, &Error::new(Code::TooLarge, cause)));
+                }
+                Extent::Open if self.has_ended => {
+                    self.waiting_row = Some(number);
+                    self.start = self.buffer.len();
+                    return Ok(None);
                 }
                 Extent::Open => {
                     self.fill_rows(dialect.line_end)?;
@@ -422,6 +456,12 @@ fn begins_like_json(text: &[u8]) -> bool {
     let Some(name) = first.strip_prefix(b"\"") else { return false };
     let end = memchr(b'"', name).map(|end| name[end + 1..].trim_ascii_start());
     end.is_some_and(|rest| rest.starts_with(b":"))
+}
+
+/// Whether the name of the file ends like that of a compressed one.
+fn has_packed_name(name: &Path) -> bool {
+    let name = name.to_string_lossy().to_lowercase();
+    PACKED.iter().any(|ending| name.ends_with(ending))
 }
 
 /// Whether the name of the file ends like that of a table.

@@ -1,15 +1,14 @@
 //! Finds the separator and the header of a table.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use blockdb::{Error, Result};
 use memchr::memchr_iter;
 
-use super::number::{self, Decimal};
 use super::rows::{Dialect, Notation, Row, Sample, Splitter};
-use super::types::{read_bool, shown};
-use crate::spreadsheet::restore;
+use super::types::shown;
+use super::values;
 
 /// Separators that are detected. A tab hardly occurs in texts, so it comes first.
 const SEPARATORS: [u8; 4] = [b'\t', b',', b';', b'|'];
@@ -155,22 +154,11 @@ pub fn find_header(
 /// The names in a header.
 fn names(row: Row<'_>, splitter: &Splitter) -> Result<Vec<Option<String>>> {
     let mut names = Vec::new();
-    let mut seen = BTreeSet::new();
     for place in 0..splitter.fields.filled() {
         let name = std::str::from_utf8(splitter.fields.get(place).unwrap_or_default());
         let name = name.map_err(|_| not_utf8().note(format!("this is in line {}", row.line)))?;
-        let name = restore(name).unwrap_or_else(|| name.trim());
-        let name = Some(name.to_owned()).filter(|name| !name.is_empty());
-        if let Some(name) = &name
-            && !seen.insert(name.clone())
-        {
-            return Err(Error::invalid(format!(
-                "the header in line {} has the name {name:?} twice; name the columns with --columns, and the \
-                 line of the header with --header",
-                row.line
-            )));
-        }
-        names.push(name);
+        let name = name.trim();
+        names.push(Some(name.to_owned()).filter(|name| !name.is_empty()));
     }
     Ok(names)
 }
@@ -183,22 +171,14 @@ fn check(names: &[Option<String>], row: Row<'_>) -> Result<()> {
             row.line
         )));
     }
-    let is_value = |name: &&String| {
-        let is_number = |decimal| number::plain(name, decimal).is_some();
-        let date: Vec<char> = name.chars().take(10).filter(|c| !c.is_ascii_digit()).collect();
-        let is_time = date == ['-', '-'] && name.len() >= 10;
-        is_number(Decimal::Point)
-            || is_number(Decimal::Comma)
-            || is_time
-            || read_bool(name, false).is_some()
-    };
-    match names.iter().flatten().find(is_value) {
+    match names.iter().flatten().find(|name| values::is_value(name)) {
         None => Ok(()),
         Some(value) => Err(Error::invalid(format!(
             "the table seems to have no header, because line {} contains {:?}; name the columns with \
-             --columns, or the line of the header with --header",
+             --columns, or the line of the header with --header, such as --header {}",
             row.line,
-            shown(value)
+            shown(value),
+            row.line
         ))),
     }
 }
@@ -289,7 +269,7 @@ mod tests {
         for (text, word) in [
             ("p-1,12.50\np-2,7.00\n", "\"12.50\""),
             ("p-1,2026-03-04\np-2,2026-03-05\n", "--header"),
-            ("a,a\n1,2\n", "twice"),
+            ("18.09.2017,18.09.2017\n1,2\n", "no header"),
             (" \"a\": \"x, y\",\n \"b\": 1,\n \"c\": 2,\n", "JSON"),
         ] {
             let refused = header(text).unwrap_err();

@@ -2,16 +2,15 @@
 //! the type that it has in stored records and earlier files. Otherwise all values decide. Values that could be read in
 //! two ways are refused.
 
+use std::collections::BTreeSet;
+
 use blockdb::{Error, Result};
 
 use super::known::Types;
 use super::number::{self, Decimal, Plain};
 use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
-use super::types::{Column, Places, Type, read_bool, shown};
-
-/// Signs before or after a number. Such a column is text.
-const SIGNS: [char; 6] = ['$', '€', '£', '¥', '₹', '%'];
+use super::types::{Column, Places, Type, is_missing, read_bool, shown, type_option};
 
 /// The first value of a kind, and its line.
 type Example = Option<(u64, String)>;
@@ -25,6 +24,10 @@ pub struct Evidence {
     has_code: bool,
     /// Number of values that are numbers with a sign such as $, and the first of them.
     signed: (u64, Example),
+    /// Number of words for a missing value, such as NULL.
+    missing: u64,
+    /// The currencies in a column that is declared as a number.
+    currencies: BTreeSet<&'static str>,
     /// Number of values that are numbers with marks between thousands, such as 1,234.50, and the first of them.
     grouped: (u64, Example),
     points: Numbers,
@@ -50,6 +53,24 @@ struct Numbers {
 }
 
 impl Evidence {
+    /// Adds a value as the column will read it. `declared` is its type, and `decimal` the character that the user has named.
+    pub fn add_as(
+        &mut self,
+        line: u64,
+        value: &str,
+        declared: Option<Type>,
+        decimal: Option<Decimal>,
+    ) {
+        let value = value.trim();
+        if matches!(declared, Some(Type::Int | Type::Float)) {
+            let amount = number::amount(value);
+            self.currencies.extend(amount.currency);
+            return self.add(line, &amount.number);
+        }
+        let digits = decimal.and_then(|decimal| number::ungrouped(value, decimal));
+        self.add(line, digits.as_deref().unwrap_or(value));
+    }
+
     /// Adds the value of the row that begins at `line`.
     pub fn add(&mut self, line: u64, value: &str) {
         let value = value.trim();
@@ -73,7 +94,13 @@ impl Evidence {
         if points.is_none() && commas.is_none() && value.contains(['.', ',']) {
             self.add_grouped(line, value);
         }
-        let bare = value.strip_prefix(SIGNS).or_else(|| value.strip_suffix(SIGNS));
+        if points.is_some() || commas.is_some() {
+            return;
+        }
+        self.missing += u64::from(is_missing(value));
+        let amount = number::amount(value);
+        let is_marked = amount.currency.is_some() || value.ends_with([')', '-']);
+        let bare = value.strip_suffix('%').or(is_marked.then_some(&*amount.number));
         let is_number =
             |decimal| bare.is_some_and(|bare| number::any(bare.trim(), decimal).is_some());
         if is_number(Decimal::Point) || is_number(Decimal::Comma) {
@@ -186,7 +213,14 @@ pub fn infer(
             kind
         });
         let places = evidence.numbers(decimal).places().unwrap_or(Places::Shortest);
-        inferred.push(Column { name, kind, is_declared, decimal, places });
+        if evidence.currencies.len() > 1 {
+            let currencies = Vec::from_iter(evidence.currencies.iter().copied()).join(", ");
+            notes.push(format!(
+                "the column {field:?} has several currencies ({currencies}), but only the numbers are stored"
+            ));
+        }
+        let is_lenient = is_declared || options.decimal.is_some();
+        inferred.push(Column { name, kind, is_declared, decimal, places, is_lenient });
     }
     Ok(inferred)
 }
@@ -206,24 +240,30 @@ impl Evidence {
     /// A note about a column that is text, although most of its values are numbers.
     fn near_miss(&self, name: &str) -> Option<String> {
         if let (count, Some((line, value))) = &self.signed
-            && count * 2 > self.values
+            && (count + self.points.count.max(self.commas.count) + self.missing) * 2 > self.values
         {
+            let advice = match value.ends_with('%') {
+                true => String::new(),
+                false => format!("; with {}, it has numbers", type_option(name, Type::Float)),
+            };
             return Some(format!(
-                "the column {name:?} is stored as text, because its numbers have a sign, as {value:?} in line {line}"
+                "the column {name:?} is stored as text, because its numbers have a sign, as {value:?} in line {line}{advice}"
             ));
         }
         // Grouped digits may hide which character begins the decimals.
         let has_commas = self.commas.count > self.points.count;
         let numbers = if has_commas { &self.commas } else { &self.points };
         let (grouped, first) = &self.grouped;
-        if self.has_code || self.values == 0 || (numbers.count + grouped) * 2 <= self.values {
+        if self.has_code || (numbers.count + grouped) * 2 <= self.values - self.missing {
             return None;
         }
         let first = first.as_ref().filter(|_| numbers.count * 2 <= self.values);
-        let (line, value) = first.or(numbers.other.as_ref()).or(numbers.padded.as_ref())?;
+        let examples = [&numbers.other, &numbers.padded, &numbers.doubt];
+        let (line, value) = first.or(examples.into_iter().flatten().next())?;
         Some(format!(
-            "the column {name:?} is stored as text, because of {value:?} in line {line}; with --type \
-             {name}=float, it has numbers, and other values are rejected"
+            "the column {name:?} is stored as text, because of {value:?} in line {line}; with {}, it has \
+             numbers, words such as NULL and N/A are missing values, and other values are rejected",
+            type_option(name, Type::Float)
         ))
     }
 }
@@ -259,7 +299,11 @@ fn find_decimal(columns: &[(String, &Evidence, bool)], dialect: Dialect) -> Resu
             (name, value, "which could be numbers or lists".to_owned())
         }
         (None, _) => {
-            let points = find(Decimal::Point, false).filter(|_| !has_comma_between);
+            // Programs write a point between commas, but a spreadsheet writes amounts such as €1.200 as they are shown.
+            let has_currency = columns.iter().any(|(_, evidence, _)| {
+                !evidence.currencies.is_empty() && evidence.points.doubt.is_some()
+            });
+            let points = find(Decimal::Point, false).filter(|_| !has_comma_between || has_currency);
             let commas = find(Decimal::Comma, false).filter(|_| comma.is_none());
             let Some((name, value)) = points.or(commas) else {
                 return Ok(if comma.is_some() { Decimal::Comma } else { Decimal::Point });
@@ -270,7 +314,8 @@ fn find_decimal(columns: &[(String, &Evidence, bool)], dialect: Dialect) -> Resu
     };
     Err(Error::invalid(format!(
         "the column {name:?} has values such as {value:?}, {cause}; name the character before decimals with \
-         --decimal point or --decimal comma, or keep the values as text with --type {name}=text"
+         --decimal point or --decimal comma, or keep the values as text with {}",
+        type_option(name, Type::Text)
     )))
 }
 

@@ -7,6 +7,10 @@ use super::copy::Statement;
 use super::header::{self, has_spaces};
 use super::options::{Format, TableOptions};
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
+use super::types::{is_missing, shown};
+use super::values::{is_like_log, is_value};
+use crate::input::logs;
+use crate::spreadsheet::restore;
 
 /// The first line that tells Excel the separator begins with this.
 const SEPARATOR_LINE: &[u8] = b"sep=";
@@ -18,6 +22,8 @@ pub struct Layout {
     pub dialect: Dialect,
     /// `None` for a column without a name.
     pub names: Vec<Option<String>>,
+    /// The fields of the header as they are written, up to the last one with text. Empty if there is no header.
+    pub heading: Vec<String>,
     /// The line of the header, if there is one.
     pub header: Option<u64>,
     /// Number of fields in the header, including empty ones at its end.
@@ -72,20 +78,27 @@ pub fn find(
         let names = names.iter().map(|name| name.trim().to_owned());
         names.map(|name| Some(name).filter(|name| !name.is_empty())).collect::<Vec<_>>()
     });
-    if let (Some(names), None) = (&given, options.header) {
+    if given.is_none() && options.header == Some(0) {
+        return Err(Error::invalid(
+            "--header 0 is for a table without a header; name its columns with --columns",
+        ));
+    }
+    if let (Some(names), None | Some(0)) = (&given, options.header) {
         let mut rows = rest.rows(dialect).take(header::ROWS_COMPARED).peekable();
         dialect.skips_space = dialect.notation != Notation::Escaped
             && rows.peek().is_some()
             && rows.all(|row| has_spaces(row.text, separator));
         let width = names.len();
         // The table may have a header nevertheless.
-        let header = match statement {
-            None => row_with(names, rest, dialect)?,
-            Some(_) => None,
-        };
+        let may_have_header = statement.is_none() && options.header.is_none();
+        let header = if may_have_header { row_with(names, rest, dialect)? } else { None };
+        if may_have_header && header.is_none() {
+            check_first_row(names, rest, dialect)?;
+        }
+        let heading = header.map(|_| texts(names)).unwrap_or_default();
         let start = skipped + header.map_or(0, |(_, end)| end);
         let header = header.map(|(line, _)| line);
-        return Ok(Some(Layout { dialect, names: names.clone(), header, width, start }));
+        return Ok(Some(Layout { dialect, names: names.clone(), heading, header, width, start }));
     }
     let mut found = header::find_header(rest, dialect, options.header)?;
     if found.as_ref().is_some_and(|header| header.has_spaces)
@@ -94,13 +107,84 @@ pub fn find(
         dialect.skips_space = true;
         found = header::find_header(rest, dialect, options.header)?;
     }
-    Ok(found.map(|header| Layout {
+    let Some(mut header) = found else { return Ok(None) };
+    let (heading, start) = (texts(&header.names), skipped + header.end);
+    if !is_certain {
+        check_text(&heading, sample.after(start, dialect), dialect)?;
+    }
+    for name in header.names.iter_mut().flatten().filter(|_| !options.is_plain) {
+        if let Some(restored) = restore(name) {
+            *name = restored.to_owned();
+        }
+    }
+    Ok(Some(Layout {
         dialect,
         width: header.width.max(given.as_ref().map_or(0, Vec::len)),
         names: given.unwrap_or(header.names),
+        heading,
         header: Some(header.line),
-        start: skipped + header.end,
+        start,
     }))
+}
+
+fn texts(names: &[Option<String>]) -> Vec<String> {
+    let count = names.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+    names[..count].iter().map(|name| name.clone().unwrap_or_default()).collect()
+}
+
+/// The fields of the first rows, with their lines.
+fn first_rows(sample: Sample<'_>, dialect: Dialect) -> impl Iterator<Item = (u64, Vec<String>)> {
+    let mut splitter = Splitter::new(dialect);
+    sample.rows(dialect).take(header::ROWS_COMPARED).filter_map(move |row| {
+        splitter.split(row.text).ok().filter(|()| row.mistake.is_none())?;
+        let fields = &splitter.fields;
+        let text = |place| {
+            String::from_utf8_lossy(fields.get(place).unwrap_or_default()).trim().to_owned()
+        };
+        (fields.filled() > 0).then(|| (row.line, (0..fields.len()).map(text).collect()))
+    })
+}
+
+/// Refuses a log or a text whose lines only happen to contain separators. `rows` begin after the supposed header.
+fn check_text(heading: &[String], rows: Sample<'_>, dialect: Dialect) -> Result<()> {
+    if heading.iter().any(|name| is_like_log(name)) {
+        return Err(logs::refused("a log"));
+    }
+    if !matches!(dialect.separator, b',' | b';') || !dialect.skips_space {
+        return Ok(());
+    }
+    // In sentences, a space follows each comma, and the parts have several words or end with a mark.
+    let has_values = first_rows(rows, dialect).any(|(_, row)| row.iter().any(|it| is_value(it)));
+    let words_max = if has_values { 4 } else { 1 };
+    let is_sentence = heading.iter().any(|name| name.split(' ').count() > words_max)
+        || (!has_values && heading.last().is_some_and(|name| name.ends_with(['.', '!', '?', ':'])));
+    if is_sentence { Err(logs::refused("a text with sentences")) } else { Ok(()) }
+}
+
+/// Refuses a table whose first row looks like a header, although `--columns` alone is for a table without one.
+fn check_first_row(names: &[Option<String>], sample: Sample<'_>, dialect: Dialect) -> Result<()> {
+    let rows = first_rows(sample, dialect).filter(|(_, row)| row.len() >= names.len());
+    let rows: Vec<(u64, Vec<String>)> = rows.collect();
+    let Some(((line, first), others)) = rows.split_first() else { return Ok(()) };
+    if first.iter().any(|field| is_value(field)) {
+        return Ok(());
+    }
+    let is_filled = |field: &&String| !field.is_empty() && !is_missing(field);
+    let is_name = |place: &usize| {
+        let mut below = others.iter().map(|(_, row)| &row[*place]).filter(is_filled).peekable();
+        let has_values = below.peek().is_some() && below.all(|field| is_value(field));
+        let is_same =
+            names[*place].as_ref().is_some_and(|name| name.eq_ignore_ascii_case(&first[*place]));
+        is_same || (has_values && is_filled(&&first[*place]))
+    };
+    match (0..names.len()).find(is_name) {
+        None => Ok(()),
+        Some(place) => Err(Error::invalid(format!(
+            "line {line} seems to be a header, because it contains {:?}; add --header {line} to replace its names, \
+             or --header 0 to store it as a record",
+            shown(&first[place])
+        ))),
+    }
 }
 
 /// The line of the first row and the offset after it, if the row has exactly these names.

@@ -13,6 +13,13 @@ const GROUP_DIGITS: usize = 3;
 /// Characters that separate thousands in addition to the comma or point: spaces of three widths, and apostrophes.
 const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
+/// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `CR` and `MIO`.
+const CURRENCIES: [&str; 44] = [
+    "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "$", "€", "£", "¥", "￥", "₹", "₩",
+    "₽", "₺", "₪", "₴", "₦", "₱", "฿", "₫", "zł", "Kč", "kr", "USD", "EUR", "GBP", "CHF", "JPY",
+    "CNY", "INR", "CAD", "AUD", "NZD", "SEK", "NOK", "DKK", "PLN", "CZK", "BRL", "MXN",
+];
+
 /// The character before the decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Decimal {
@@ -124,6 +131,67 @@ pub fn any(text: &str, decimal: Decimal) -> Option<String> {
         json += exponent;
     }
     Some(json)
+}
+
+/// An amount of money.
+pub struct Amount<'a> {
+    /// The text without the currency, and with a minus before it if it is negative. It may not be a number.
+    pub number: Cow<'a, str>,
+    pub currency: Option<&'static str>,
+}
+
+/// Removes the notations of accounting from a text: a currency, and brackets or a minus at the end for a negative amount.
+pub fn amount(text: &str) -> Amount<'_> {
+    let is_digit = |character: char| character.is_ascii_digit();
+    let unchanged = Amount { number: Cow::Borrowed(text), currency: None };
+    if text.starts_with(is_digit) && text.ends_with(is_digit) || !text.contains(is_digit) {
+        return unchanged;
+    }
+    // The currency can be inside or outside of the sign.
+    let (mut rest, mut currency, mut sign) = (text, None, None);
+    loop {
+        if currency.is_none()
+            && let Some((inner, found)) = without_currency(rest)
+        {
+            (rest, currency) = (inner.trim(), Some(found));
+        } else if sign.is_none()
+            && let Some((inner, found)) = without_sign(rest)
+        {
+            (rest, sign) = (inner.trim(), Some(found));
+        } else {
+            break;
+        }
+    }
+    match rest.starts_with(|first: char| is_digit(first) || first == '.' || first == ',') {
+        true => Amount { number: format!("{}{rest}", sign.unwrap_or_default()).into(), currency },
+        false => unchanged,
+    }
+}
+
+fn without_currency(text: &str) -> Option<(&str, &'static str)> {
+    CURRENCIES.into_iter().find_map(|currency| {
+        Some((text.strip_prefix(currency).or_else(|| text.strip_suffix(currency))?, currency))
+    })
+}
+
+fn without_sign(text: &str) -> Option<(&str, &'static str)> {
+    let negative = (text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')))
+        .or_else(|| text.strip_prefix(['-', '\u{2212}']))
+        .or_else(|| text.strip_suffix('-'));
+    negative.map(|rest| (rest, "-")).or_else(|| Some((text.strip_prefix('+')?, "+")))
+}
+
+/// A number such as `6,718.50` without the marks between its thousands. Returns `None` for any other text. Digits with only
+/// spaces between them could be a telephone number.
+pub fn ungrouped(text: &str, decimal: Decimal) -> Option<String> {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) || !digits.contains(['.', ',']) {
+        return None;
+    }
+    let (whole, rest) = digits.split_at(digits.find(decimal.mark()).unwrap_or(digits.len()));
+    let Cow::Owned(whole) = without_groups(whole, decimal)? else { return None };
+    let number = format!("{}{whole}{rest}", &text[..text.len() - digits.len()]);
+    plain(&number, decimal).map(|_| number)
 }
 
 /// Removes the marks between thousands. Returns `None` if they are not at the right places.

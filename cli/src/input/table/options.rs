@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::earlier::EarlierTables;
 use super::known::Known;
 use super::number::Decimal;
 use super::structure::Structure;
@@ -45,15 +46,10 @@ pub struct TableOptions {
     /// Character before the decimals of a number
     #[arg(long, value_enum, value_name = "point|comma", help_heading = TABLES)]
     pub decimal: Option<Decimal>,
-    /// Line of the header, if it is not the first row
-    #[arg(
-        long,
-        value_name = "LINE",
-        value_parser = clap::value_parser!(u64).range(1..),
-        help_heading = TABLES
-    )]
+    /// Line of the header, if it is not the first row; 0 if there is none
+    #[arg(long, value_name = "LINE", help_heading = TABLES)]
     pub header: Option<u64>,
-    /// Names of the columns, with commas between them, for a table without a header
+    /// Names of the columns, with commas between them. With --header, they replace those of the header
     #[arg(long, value_name = "NAMES", value_delimiter = ',', help_heading = TABLES)]
     pub columns: Vec<String>,
     /// Read quotes as part of the values
@@ -62,10 +58,16 @@ pub struct TableOptions {
     /// Types of columns in earlier files and in stored records.
     #[arg(skip)]
     pub known: Known,
-    /// How an earlier import has read the same file.
+    /// The tables that were imported with the same state file. `None` without one.
+    #[arg(skip)]
+    pub tables: Option<EarlierTables>,
+    /// Whether another program may still write the file. Then a last row without a line end is not read.
+    #[arg(skip)]
+    pub may_grow: bool,
+    /// How an earlier import has read the file of the same name.
     #[arg(skip)]
     pub earlier: Option<Box<Structure>>,
-    /// Whether all columns are fields, also in a table that `export` has written.
+    /// Whether all columns are fields and texts keep their apostrophes, also in a table that `export` has written.
     #[arg(skip)]
     pub is_plain: bool,
 }
@@ -87,7 +89,7 @@ impl TableOptions {
     /// Number of lines from which a table can begin. `None` if more rows are necessary to determine separator and types.
     pub fn lines_needed(&self) -> Option<usize> {
         let has_types = self.types.iter().any(|(field, _)| field == OTHERS);
-        let header = self.header.and_then(|line| usize::try_from(line).ok()).unwrap_or(1);
+        let header = self.header.and_then(|line| usize::try_from(line).ok()).unwrap_or(1).max(1);
         (has_types && self.separator.is_some()).then_some(header)
     }
 

@@ -1,10 +1,14 @@
 //! Determines how a table is read: its separator, its columns and their types.
 
+use std::collections::HashSet;
+
+use blockdb::text::without_mark;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::copy::{self, Statement};
+use super::heading::{Heading, Likeness};
 use super::inference::{Evidence, infer};
 use super::layout::{self, Layout};
 use super::options::TableOptions;
@@ -43,7 +47,17 @@ pub struct Structure {
     /// Hash of this text.
     beginning: u64,
     /// The options for tables.
-    options: String,
+    pub(super) options: String,
+    /// Length and hash of the text up to the end of the first row. They identify the table under any name.
+    #[serde(default)]
+    pub(super) first_row: Option<(usize, u64)>,
+    /// The fields of the header, to find it again in joined files. `None` in the state files of earlier builds, whose rows
+    /// must be read as before.
+    #[serde(default)]
+    pub heading: Option<Vec<String>>,
+    /// Whether an earlier import has read the same table with other options.
+    #[serde(skip)]
+    pub has_other_options: bool,
 }
 
 impl Structure {
@@ -56,14 +70,17 @@ impl Structure {
         is_certain: bool,
         notes: &mut Vec<String>,
     ) -> Result<Option<Structure>> {
-        let earlier = options.earlier.as_deref();
-        if let Some(earlier) = earlier.filter(|it| it.is_for(sample, options, statement)) {
-            return Ok(Some(earlier.clone()));
+        let named = options.earlier.as_deref().filter(|it| it.is_for(sample, statement));
+        let found = options.tables.iter().flat_map(|tables| tables.find(sample.text, statement));
+        let earlier: Vec<Structure> = named.cloned().into_iter().chain(found).collect();
+        if let Some(same) = earlier.iter().find(|it| it.options == options.text()) {
+            let first_row = first_row(sample, same.start, same.dialect, statement);
+            return Ok(Some(Structure { first_row, has_other_options: false, ..same.clone() }));
         }
         let Some(layout) = layout::find(sample, options, statement, is_certain)? else {
             return Ok(None);
         };
-        let Layout { dialect, mut names, header, width, start } = layout;
+        let Layout { dialect, mut names, heading, header, mut width, start } = layout;
         if let Some(column) = options.unknown_column(&names) {
             let names: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
             return Err(Error::invalid(format!(
@@ -77,8 +94,10 @@ impl Structure {
             ));
         }
         let rows = sample.after(start, dialect);
-        let evidence = gather(rows, dialect, names.len(), width, header, notes)?;
-        name_columns(&mut names, &evidence)?;
+        width += usize::from(ends_with_separator(rows, dialect, width, header, &heading)?);
+        let table = Shape { dialect, names: &names, width, header, heading: &heading };
+        let evidence = gather(rows, &table, options, notes)?;
+        name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
         let columns = infer(names, &evidence, dialect, options, types, notes)?;
         let is_text = columns.iter().all(|column| column.kind == Type::Text);
@@ -98,36 +117,103 @@ impl Structure {
             start,
             beginning: hash(&sample.text[..start], statement),
             options: options.text(),
+            first_row: first_row(sample, start, dialect, statement),
+            heading: Some(heading),
+            has_other_options: !earlier.is_empty(),
         }))
     }
 
-    /// Whether the structure was determined for this table and these options.
-    fn is_for(
-        &self,
-        sample: Sample<'_>,
-        options: &TableOptions,
-        statement: Option<&Statement>,
-    ) -> bool {
-        let beginning = sample.text.get(..self.start).map(|text| hash(text, statement));
-        beginning == Some(self.beginning) && self.options == options.text()
+    /// Whether the structure was determined for this table.
+    fn is_for(&self, sample: Sample<'_>, statement: Option<&Statement>) -> bool {
+        let (length, expected) = self.first_row.unwrap_or((self.start, self.beginning));
+        sample.text.get(..length).is_some_and(|text| hash(text, statement) == expected)
     }
 }
 
-fn hash(beginning: &[u8], statement: Option<&Statement>) -> u64 {
+/// Length and hash of the text up to the end of the first row with text, which is after `start`.
+fn first_row(
+    sample: Sample<'_>,
+    start: usize,
+    dialect: Dialect,
+    statement: Option<&Statement>,
+) -> Option<(usize, u64)> {
+    let has_text = |text: &[u8]| text.trim_ascii().iter().any(|byte| *byte != dialect.separator);
+    let row = sample.after(start, dialect).rows(dialect).find(|row| has_text(row.text))?;
+    Some((start + row.next, hash(&sample.text[..start + row.next], statement)))
+}
+
+pub(super) fn hash(beginning: &[u8], statement: Option<&Statement>) -> u64 {
     let names = statement.map(|statement| statement.columns.join(",")).unwrap_or_default();
     xxh3_64_with_seed(names.as_bytes(), xxh3_64(beginning))
+}
+
+/// Whether all rows end with a separator that the header lacks, as in the statements of some banks. Returns an error if a
+/// decimal comma could be the reason for the additional field.
+fn ends_with_separator(
+    sample: Sample<'_>,
+    dialect: Dialect,
+    width: usize,
+    header: Option<u64>,
+    heading: &[String],
+) -> Result<bool> {
+    let (mut splitter, heading) = (Splitter::new(dialect), Heading::new(heading));
+    let (mut has_rows, mut may_have_comma) = (false, dialect.separator == b',');
+    for row in sample.rows(dialect).filter(|row| row.mistake.is_none()) {
+        if splitter.split(without_mark(row.text)).is_err() || splitter.fields.filled() == 0 {
+            continue;
+        }
+        let fields = &splitter.fields;
+        if heading.likeness(fields) == Likeness::Same {
+            continue;
+        }
+        if fields.len() != width + 1 || fields.filled() > width {
+            return Ok(false);
+        }
+        let field = |place| fields.get(place).unwrap_or_default();
+        let is_split = |place: usize| {
+            let digits = field(place).iter().take_while(|byte| byte.is_ascii_digit()).count();
+            let is_whole = !field(place - 1).iter().any(|byte| b"/:".contains(byte));
+            let ends_with_digit = field(place - 1).last().is_some_and(u8::is_ascii_digit);
+            is_whole
+                && ends_with_digit
+                && digits > 0
+                && !field(place)[digits..].iter().any(u8::is_ascii_digit)
+        };
+        has_rows = true;
+        may_have_comma &= (1..width).any(is_split);
+    }
+    if has_rows && may_have_comma {
+        let header = header.map(|line| format!(" --header {line}")).unwrap_or_default();
+        return Err(Error::invalid(format!(
+            "all rows have an empty field after their {width} columns; if they end with a separator, name the \
+             columns with a comma after the last one, as in --columns a,b,c,{header}; if numbers have a decimal \
+             comma, save the table with another separator"
+        )));
+    }
+    Ok(has_rows)
+}
+
+/// What is known about a table when its values are gathered.
+struct Shape<'a> {
+    dialect: Dialect,
+    names: &'a [Option<String>],
+    width: usize,
+    header: Option<u64>,
+    heading: &'a [String],
 }
 
 /// Gathers the values of the columns. Returns an error if most rows have another number of fields than the header. Adds a
 /// sentence to `notes` if the last row looks like a total.
 fn gather(
     sample: Sample<'_>,
-    dialect: Dialect,
-    columns: usize,
-    width: usize,
-    header: Option<u64>,
+    table: &Shape<'_>,
+    options: &TableOptions,
     notes: &mut Vec<String>,
 ) -> Result<Vec<Evidence>> {
+    let Shape { dialect, names, width, header, heading } = *table;
+    let (columns, heading) = (names.len(), Heading::new(heading));
+    let declared: Vec<Option<Type>> =
+        names.iter().map(|name| options.type_of(name.as_deref().unwrap_or_default())).collect();
     let mut evidence: Vec<Evidence> = (0..columns).map(|_| Evidence::default()).collect();
     let mut splitter = Splitter::new(dialect);
     let is_escaped = dialect.notation == Notation::Escaped;
@@ -137,12 +223,14 @@ fn gather(
         if is_escaped && copy::is_end(row.text) {
             break;
         }
-        if row.mistake.is_some() || splitter.split(row.text).is_err() {
+        if row.mistake.is_some() || splitter.split(without_mark(row.text)).is_err() {
             continue;
         }
         let fields = &splitter.fields;
-        if fields.filled() == 0 {
-            continue;
+        match heading.likeness(fields) {
+            Likeness::None if fields.filled() > 0 => {}
+            Likeness::OtherOrder => break,
+            _ => continue,
         }
         if !fields.fit(columns, width) {
             others += 1;
@@ -154,7 +242,7 @@ fn gather(
         for (place, evidence) in evidence.iter_mut().enumerate() {
             let value = fields.get(place).filter(|value| is_escaped || *value != NULL);
             if let Some(value) = value.and_then(|value| std::str::from_utf8(value).ok()) {
-                evidence.add(row.line, value);
+                evidence.add_as(row.line, value, declared[place], options.decimal);
             }
         }
     }
@@ -192,8 +280,12 @@ fn is_total(fields: &Fields, columns: usize) -> bool {
 }
 
 /// Names the first column if the header does not, as in tables with a number before each row. Other columns with values need
-/// a name.
-fn name_columns(names: &mut [Option<String>], evidence: &[Evidence]) -> Result<()> {
+/// a name. `header` is the line from which the names are.
+fn name_columns(
+    names: &mut [Option<String>],
+    evidence: &[Evidence],
+    header: Option<u64>,
+) -> Result<()> {
     for (place, evidence) in evidence.iter().enumerate() {
         if names[place].is_some() || evidence.is_empty() {
             continue;
@@ -207,15 +299,15 @@ fn name_columns(names: &mut [Option<String>], evidence: &[Evidence]) -> Result<(
         }
         names[place] = Some(FIRST_COLUMN.to_owned());
     }
-    for (place, name) in names.iter().enumerate() {
-        if let Some(name) = name
-            && names[..place].iter().flatten().any(|earlier| earlier == name)
-        {
-            return Err(Error::invalid(format!(
-                "two columns have the name {name:?}; name the columns with --columns, and the line of the \
-                 header, if there is one, with --header"
-            )));
-        }
+    let mut seen = HashSet::new();
+    match (names.iter().flatten().find(|name| !seen.insert(*name)), header) {
+        (None, _) => Ok(()),
+        (Some(name), None) => Err(Error::invalid(format!(
+            "the name {name:?} is given twice; give each column its own name with --columns"
+        ))),
+        (Some(name), Some(line)) => Err(Error::invalid(format!(
+            "the header in line {line} has the name {name:?} twice; name all columns with --columns, and add \
+             --header {line}"
+        ))),
     }
-    Ok(())
 }

@@ -334,7 +334,7 @@ proptest! {
         separator in prop::sample::select(vec![',', ';']),
         piece in 1_usize..50,
     ) {
-        let mut text = format!("a{separator}b{separator}c\n");
+        let mut text = format!("x{separator}y{separator}z\n");
         let mut expected = Vec::new();
         for row in &rows {
             let fields: Vec<String> = row.iter().map(|value| {
@@ -344,7 +344,7 @@ proptest! {
                 }
             }).collect();
             text += &(fields.join(&separator.to_string()) + "\n");
-            let document: serde_json::Map<String, Value> = ["a", "b", "c"]
+            let document: serde_json::Map<String, Value> = ["x", "y", "z"]
                 .into_iter()
                 .zip(row)
                 .filter(|(_, value)| !value.is_empty())

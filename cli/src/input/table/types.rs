@@ -11,6 +11,8 @@ use crate::input::time;
 
 /// Number of characters of a value that messages show.
 const SHOWN_CHARS: usize = 40;
+/// Words with which databases, R and spreadsheets write a missing value.
+const MISSING: [&str; 6] = ["NULL", "NA", "N/A", "#N/A", "n.a.", "None"];
 
 /// Type of the values in a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,10 +59,14 @@ pub struct Column {
     pub is_declared: bool,
     pub decimal: Decimal,
     pub places: Places,
+    /// Whether a declared column reads amounts and words for a missing value, and another column of numbers reads marks
+    /// between thousands. False in the state files of earlier builds, whose rows must be read as before.
+    #[serde(default)]
+    pub is_lenient: bool,
 }
 
 impl Column {
-    /// Appends `value` in JSON. Returns false without a change if a column that is not text has only spaces.
+    /// Appends `value` in JSON. Returns false without a change if a column that is not text has no value.
     pub fn write(&self, value: &str, out: &mut Vec<u8>) -> Result<bool> {
         if self.kind == Type::Text {
             let written = serde_json::to_writer(&mut *out, value);
@@ -68,13 +74,13 @@ impl Column {
             return Ok(true);
         }
         let value = value.trim();
-        if value.is_empty() {
+        if value.is_empty() || (self.is_declared && self.is_lenient && is_missing(value)) {
             return Ok(false);
         }
         let json = match self.kind {
             Type::Text => None,
-            Type::Int => number::any(value, self.decimal).and_then(to_int).map(Cow::Owned),
-            Type::Float => number::any(value, self.decimal).map(to_float).map(Cow::Owned),
+            Type::Int => self.amount(value).and_then(to_int).map(Cow::Owned),
+            Type::Float => self.amount(value).map(to_float).map(Cow::Owned),
             Type::Number => self.number(value),
             Type::Bool => read_bool(value, self.is_declared).map(Cow::Borrowed),
             Type::Timestamp => Some(Cow::Owned(self.time(value)?)),
@@ -84,8 +90,21 @@ impl Column {
         Ok(true)
     }
 
-    /// A number that prints the same again.
+    /// A number in any notation.
+    fn amount(&self, value: &str) -> Option<String> {
+        let amount = || self.is_lenient.then(|| number::amount(value).number);
+        number::any(value, self.decimal).or_else(|| number::any(&amount()?, self.decimal))
+    }
+
+    /// A number that prints the same again, apart from marks between thousands if the user has named the decimal character.
     fn number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
+        self.plain(value).or_else(|| {
+            let digits = number::ungrouped(value, self.decimal).filter(|_| self.is_lenient)?;
+            Some(Cow::Owned(self.plain(&digits)?.into_owned()))
+        })
+    }
+
+    fn plain<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
         let found = number::plain(value, self.decimal)?;
         let is_kept = match self.places {
             Places::Fixed(places) => !found.has_padding || found.decimals == places,
@@ -97,8 +116,9 @@ impl Column {
     /// A time as BlockDB's JSON.
     fn time(&self, value: &str) -> Result<String> {
         let name = self.name.as_deref().unwrap_or_default();
-        let time = time::parse(value)
-            .map_err(|error| error.note(format!("with --type {name}=text, all values are text")))?;
+        let time = time::parse_or_count(value).map_err(|error| {
+            error.note(format!("with {}, all values are text", type_option(name, Type::Text)))
+        })?;
         Ok(json!({ "$timestamp": time.to_string() }).to_string())
     }
 
@@ -109,11 +129,29 @@ impl Column {
             Type::Bool => "only true and false",
             _ => "numbers",
         };
+        let is_amount = number::any(&number::amount(value).number, self.decimal).is_some();
+        let other = match self.kind == Type::Number && (is_amount || is_missing(value)) {
+            true => format!("{} reads it, and ", type_option(name, Type::Float)),
+            false => String::new(),
+        };
         Error::invalid(format!(
-            "the column {name:?} has {expected}, but this value is {:?}; with --type {name}=text, all values \
-             are text",
-            shown(value)
+            "the column {name:?} has {expected}, but this value is {:?}; {other}with {}, all values are text",
+            shown(value),
+            type_option(name, Type::Text)
         ))
+    }
+}
+
+/// Whether a value is a word for a missing value.
+pub fn is_missing(value: &str) -> bool {
+    MISSING.iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// The option that declares the type of a column, as it is typed in a shell.
+pub fn type_option(name: &str, kind: Type) -> String {
+    match name.chars().all(|character| character.is_alphanumeric() || "_.".contains(character)) {
+        true => format!("--type {name}={}", kind.name()),
+        false => format!("--type='{}={}'", name.replace('\'', "'\\''"), kind.name()),
     }
 }
 
@@ -153,7 +191,8 @@ mod tests {
 
     fn written(kind: Type, is_declared: bool, value: &str) -> Option<String> {
         let (name, places) = (Some("a".to_owned()), Places::Fixed(2));
-        let column = Column { name, kind, is_declared, decimal: Decimal::Point, places };
+        let (decimal, is_lenient) = (Decimal::Point, is_declared);
+        let column = Column { name, kind, is_declared, decimal, places, is_lenient };
         let mut out = Vec::new();
         column.write(value, &mut out).ok()?;
         Some(String::from_utf8(out).unwrap())

@@ -1,0 +1,76 @@
+//! One pass through an input: its texts, parsed, and the position after each.
+
+use blockdb::Result;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::batches::Open;
+use super::parse::{Parse, Parsed, Reading};
+use super::position::{HEAD_DOCUMENTS, Position};
+use crate::commands::rejected::InputLine;
+use crate::input::Documents;
+
+/// A text of the input: the line in which it begins, and its content or the reason why it is rejected.
+pub type Text = (u64, Result<Parsed>);
+
+/// An input that is read from its beginning.
+pub struct Pass {
+    pub documents: Documents,
+    pub reading: Reading,
+    /// The position after the last text that was read. It has a hash only if the import has a state file.
+    pub position: Position,
+    /// The hashes of the first positions.
+    pub head: Vec<u64>,
+    is_tracked: bool,
+}
+
+impl Pass {
+    pub fn new(mut documents: Documents, parse: &Parse) -> Result<Self> {
+        let mut reading = Reading::new(parse);
+        if documents.is_table()? {
+            reading.begin_table(documents.has_keys())?;
+        }
+        let (position, is_tracked) = (Position::default(), parse.is_tracked);
+        Ok(Pass { documents, reading, position, head: Vec::new(), is_tracked })
+    }
+
+    /// Reads the next text. Returns `None` at the end of the input.
+    pub fn read(&mut self) -> Result<Option<Text>> {
+        let mut hash = self.position.hash;
+        let next = self.documents.next(&mut |text| {
+            if self.is_tracked {
+                hash = xxh3_64_with_seed(text, self.position.hash);
+            }
+            self.reading.read(text)
+        })?;
+        if next.is_some() {
+            self.position =
+                Position { documents: self.position.documents + 1, hash, has_ended: false };
+            self.reading.number = self.position.documents;
+            if self.head.len() < HEAD_DOCUMENTS {
+                self.head.push(hash);
+            }
+        }
+        Ok(next)
+    }
+
+    /// Leaves out a text that is stored already. The meaning of later ones can depend on it.
+    pub fn skip(&mut self, (number, parsed): Text) -> Result<()> {
+        let line = InputLine { number, ..InputLine::default() };
+        self.reading.add(&mut Open::default(), line, parsed)
+    }
+
+    /// Leaves out texts up to the one with this number, or up to the end of the input.
+    pub fn skip_to(&mut self, documents: u64) -> Result<()> {
+        while self.position.documents < documents
+            && let Some(text) = self.read()?
+        {
+            self.skip(text)?;
+        }
+        Ok(())
+    }
+
+    /// The hashes of the first positions up to `position`.
+    pub fn head_to(&self, position: Position) -> &[u64] {
+        &self.head[..position.documents.min(self.head.len() as u64) as usize]
+    }
+}

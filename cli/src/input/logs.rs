@@ -1,0 +1,66 @@
+//! Identifies the logs of servers. Their lines can contain commas or semicolons like rows, and brackets like JSON.
+
+use blockdb::Error;
+
+use super::table::values;
+
+/// The words with which programs mark the level of a message.
+const LEVELS: [&str; 10] =
+    ["TRACE", "DEBUG", "INFO", "NOTICE", "LOG", "WARN", "WARNING", "ERROR", "FATAL", "CRITICAL"];
+/// The first lines of the W3C Extended Log File Format.
+const DIRECTIVES: [&str; 4] = ["#Software:", "#Version:", "#Date:", "#Fields:"];
+/// Length of the text that is searched.
+const SEARCHED_BYTES: usize = 4096;
+
+/// The error for a text that begins like a log of a known kind.
+pub fn refusal(beginning: &[u8]) -> Option<Error> {
+    let text = String::from_utf8_lossy(&beginning[..beginning.len().min(SEARCHED_BYTES)]);
+    kind(text.trim_start_matches('\u{FEFF}').trim_start()).map(refused)
+}
+
+/// The error for lines of text. `kind` names them.
+pub fn refused(kind: &str) -> Error {
+    Error::invalid(format!(
+        "the input is neither JSON nor a table, but seems to be {kind}; to store each line, write it as JSON \
+         first: jq -cR '{{line: .}}' FILE | blockdb import NAME -; if it is a table, add --format csv"
+    ))
+}
+
+fn kind(text: &str) -> Option<&'static str> {
+    let line = text.lines().next()?;
+    if DIRECTIVES.iter().any(|directive| line.starts_with(directive))
+        && text.lines().any(|line| line.starts_with("#Fields:"))
+    {
+        return Some("a log in the W3C format, as IIS and CloudFront write it");
+    }
+    // The Common Log Format: host, identity and user, then the time in brackets and the request in quotes.
+    if let Some((before, after)) = line.split_once(" [")
+        && let Some((time, _)) = after.split_once("] \"")
+        && !before.contains('"')
+        && values::has_time_of_day(time)
+    {
+        return Some("the access log of a web server");
+    }
+    if is_syslog(line) {
+        return Some("a syslog");
+    }
+    if let Some((time, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        let is_time = values::has_time_of_day(time) && !time.contains(['"', '\'', '{']);
+        return is_time.then_some("the log of a server, such as the error log of Apache");
+    }
+    let has_level = |word: &str| LEVELS.contains(&word.trim_matches(['[', ']', ':']));
+    let is_log = line.starts_with(|first: char| first.is_ascii_digit())
+        && values::has_time_of_day(line)
+        && line.split(' ').any(has_level);
+    is_log.then_some("the log of a program")
+}
+
+/// Whether a line begins with a priority such as `<34>`, or with a time such as `Mar  4 09:30:00` (RFC 3164, RFC 5424).
+fn is_syslog(line: &str) -> bool {
+    let is_number = |text: &str| text.parse::<u8>().is_ok();
+    if let Some((priority, _)) = line.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
+        return is_number(priority);
+    }
+    let words: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).take(4).collect();
+    matches!(words[..], [month, day, time, _] if values::is_month(month) && is_number(day) && values::has_time_of_day(time))
+}

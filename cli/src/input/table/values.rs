@@ -1,0 +1,98 @@
+//! Distinguishes values from the names of columns, so that a row of data does not become a header.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::number::{self, Decimal};
+use super::types::read_bool;
+
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// Whether a field is a number, an amount or a truth value, or begins with a date, a time or a network address.
+pub fn is_value(text: &str) -> bool {
+    let text = text.trim();
+    let bare = number::amount(text.strip_suffix('%').unwrap_or(text)).number;
+    let is_number = |decimal| number::any(&bare, decimal).is_some();
+    let first = text.split(' ').next().unwrap_or_default();
+    is_number(Decimal::Point)
+        || is_number(Decimal::Comma)
+        || read_bool(text, false).is_some()
+        || begins_with_date(text)
+        || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first))
+        || is_address(first)
+}
+
+/// Whether a name contains a time with seconds, a network address or a quoted text, like a part of a line in a log.
+pub fn is_like_log(name: &str) -> bool {
+    let words = || name.split([' ', '=', '(', ')']);
+    has_time_of_day(name) && name.matches(':').count() > 1
+        || words().any(is_address)
+        || (name.matches('"').count() > 1 && words().count() > 3)
+}
+
+/// Whether the text contains hours and minutes, such as `9:30`.
+pub fn has_time_of_day(text: &str) -> bool {
+    text.as_bytes().windows(4).any(|it| matches!(it, [b'0'..=b'9', b':', b'0'..=b'5', b'0'..=b'9']))
+}
+
+/// Whether a word is the English name of a month, or its first three or more letters.
+pub fn is_month(word: &str) -> bool {
+    let word = word.to_ascii_lowercase();
+    word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word))
+}
+
+/// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
+fn begins_with_date(text: &str) -> bool {
+    let mut parts = text.split(['-', '/', '.', ' ', ',']).filter(|part| !part.is_empty());
+    let (Some(first), Some(second), Some(third)) = (parts.next(), parts.next(), parts.next())
+    else {
+        return false;
+    };
+    let third = third.split(['T', ':']).next().unwrap_or_default();
+    let is_number = |part: &str| {
+        matches!(part.len(), 1 | 2 | 4) && part.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    let is_beginning = match (is_number(first), is_number(second)) {
+        // The number of a question, such as 1.2.3, does not end with a year.
+        (true, true) => first.len() == 4 || third.len() > 1,
+        (true, false) => is_month(second),
+        (false, true) => is_month(first),
+        (false, false) => false,
+    };
+    is_beginning && is_number(third)
+}
+
+fn is_address(word: &str) -> bool {
+    word.parse::<IpAddr>().is_ok() || word.parse::<SocketAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_and_amounts_are_values_in_every_notation() {
+        let values = "3/4/26|2026/03/04|18.09.2017|04-Mar-26|March 4, 2026|2026-03-04T09:30:00Z|09:30|1,100.00|\
+                      1.100,00|($8.00)|-£5|12,50 €|8.00-|007|5%|192.0.2.1|TRUE";
+        for text in values.split('|') {
+            assert!(is_value(text), "{text}");
+        }
+        let names =
+            "Date|No.|$|%|EUR|Amount ($)|Q1 2026|May|1.2.3 Age|2nd|Sales until 12:00|E5|-|$key";
+        for text in names.split('|') {
+            assert!(!is_value(text) && !is_like_log(text), "{text}");
+        }
+    }
+}
