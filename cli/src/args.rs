@@ -192,6 +192,19 @@ fn paragraphs(text: &str) -> String {
     joined
 }
 
+/// The paths in a list that was cut at every comma. A comma after a backslash is a part of a name.
+pub fn field_list(pieces: &[String]) -> Vec<String> {
+    let is_open = |path: &str| (path.len() - path.trim_end_matches('\\').len()) % 2 == 1;
+    let mut paths: Vec<String> = Vec::new();
+    for piece in pieces {
+        match paths.last_mut() {
+            Some(path) if is_open(path) => path.extend([",", piece.as_str()]),
+            _ => paths.push(piece.clone()),
+        }
+    }
+    paths
+}
+
 /// A parser for the value of an option. The message around it says that the value is invalid, so the code of the error
 /// is left out.
 pub fn parsed<T>(

@@ -11,6 +11,8 @@ mod arrays;
 mod groups;
 #[path = "queries/moments.rs"]
 mod moments;
+#[path = "queries/names.rs"]
+mod names;
 #[path = "queries/upgrade.rs"]
 mod upgrade;
 

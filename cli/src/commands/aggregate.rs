@@ -3,7 +3,7 @@
 use blockdb::{Aggregate as Query, Document, Period, Result, Value};
 use clap::Args;
 
-use crate::args::{Cli, Moment, parsed};
+use crate::args::{Cli, Moment, field_list, parsed};
 use crate::commands::export::{text_of, unwritten};
 use crate::commands::find::parse_filter;
 use crate::commands::similar;
@@ -15,6 +15,7 @@ use crate::spreadsheet::restore;
 #[command(after_help = "\
 Example:
   blockdb aggregate packages --by section --sum size --sort -count --limit 10
+  blockdb aggregate packages --by '$each(tags)' --sort -count --limit 10
   blockdb aggregate events --per month --time-zone Europe/Zurich --avg cents
   blockdb aggregate events --by user --filter '{\"cents\": {\"$gte\": 1000}}'
 
@@ -69,16 +70,16 @@ impl Aggregate {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
         let query = Query {
             filter: filter.clone(),
-            by: self.by.clone(),
+            by: field_list(&self.by),
             per: self.per,
             time: self.time.clone(),
             time_zone: self.time_zone.clone(),
-            sum: self.sum.clone(),
-            min: self.min.clone(),
-            max: self.max.clone(),
-            avg: self.avg.clone(),
-            distinct: self.distinct.clone(),
-            sort: self.sort.clone(),
+            sum: field_list(&self.sum),
+            min: field_list(&self.min),
+            max: field_list(&self.max),
+            avg: field_list(&self.avg),
+            distinct: field_list(&self.distinct),
+            sort: field_list(&self.sort),
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
@@ -105,9 +106,8 @@ impl Aggregate {
         output.rows(&headings, rows.collect::<Result<_>>()?)?;
         output.flush()?;
         let mut named = filter;
-        let fields = [&self.by, &self.sum, &self.min, &self.max, &self.avg, &self.distinct];
+        let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
         let fields = fields.into_iter().flatten().chain(&self.time);
-        let fields = fields.filter(|field| !field.starts_with('$'));
         named.extend(fields.map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields(&collection, &named)?;
         sentences.iter().for_each(|sentence| note(output.format(), sentence));
@@ -116,11 +116,11 @@ impl Aggregate {
 
     /// The heading of each column, and the path of its values in a group.
     fn columns(&self) -> Vec<(String, String)> {
-        let by = self.by.iter().map(|field| {
+        let by = field_list(&self.by).into_iter().map(|field| {
             let path = format!("by.{field}");
             // Other columns have these headings.
             let is_taken = ["time", "count"].contains(&field.as_str());
-            (if is_taken { path.clone() } else { field.clone() }, path)
+            (if is_taken { path.clone() } else { field }, path)
         });
         let mut columns: Vec<(String, String)> = by.collect();
         let own = self.per.map(|_| "time").into_iter().chain(["count"]);
@@ -133,7 +133,7 @@ impl Aggregate {
             ("distinct", &self.distinct),
         ];
         for (function, fields) in functions {
-            let names = fields.iter().map(|field| format!("{function}.{field}"));
+            let names = field_list(fields).into_iter().map(|field| format!("{function}.{field}"));
             columns.extend(names.map(|name| (name.clone(), name)));
         }
         columns

@@ -18,7 +18,8 @@ Example:
       --sort='-$seq' --explain
 
 Operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $and $or $not $prefix $contains $icontains
-$elemMatch. Dotted names address fields of nested objects, also of those in an array. A scalar
+$elemMatch. Dotted names address fields of nested objects, also of those in an array, and fields whose
+names contain dots. Write \\$id for a field $id, and \\, for a comma in a name of a list. A scalar
 matches an array that contains it. $key, $seq and $time refer to
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.")]
@@ -53,7 +54,7 @@ impl Find {
             find = find.sort(fields)?;
         }
         if !self.fields.is_empty() {
-            find = find.fields(&self.fields)?;
+            find = find.fields(&crate::args::field_list(&self.fields))?;
         }
         if let Some(limit) = self.limit {
             find = find.limit(limit);

@@ -160,7 +160,7 @@ pub struct Import {
     /// Round decimals that a 64-bit float cannot represent, and report their number, instead of rejecting them
     #[arg(long)]
     round_decimals: bool,
-    /// Convert field names that contain a dot to nested objects, so that filters and indexes can use them
+    /// Convert field names that contain a dot to nested objects
     #[arg(long)]
     expand_dots: bool,
     /// Encoding of the input, if it is neither UTF-8 nor UTF-16, such as windows-1252, gbk or shift_jis

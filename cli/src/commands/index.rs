@@ -4,7 +4,7 @@ use blockdb::{Code, Collection, Error, IndexInfo, IndexOptions, Object, Result, 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::args::Cli;
+use crate::args::{Cli, field_list};
 use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -74,7 +74,8 @@ impl Index {
                         format!("the fields must come before {fields}: INDEX FIELD,-FIELD");
                     return Err(Error::invalid(detail).into());
                 }
-                let fields: Vec<&str> = fields.split(',').collect();
+                let fields = field_list(&fields.split(',').map(str::to_owned).collect::<Vec<_>>());
+                let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
                 let (info, unknown) = cli.write(|db| {
                     let collection = db.collection(name);
                     let info = collection.create_index(index, &fields, options)?;
@@ -101,7 +102,7 @@ impl Index {
 
 /// Returns a sentence for each field of an index that no record has. Such a name is often mistyped.
 fn unknown_fields(collection: &Collection, fields: &[&str]) -> Result<Vec<String>> {
-    let names = fields.iter().map(|field| (field.trim().trim_start_matches('-'), Value::Null));
+    let names = fields.iter().map(|field| (field.strip_prefix('-').unwrap_or(field), Value::Null));
     match similar::unknown_fields(collection, &names.collect::<Object>()) {
         // The user can manage indexes without the right to read records.
         Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use blockdb::collection::query::FieldPath;
 use blockdb::{Collection, Db, Object, Result, Value};
 
 /// Maximum number of names in a message.
@@ -17,7 +18,8 @@ const COMPARED_RECORDS: u64 = 100;
 
 /// Whether `name` resembles `field`: the same name in another notation or at another depth, or a typing error.
 pub fn is_similar(field: &str, name: &str) -> bool {
-    let last = |text: &str| plain(text.rsplit('.').next().unwrap_or_default());
+    let last =
+        |text: &str| plain(text.trim_end_matches('.').rsplit('.').next().unwrap_or_default());
     let slips = strsim::damerau_levenshtein(&plain(field), &plain(name));
     last(field) == last(name) || slips <= plain(field).len() / 3
 }
@@ -47,11 +49,17 @@ fn collect(
     is_wanted: &impl Fn(&Value) -> bool,
     names: &mut BTreeSet<String>,
 ) {
-    for (name, value) in object.iter().filter(|(name, _)| !name.contains('.')) {
-        let path = format!("{before}{name}");
+    for (name, value) in object.iter() {
+        // The plain spelling reaches every other name.
+        let path = match before.is_empty() && (name.is_empty() || name.starts_with('$')) {
+            true => FieldPath::from_names([name]).to_string(),
+            false => format!("{before}{name}"),
+        };
         match value {
             Value::Object(inner) if levels > 1 => {
-                collect(&format!("{path}."), inner, levels - 1, is_wanted, names);
+                let before =
+                    if name.is_empty() { format!("{before}.") } else { format!("{path}.") };
+                collect(&before, inner, levels - 1, is_wanted, names);
             }
             value if is_wanted(value) => {
                 names.insert(path);
@@ -133,11 +141,16 @@ fn collect_fields<'a>(filter: &'a Object, fields: &mut BTreeSet<&'a str>) {
                     .for_each(|it| collect_fields(it, fields));
             }
             Value::Object(filter) if name == "$not" => collect_fields(filter, fields),
-            _ if name.starts_with('$') => {}
-            _ => {
-                fields.insert(name);
-            }
+            _ => fields.extend(stored_field(name)),
         }
+    }
+}
+
+/// The path in a name such as `size` or `$each($number(size))`; `None` for the record's own values.
+fn stored_field(name: &str) -> Option<&str> {
+    match name.starts_with('$') && name != "$empty" {
+        true => stored_field(name.split_once('(')?.1.strip_suffix(')')?),
+        false => Some(name),
     }
 }
 
@@ -163,11 +176,11 @@ mod tests {
     #[test]
     fn the_fields_of_a_filter_are_found_at_every_level() {
         let filter = doc! {
-            "a": { "$gte": 1 }, "$key": "x",
+            "a": { "$gte": 1 }, "$key": "x", "$number(f (net))": 1, "$each($time(g))": null,
             "$or": [{ "b.c": 1 }, { "$not": { "d": { "$in": [{ "e": 1 }] } } }],
         };
         let (filter, mut fields) = (filter.to_object(), BTreeSet::new());
         collect_fields(&filter, &mut fields);
-        assert_eq!(fields.into_iter().collect::<Vec<_>>(), ["a", "b.c", "d"]);
+        assert_eq!(fields.into_iter().collect::<Vec<_>>(), ["a", "b.c", "d", "f (net)", "g"]);
     }
 }

@@ -4,6 +4,10 @@
 //! The golden database `nested-indexes` has the keys `e-00` to `e-39`, and indexes on `scores.type,-scores.score`, on
 //! `tags,scores.type`, on `address.city`, and a unique sparse one on `contacts.mail`. Two records share the mail `both@x`.
 //! `e-30` has too many scores for an index, and `e-31` has a mail that is too long.
+//!
+//! `dotted-names` is from a version that did not reach names with dots. It has indexes on `tags,attributes.tool.name` and on
+//! `steps.tool.name`, and a unique sparse one on `trace.id`. `e-01`, `e-02` and `e-40` share the id `both`. `e-30` and `e-41`
+//! have values that are too long, `e-31` and `e-40` have two arrays. The server was killed after `e-40` and `e-41`.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -15,9 +19,13 @@ use blockdb::{Code, EraseOptions, ErasedRevisions, Options, Result, doc};
 
 use super::*;
 
-/// A disk with the golden database in `/db`.
 fn golden() -> SimDisk {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/nested-indexes/db");
+    disk_with("nested-indexes")
+}
+
+/// A disk with a golden database in `/db`.
+fn disk_with(name: &str) -> SimDisk {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name).join("db");
     let stored = SimDisk::load_from(&*Host::real().vfs, &folder).expect("it is there");
     let disk = SimDisk::new();
     for file in stored.files() {
@@ -163,5 +171,65 @@ fn old_records_may_share_a_unique_value_and_new_ones_may_not() -> Result<()> {
         }
         insert()?;
     }
+    Ok(())
+}
+
+/// Checks the results of queries on `dotted-names`, and all files. Returns whether the indexes are used.
+fn check_dotted(db: &Db) -> Result<bool> {
+    let events = db.collection("events");
+    for (filter, expected) in [
+        (doc! { "tags": "t5", "attributes.tool.name": "tool-5" }, "e-05"),
+        (doc! { "tags": "t3", "attributes.tool.name": "tool-3" }, "e-03"),
+        (doc! { "tags": "u", "attributes.tool.name": "v" }, "e-31 e-40"),
+        (doc! { "tags": "t41", "attributes.tool.name": { "$prefix": "yy" } }, "e-41"),
+        (doc! { "steps.tool.name": "s-7" }, "e-07"),
+        (doc! { "trace.id": "both" }, "e-01 e-02 e-40"),
+        (doc! { "trace.id": { "$prefix": "xx" } }, "e-30"),
+    ] {
+        let found = events.find(filter.clone())?.sort("$seq")?.all()?;
+        let found: Vec<String> = found.into_iter().map(|record| record.key).collect();
+        assert_eq!(found.join(" "), expected, "{filter:?}");
+    }
+    let report = db.verify(&Default::default(), &|_, _| {})?;
+    assert!(report.is_clean(), "{:?}", report.faults);
+    Ok(events.find(doc! { "steps.tool.name": "s-7" })?.explain()?.index.is_some())
+}
+
+#[test]
+fn an_index_without_names_with_dots_is_rebuilt_and_keeps_its_old_records() -> Result<()> {
+    let disk = disk_with("dotted-names");
+    assert!(!check_dotted(&options(&disk).read_only(true).open("/db")?)?);
+    let db = options(&disk).open("/db")?;
+    db.settle()?;
+    assert!(check_dotted(&db)?);
+    let events = db.collection("events");
+    assert!(events.indexes()?.iter().all(|index| index.state == "ready"));
+    let error = events.insert(doc! { "id": "new", "trace.id": "both" }).expect_err("a double");
+    assert_eq!(error.code(), Code::DuplicateKey);
+    db.close()?;
+    assert!(check_dotted(&options(&disk).read_only(true).open("/db")?)?);
+    Ok(())
+}
+
+#[test]
+fn an_erasure_finds_the_entries_that_lack_names_with_dots() -> Result<()> {
+    let traced = disk_with("dotted-names");
+    traced.record_trace(true);
+    options(&traced).open("/db")?.close()?;
+    let trace = traced.trace();
+    let first = trace.iter().find(|op| op.path.extension().is_some_and(|end| end == "idx"));
+    // The full disk postpones the rebuild.
+    let disk = disk_with("dotted-names");
+    disk.fail_at(first.expect("a new table").index, Fault::Once(std::io::ErrorKind::StorageFull));
+    let db = options(&disk).open("/db")?;
+    assert!(!check_dotted(&db)?);
+    let has_tag = || {
+        let mut tables =
+            disk.files().into_iter().filter(|file| file.to_string_lossy().contains("by_tool"));
+        tables.any(|file| disk.read_file(file).windows(6).any(|it| it == b"Zq7Xw9"))
+    };
+    assert!(has_tag());
+    assert!(erase(&db.collection("events"), "e-20")? && !has_tag());
+    assert!(!check_dotted(&db)?);
     Ok(())
 }

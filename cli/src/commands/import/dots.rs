@@ -1,24 +1,7 @@
-//! Field names that contain a dot, such as `service.name` in logs. Filters, sorts and indexes interpret a dotted name
-//! as a path into nested objects, so they cannot find such a field. Converting it to nested objects solves this.
+//! `--expand-dots`: converts field names that contain a dot, such as `service.name` in logs, to nested objects.
 
 use blockdb::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::{Error, Object, Result, Value};
-
-/// Returns a field name in `object`, at any depth, that contains a dot and could be mistaken for a path.
-pub fn find(object: &Object) -> Option<&str> {
-    object.iter().find_map(|(name, value)| match is_dotted(name) {
-        true => Some(name),
-        false => find_in(value),
-    })
-}
-
-fn find_in(value: &Value) -> Option<&str> {
-    match value {
-        Value::Object(object) => find(object),
-        Value::Array(items) => items.iter().find_map(find_in),
-        _ => None,
-    }
-}
 
 /// Converts `{"a.b": 1}` to `{"a": {"b": 1}}`, at any depth. Returns an error if two fields would get the same path.
 pub fn expand(object: Object) -> Result<Object> {
@@ -128,15 +111,5 @@ mod tests {
         let name = vec!["a"; 100_000].join(".");
         let error = expanded(&format!("{{{name:?}:1}}")).unwrap_err();
         assert!(error.detail().contains("depth"), "{error}");
-    }
-
-    #[test]
-    fn a_dotted_name_is_found_at_any_depth() {
-        let find_in = |text| {
-            let object = Document::from_json(text).unwrap().to_object();
-            find(&object).map(str::to_owned)
-        };
-        assert_eq!(find_in(r#"{"a":[{"b.c":1}]}"#), Some("b.c".to_owned()));
-        assert_eq!(find_in(r#"{"a":[{"b":"c.d"}],"e.":1}"#), None);
     }
 }

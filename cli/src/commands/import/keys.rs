@@ -42,18 +42,6 @@ impl KeyField {
         }
     }
 
-    /// Whether the name of the field contains a dot, and `document` has a field with this whole name instead of a nested
-    /// one.
-    pub fn is_one_name_in(&self, document: &Document) -> Result<bool> {
-        match self.name.as_deref().filter(|name| name.contains('.')) {
-            // `key` reports an invalid name.
-            Some(name) if matches!(document.get(name), Ok(None)) => {
-                Ok(document.try_to_object()?.contains(name))
-            }
-            _ => Ok(false),
-        }
-    }
-
     /// Records that a document has the field.
     pub fn found(&mut self) {
         self.is_found = true;
@@ -92,11 +80,6 @@ impl KeyField {
 
 /// Suggests what the user may have meant by `field`, given the fields of `object`.
 fn advice(field: &str, object: &Object) -> String {
-    if field.contains('.') && object.get(field).is_some() {
-        return "a dotted name addresses a field of a nested object, but here the name itself contains a \
-                dot; --expand-dots converts such fields to nested objects"
-            .to_owned();
-    }
     let arrays = object.iter().filter_map(|(name, value)| match value {
         Value::Array(items) => Some((name, items.first()?)),
         _ => None,
@@ -132,7 +115,7 @@ mod tests {
             ("user_name", "did you mean \"userName\"?"),
             ("usrName", "did you mean \"userName\"?"),
             ("email", "did you mean \"payer.email\"?"),
-            ("trace.id", "the name itself contains a dot"),
+            ("traceId", "did you mean \"trace.id\"?"),
             ("eventID", "in the array \"Records\""),
             ("nonsense", "the fields are \"id\", "),
         ];

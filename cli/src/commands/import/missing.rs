@@ -1,6 +1,7 @@
 //! `import --mark-missing`: marks records as ended whose keys are not in the input any more. The mark is a field in the next
 //! revision of the record, which the setting `ended_field` of the collection names.
 
+use blockdb::collection::query::FieldPath;
 use blockdb::host::Host;
 use blockdb::{
     Code, Collection, Db, Document, Error, IndexOptions, Object, OperationList, Record, Result,
@@ -36,14 +37,16 @@ impl Missing {
     pub fn new(collection: &Collection) -> Result<Self> {
         let info = collection.describe()?;
         let field = match info.settings.ended_field {
-            Some(field) if field.contains('.') => {
-                return Err(Error::invalid(format!(
-                    "--mark-missing cannot set the field {field:?} within an object; name another \
-                     one with blockdb configure {} ended_field=FIELD",
-                    collection.name()
-                )));
-            }
-            Some(field) => field,
+            Some(field) => match FieldPath::parse(&field)?.likely_names()[..] {
+                [name] => name.to_owned(),
+                _ => {
+                    return Err(Error::invalid(format!(
+                        "--mark-missing cannot set the field {field:?} within an object; name another \
+                         one with blockdb configure {} ended_field=FIELD",
+                        collection.name()
+                    )));
+                }
+            },
             None => begin_marking(collection)?,
         };
         let keys = SeenKeys::new();

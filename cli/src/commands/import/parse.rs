@@ -163,8 +163,6 @@ pub struct Reading {
     pub number: u64,
     /// The key from the last bulk action, for the document after it.
     action: Option<Option<String>>,
-    /// Whether a field name with a dot was found.
-    has_dots: bool,
     /// Whether the input is a table whose rows have a key besides their document.
     has_keys: bool,
 }
@@ -202,15 +200,7 @@ impl Reading {
             (false, true) => Some(Kind::Documents),
             (false, false) => None,
         };
-        Reading {
-            parse: parse.clone(),
-            keys,
-            kind,
-            number: 0,
-            action: None,
-            has_dots: false,
-            has_keys: false,
-        }
+        Reading { parse: parse.clone(), keys, kind, number: 0, action: None, has_keys: false }
     }
 
     /// Notes that the input is a table. The names of its columns do not make it an export of another program.
@@ -265,7 +255,7 @@ impl Reading {
             }
         }
         batch.add_format(parsed.kind.name());
-        let (key, revision, mut document, rounded) = match parsed.content {
+        let (key, revision, document, rounded) = match parsed.content {
             Content::Journal => return Err(exports::journal()),
             Content::Nothing => return Ok(()),
             Content::Action(key) => {
@@ -282,23 +272,6 @@ impl Reading {
             },
         };
         batch.last_line = line.number;
-        let may_expand = !self.parse.expands_dots && !self.parse.as_is;
-        if key.is_none() && may_expand && self.keys.is_one_name_in(&document)? {
-            match expanded(&document).and_then(|document| self.timed(document)) {
-                Ok(expanded) => document = expanded,
-                Err(error) => {
-                    self.keys.found();
-                    batch.rejected.push(Rejection::new(line, &error));
-                    return Ok(());
-                }
-            }
-            self.parse.expands_dots = true;
-            batch.note(format!(
-                "the name of the key field {:?} contains a dot, so such names are converted to nested objects, as with \
-                 --expand-dots",
-                self.keys.name().unwrap_or_default()
-            ));
-        }
         // Records contain their key, and bulk actions can contain one. All other documents need the key field.
         let key = match key {
             None if self.keys.name().is_some() => match self.keys.key(&document) {
@@ -317,18 +290,6 @@ impl Reading {
             key => key,
         };
         self.keys.found();
-        // Only the first batch is searched for names with a dot.
-        if !open.has_begun
-            && !self.has_dots
-            && memchr::memchr(b'.', document.as_bytes()).is_some()
-            && let Some(name) = dots::find(&document.try_to_object()?)
-        {
-            self.has_dots = true;
-            batch.note(format!(
-                "filters and indexes do not reach fields whose name holds a dot, such as {name:?}; \
-                 --expand-dots makes objects of them"
-            ));
-        }
         batch.rounded += rounded;
         batch.bytes += document.as_bytes().len();
         let (number, is_numbered) = (self.number, self.kind == Some(Kind::Records));

@@ -85,13 +85,14 @@ fn document(arrays: bool) -> impl Strategy<Value = Document> {
     let element = prop_oneof![6 => object.clone(), 1 => scalar()];
     let objects = prop::collection::vec(element, 0..4).prop_map(Value::Array);
     let inner = if arrays { prop_oneof![object, objects].boxed() } else { object };
-    (field(arrays), field(false), field(arrays), prop::option::weighted(0.6, inner)).prop_map(
-        |(a, b, c, o)| {
-            let fields = [("a", a), ("b", b), ("c", c), ("o", o)].into_iter();
-            let fields = fields.filter_map(|(name, value)| Some((name, value?)));
-            Document::from_value(&fields.collect()).unwrap()
-        },
-    )
+    // The path `o.y` also reaches a field with this whole name.
+    let (o, dotted) =
+        (prop::option::weighted(0.6, inner), prop::option::weighted(0.3, value(false)));
+    (field(arrays), field(false), field(arrays), o, dotted).prop_map(|(a, b, c, o, dotted)| {
+        let fields = [("a", a), ("b", b), ("c", c), ("o", o), ("o.y", dotted)].into_iter();
+        let fields = fields.filter_map(|(name, value)| Some((name, value?)));
+        Document::from_value(&fields.collect()).unwrap()
+    })
 }
 
 fn records(arrays: bool) -> impl Strategy<Value = BTreeMap<u64, Record>> {
