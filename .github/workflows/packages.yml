@@ -29,7 +29,7 @@ jobs:
           - { platform: macos-arm64, machine: macos-15 }
     name: ${{ matrix.task }} ${{ matrix.platform }}
     runs-on: ${{ matrix.machine }}
-    timeout-minutes: 180
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
@@ -51,18 +51,20 @@ jobs:
         env:
           PLATFORM: ${{ matrix.platform }}
         run: |
-          for language in command python node; do
+          for language in command python node sql; do
             cargo xtask package "$language" --platform "$PLATFORM"
           done
           mkdir packages
           cp target/dist/command/blockdb-* target/dist/python/*.whl target/dist/node/blockdb-*-*.tgz packages/
+          cp target/dist/sql/blockdb-sql-* target/dist/sql/*.whl packages/
       - name: Try the packages with glibc 2.17
         if: matrix.task == 'package' && runner.os == 'Linux'
         run: |
           docker run --rm --volume "$PWD/packages:/packages:ro" "quay.io/pypa/manylinux2014_$(uname -m)" sh -euxc '
             python=/opt/python/cp312-cp312/bin/python
-            $python -m pip install --no-index --find-links /packages blockdb
+            $python -m pip install --no-index --find-links /packages "blockdb[sql]"
             $python -c "import blockdb; blockdb.open(\"/tmp/data\").close()"
+            $python -m blockdb --db /tmp/data sql "select 1"
             $python -m blockdb demo'
       - uses: actions/upload-artifact@v7
         if: matrix.task == 'package'

@@ -9,6 +9,8 @@ use crate::target::Target;
 use crate::workspace::word;
 use crate::{folders, packages, release, workspace};
 
+const COMMAND: &str = "blockdb";
+
 /// A program that packs a folder. The files belong to root, so that root can unpack them into a folder of the system.
 const TAR: &str = "\
 import sys, tarfile
@@ -24,7 +26,11 @@ pub fn package(platforms: &[Target]) -> anyhow::Result<()> {
     let out = out();
     folders::fresh(&out)?;
     for platform in platforms {
-        pack(*platform, &platform.command()?, &out)?;
+        let command = platform.command()?;
+        if platform.runs_here() {
+            Step::cargo("command demo", ["demo"]).program(&command).run()?;
+        }
+        pack(COMMAND, *platform, &command, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
     release::describe(&out, &["blockdb-cli"], &triples)
@@ -36,24 +42,22 @@ fn out() -> PathBuf {
 
 /// Unpacks the built archive of a platform into `folder`, and returns the path of the command.
 pub fn unpack(platform: Target, folder: &Path) -> anyhow::Result<PathBuf> {
-    let (archive, into) = (word(&out().join(file(platform))), word(folder));
+    let (archive, into) = (word(&out().join(file(COMMAND, platform))), word(folder));
     let unpack =
         ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &into];
     packages::python_step("command unpack", unpack)?.quietly()?;
-    Ok(folder.join(name(platform)).join(platform.command_name()))
+    Ok(folder.join(name(COMMAND, platform)).join(platform.command_name()))
 }
 
-fn pack(platform: Target, command: &Path, out: &Path) -> anyhow::Result<()> {
-    let name = name(platform);
+/// Writes the archive of the program `product`, whose file is `command`, to the folder `out`.
+pub fn pack(product: &str, platform: Target, command: &Path, out: &Path) -> anyhow::Result<()> {
+    let name = name(product, platform);
     let staged = out.join(&name);
     std::fs::create_dir(&staged)?;
     let own = staged.join(command.file_name().context("the command has a name")?);
     std::fs::copy(command, &own).with_context(|| word(command))?;
     std::fs::copy(workspace::root().join("LICENSE"), staged.join("LICENSE"))?;
-    if platform.runs_here() {
-        Step::cargo("command demo", ["demo"]).program(&own).run()?;
-    }
-    let archive = file(platform);
+    let archive = file(product, platform);
     let step = if archive.ends_with(".zip") {
         packages::python_step("command archive", ["-m", "zipfile", "-c"])?
     } else {
@@ -64,14 +68,14 @@ fn pack(platform: Target, command: &Path, out: &Path) -> anyhow::Result<()> {
 }
 
 /// The name of the folder in an archive.
-fn name(platform: Target) -> String {
-    format!("blockdb-{}-{}", env!("CARGO_PKG_VERSION"), platform.name())
+fn name(product: &str, platform: Target) -> String {
+    format!("{product}-{}-{}", env!("CARGO_PKG_VERSION"), platform.name())
 }
 
 /// The file name of an archive. Every system can unpack its format without further programs.
-fn file(platform: Target) -> String {
+fn file(product: &str, platform: Target) -> String {
     let ending = if platform == Target::WindowsX64 { "zip" } else { "tar.gz" };
-    format!("{}.{ending}", name(platform))
+    format!("{}.{ending}", name(product, platform))
 }
 
 #[cfg(test)]
@@ -81,8 +85,11 @@ mod tests {
     #[test]
     fn archives_are_named_by_version_and_platform() {
         let version = env!("CARGO_PKG_VERSION");
-        assert_eq!(file(Target::LinuxArm64), format!("blockdb-{version}-linux-arm64.tar.gz"));
-        assert_eq!(file(Target::WindowsX64), format!("blockdb-{version}-windows-x64.zip"));
+        assert_eq!(
+            file(COMMAND, Target::LinuxArm64),
+            format!("blockdb-{version}-linux-arm64.tar.gz")
+        );
+        assert_eq!(file(COMMAND, Target::WindowsX64), format!("blockdb-{version}-windows-x64.zip"));
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod schema;
 mod server;
 mod soak;
 mod sql;
+mod sql_package;
 mod step;
 mod storage;
 mod swift;
@@ -111,6 +112,9 @@ enum Task {
         /// Python and Node use the compiler and the libraries of this machine
         #[arg(long, value_enum, value_delimiter = ',')]
         platform: Vec<Target>,
+        /// For `sql`: pack and try this build of `blockdb-sql` instead of making a release build
+        #[arg(long, value_name = "FILE")]
+        program: Option<PathBuf>,
     },
     /// Complete a release: adds the npm package `blockdb`, Python's source distribution, checksums and the list of crates
     Release {
@@ -144,6 +148,8 @@ enum Language {
     Verifier,
     /// An archive with the command for each platform, written to dist/command below the build folder
     Command,
+    /// An archive and a wheel with `blockdb-sql` for each platform, written to dist/sql below the build folder
+    Sql,
 }
 
 fn main() -> ExitCode {
@@ -185,7 +191,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
         Task::Foreign => checks::run(&[Part::Foreign]),
-        Task::Package { language, platform } => package(language, platform),
+        Task::Package { language, platform, program } => package(language, platform, program),
         Task::Release { folder } => release::complete(&std::path::absolute(folder)?),
         Task::Platforms { only } => platforms::run(&only),
         Task::Vectors { write } => {
@@ -205,7 +211,15 @@ fn bench_feature(args: &[String]) -> &'static str {
 }
 
 /// Builds the release packages for a language.
-fn package(language: Language, mut platforms: Vec<Target>) -> anyhow::Result<()> {
+fn package(
+    language: Language,
+    mut platforms: Vec<Target>,
+    program: Option<PathBuf>,
+) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        program.is_none() || matches!(language, Language::Sql),
+        "only the package `sql` takes a program; leave out --program"
+    );
     let has_platforms = !matches!(language, Language::Verifier);
     anyhow::ensure!(
         has_platforms || platforms.is_empty(),
@@ -213,7 +227,8 @@ fn package(language: Language, mut platforms: Vec<Target>) -> anyhow::Result<()>
     );
     // Packages for Python and Node can use the compiler and the libraries of a Linux machine. The name of an archive
     // promises that the command runs on all machines of the platform.
-    let can_be_native = cfg!(target_os = "linux") && !matches!(language, Language::Command);
+    let can_be_native =
+        cfg!(target_os = "linux") && !matches!(language, Language::Command | Language::Sql);
     if has_platforms && platforms.is_empty() && !can_be_native {
         let here = Target::here();
         platforms.push(here.context("this machine has no release packages; choose a --platform")?);
@@ -225,6 +240,10 @@ fn package(language: Language, mut platforms: Vec<Target>) -> anyhow::Result<()>
         Language::Node if platforms.is_empty() => node::package(),
         Language::Node => node::package_for(&platforms),
         Language::Command => archives::package(&platforms),
+        Language::Sql => sql_package::package(
+            &platforms,
+            program.map(std::path::absolute).transpose()?.as_deref(),
+        ),
         Language::Verifier => verifier::package(),
     }
 }
@@ -285,7 +304,8 @@ mod tests {
 
     #[test]
     fn the_verifier_has_no_platform() {
-        let error = package(Language::Verifier, vec![Target::LinuxX64]).unwrap_err().to_string();
+        let error =
+            package(Language::Verifier, vec![Target::LinuxX64], None).unwrap_err().to_string();
         assert!(error.ends_with("leave out --platform"), "{error}");
     }
 }

@@ -12,9 +12,11 @@ use sha2::{Digest, Sha256};
 use crate::step::Step;
 use crate::target::Target;
 use crate::workspace::word;
-use crate::{node, python};
+use crate::{node, python, sql, sql_package};
 
 const COMPONENTS: &str = "blockdb.cdx.json";
+/// The list for `blockdb-sql`, which has a workspace of its own.
+const SQL_COMPONENTS: &str = "blockdb-sql.cdx.json";
 const CHECKSUMS: &str = "SHA256SUMS";
 /// The identifier of the release itself in the list of components.
 const RELEASE: &str = "release";
@@ -26,25 +28,35 @@ pub fn complete(folder: &Path) -> anyhow::Result<()> {
     python::source_distribution(folder)?;
     let platforms: Vec<&str> =
         Target::value_variants().iter().map(|platform| platform.triple_of_releases()).collect();
+    describe_sql(folder, &platforms)?;
     describe(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
 }
 
 /// Writes both files for the packages in `folder`, which are built from the workspace members `roots` for `platforms`, by
 /// default for this machine.
 pub fn describe(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Result<()> {
-    let components = components(&metadata(platforms)?, roots)?;
-    std::fs::write(folder.join(COMPONENTS), serde_json::to_string_pretty(&components)? + "\n")?;
+    write(folder, COMPONENTS, &components(&metadata("Cargo.toml", platforms)?, roots)?)
+}
+
+/// [`describe`] for the packages of `blockdb-sql`.
+pub fn describe_sql(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
+    let metadata = metadata(sql::MANIFEST, platforms)?;
+    write(folder, SQL_COMPONENTS, &components(&metadata, &[sql_package::PROGRAM])?)
+}
+
+fn write(folder: &Path, name: &str, components: &Value) -> anyhow::Result<()> {
+    std::fs::write(folder.join(name), serde_json::to_string_pretty(components)? + "\n")?;
     Ok(std::fs::write(folder.join(CHECKSUMS), checksums(folder)?)?)
 }
 
 /// The packages of the workspace and their dependencies on `platforms`, as cargo resolves them without a compiler.
-fn metadata(platforms: &[&str]) -> anyhow::Result<Value> {
+fn metadata(manifest: &str, platforms: &[&str]) -> anyhow::Result<Value> {
     let version = Step::cargo("release platform", ["-vV"]).program("rustc").output()?;
     let own = version.lines().find_map(|line| line.strip_prefix("host: "));
     let own = [own.context("`rustc -vV` names no host")?];
     let platforms = if platforms.is_empty() { &own[..] } else { platforms };
     let filters = platforms.iter().map(|platform| format!("--filter-platform={platform}"));
-    let metadata = ["metadata", "--format-version", "1", "--locked"];
+    let metadata = ["metadata", "--format-version", "1", "--locked", "--manifest-path", manifest];
     Ok(serde_json::from_str(&Step::cargo("release crates", metadata).args(filters).output()?)?)
 }
 

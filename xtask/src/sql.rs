@@ -9,7 +9,7 @@ use crate::step::Step;
 use crate::workspace::word;
 use crate::{compiler, packages, products, tools, workspace};
 
-const MANIFEST: &str = "sql/Cargo.toml";
+pub const MANIFEST: &str = "sql/Cargo.toml";
 
 /// Checks the formatting, which compiles nothing.
 pub fn format() -> Step {

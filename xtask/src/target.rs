@@ -13,7 +13,7 @@ use clap::ValueEnum;
 
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{packages, tools, workspace};
+use crate::{packages, sql, tools, workspace};
 
 /// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
 const GLIBC: &str = "2.17";
@@ -125,6 +125,16 @@ impl Target {
         Ok(self.results().join(self.command_name()))
     }
 
+    /// Builds `blockdb-sql` for a release, and returns its path.
+    pub fn sql_program(self) -> anyhow::Result<PathBuf> {
+        let folder = format!("--target-dir={}", word(&workspace::target()));
+        self.release_build("sql")?
+            .arg(format!("--manifest-path={}", sql::MANIFEST))
+            .arg(folder)
+            .run()?;
+        Ok(self.results().join(self.command_name().replace("blockdb", "blockdb-sql")))
+    }
+
     /// The file name of the command.
     pub fn command_name(self) -> &'static str {
         if self == Target::WindowsX64 { "blockdb.exe" } else { "blockdb" }
@@ -153,6 +163,11 @@ impl Target {
     /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
     /// have the same features and are compiled once.
     fn build(self, name: &str, selection: &str) -> anyhow::Result<()> {
+        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
+        self.release_build(name)?.arg(selection).args(crates).run()
+    }
+
+    fn release_build(self, name: &str) -> anyhow::Result<Step> {
         let name = format!("{} {name}", self.name());
         let step = if self.is_linux() {
             let zigbuild = zig()?.with_file_name("cargo-zigbuild");
@@ -162,8 +177,7 @@ impl Target {
         } else {
             self.prepare(Step::cargo(&name, ["build", "--target", self.triple()]))?
         };
-        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
-        step.args(["--release", "--locked", selection].map(str::to_owned)).args(crates).run()
+        Ok(step.args(["--release", "--locked"].map(str::to_owned)))
     }
 
     /// The options with which maturin builds a wheel for the platform.

@@ -82,7 +82,8 @@ impl Sql {
         let detail = match error.kind() {
             ErrorKind::NotFound => format!(
                 "SQL needs the program {PROGRAM}, which is neither next to this command nor in PATH; \
-                 install it with `cargo install --locked --path sql` in the source tree of BlockDB"
+                 install it with `pip install \"blockdb[sql]\"`, from the archive {PROGRAM} of the release, \
+                 or with `cargo install --locked --path sql` in the source tree of BlockDB"
             ),
             _ => format!("{PROGRAM} cannot be started: {error}"),
         };

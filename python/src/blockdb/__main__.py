@@ -8,6 +8,20 @@ import sys
 from pathlib import Path
 
 
+def _add_sql_to_path() -> None:
+    """Lets the command find the program of the extra `sql`, also in an inactive environment."""
+    from importlib import metadata  # The import is slow, and other commands do not need it.
+
+    try:
+        files = metadata.files("blockdb-sql") or []
+    except metadata.PackageNotFoundError:
+        return  # The command searches PATH, and reports how to install the program.
+    for file in files:
+        if file.stem == "blockdb-sql":
+            folder = Path(str(file.locate())).resolve().parent
+            os.environ["PATH"] = os.pathsep.join([str(folder), *os.get_exec_path()])
+
+
 def main() -> None:
     """Replaces this process by the command, with the same arguments."""
     program = Path(__file__).with_name("command") / f"blockdb{'.exe' * (os.name == 'nt')}"
@@ -16,6 +30,8 @@ def main() -> None:
             f"blockdb: the command is missing: {program}; only wheels contain it. Install one, or "
             "build the command from BlockDB's source: cargo build --release -p blockdb-cli"
         )
+    if "sql" in sys.argv[1:]:
+        _add_sql_to_path()
     arguments = [str(program), *sys.argv[1:]]
     if os.name == "nt":
         sys.exit(subprocess.run(arguments, check=False).returncode)
