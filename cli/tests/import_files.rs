@@ -3,8 +3,9 @@
 
 mod shell;
 
+use std::ops::Range;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use shell::{Shell, objects};
 
@@ -107,22 +108,157 @@ fn a_state_file_makes_a_repeated_import_continue() {
         assert_eq!(import(&shell, line, 0), [0, 0]);
         assert_eq!(stored(&shell, "events"), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
 
-        // Other documents at the beginning, and fewer of them.
-        shell.write("logs/a.jsonl", lines(1..9));
-        shell.write("logs/b.json", "[{\"n\":5}]");
+        // Most documents at the beginning are the same, so the file was edited.
+        shell.write("logs/a.jsonl", lines([0, 1, 2, 30, 4, 31]));
         shell.write("logs/d.jsonl", lines([9]));
         let ran = shell.run(&format!("blockdb import {line}"));
-        assert!(ran.status == 1 && ran.stdout.starts_with("inserted 1, rejected 2,"), "{ran:?}");
-        for words in [
-            "a.jsonl: precondition_failed: the file is not as it was when it was imported",
-            "it has 1 instead of 2 documents",
-        ] {
-            assert!(ran.stderr.contains(words), "{words}: {ran:?}");
-        }
+        assert!(ran.status == 1 && ran.stdout.starts_with("inserted 1, rejected 1,"), "{ran:?}");
+        let words = "a.jsonl: precondition_failed: the file is not as it was when it was imported";
+        assert!(ran.stderr.contains(words), "{ran:?}");
         assert_eq!(stored(&shell, "events").len(), 10);
         let ran = shell.run("blockdb import other logs --state events.state");
         assert!(ran.status == 1 && ran.stderr.contains("the state of another import"), "{ran:?}");
     }
+}
+
+/// Imports the folder `logs` with a state file. Returns the field `n` of all stored documents, sorted.
+fn import_logs(shell: &Shell) -> Vec<u64> {
+    import(shell, "events logs --state s", 0);
+    let mut found = stored(shell, "events");
+    found.sort_unstable();
+    found
+}
+
+#[test]
+fn every_event_is_stored_once_however_its_file_is_rotated() {
+    let table: fn(Range<u32>) -> String =
+        |numbers| numbers.fold("n,who\n".to_owned(), |text, n| text + &format!("{n},ada\n"));
+    for text in [table, lines] {
+        let shell = Shell::new();
+        shell.ok("mkdir logs");
+        let check = |count: u64| assert_eq!(import_logs(&shell), Vec::from_iter(0..count));
+        shell.write("logs/app.log", text(0..2));
+        check(2);
+        // The file grows, is renamed, and a new one gets its name.
+        shell.write("logs/app.log", text(0..12));
+        shell.ok("mv logs/app.log logs/app.log.1");
+        shell.write("logs/app.log", text(12..14));
+        check(14);
+        // The oldest one is compressed, and the newest is copied and truncated.
+        shell.ok("cat logs/app.log.1 | gzip > logs/app.log.2.gz");
+        shell.write("logs/app.log.1", text(12..15));
+        shell.write("logs/app.log", "");
+        check(15);
+        // A new file has copies of several lengths, before and after it.
+        for (name, end) in [("a", 17), ("app.log", 40), ("b", 40), ("c", 18), ("d", 30)] {
+            shell.write(&format!("logs/{name}"), text(15..end));
+        }
+        check(40);
+        shell.write("logs/app.log", text(15..41));
+        shell.write("logs/e", text(15..35));
+        check(41);
+        // A file returns that was gone for one import.
+        shell.ok("mv logs/app.log.2.gz away");
+        check(41);
+        shell.ok("mv away logs/old.gz");
+        check(41);
+    }
+}
+
+#[test]
+fn logs_that_begin_with_the_same_lines_are_different_files() {
+    let shell = Shell::new();
+    shell.ok("mkdir logs");
+    shell.write("logs/app.log", lines([0, 1]));
+    import_logs(&shell);
+    shell.write("logs/app.log", lines([0, 2, 3]));
+    assert_eq!(import_logs(&shell), [0, 0, 1, 2, 3]);
+    // These two differ only after their heads.
+    shell.write("logs/long", lines(10..30));
+    shell.write("logs/short", lines((10..20).chain([30])));
+    assert_eq!(import(&shell, "events logs --state s", 0), [31, 0]);
+    assert_eq!(import(&shell, "events logs --state s", 0), [0, 0]);
+}
+
+#[test]
+fn a_file_that_was_edited_or_cut_after_its_beginning_is_refused() {
+    let shell = Shell::new();
+    shell.write("a", lines(0..30));
+    import(&shell, "events a --state s", 0);
+    for (text, words) in [
+        (lines((0..10).chain(11..40)), "its first 30 documents have changed"),
+        (lines(0..20), "it has 20 instead of 30 documents"),
+    ] {
+        shell.write("a", text);
+        let ran = shell.run("blockdb import events a --state s");
+        assert!(ran.status == 1 && ran.stderr.contains(words), "{ran:?}");
+    }
+    assert_eq!(stored(&shell, "events").len(), 30);
+}
+
+#[test]
+fn a_state_file_of_an_earlier_build_recognises_a_rotated_file() {
+    let shell = Shell::new();
+    shell.ok("mkdir logs");
+    shell.write("logs/app.log", lines(0..3));
+    import_logs(&shell);
+    // Version 1 has the path instead of an id, and no head.
+    let mut state = objects(&String::from_utf8(shell.read("s")).unwrap());
+    state[0]["import"]["version"] = 1.into();
+    let file = state[1]["batch"][0].as_object_mut().unwrap();
+    file["file"] = file.remove("path").unwrap();
+    file.remove("head").unwrap();
+    shell.write("s", state.iter().map(|line| line.to_string() + "\n").collect::<String>());
+    shell.write("logs/app.log.1", lines(0..4));
+    shell.write("logs/app.log", lines(4..9));
+    for _ in 0..2 {
+        assert_eq!(import_logs(&shell), Vec::from_iter(0..9));
+    }
+}
+
+#[test]
+fn an_export_that_returns_to_earlier_values_is_imported_again() {
+    let shell = Shell::new();
+    shell.ok("mkdir logs");
+    for (name, n) in [("a", 1), ("a", 22), ("a", 1), ("b", 333), ("c", 1)] {
+        shell.write(&format!("logs/{name}"), format!("{{\"id\":1,\"n\":{n}}}\n"));
+        import(&shell, "people logs --key-field id --on-existing revise --state s", 0);
+        assert_eq!(stored(&shell, "people"), [n], "{name}");
+    }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "it changes the time of a real file")]
+fn a_last_row_without_a_line_end_waits_while_the_file_may_grow() {
+    let shell = Shell::new();
+    for half in ["id,n\na,1\nb,56", "id,n\na,1\nb,\"560"] {
+        shell.write("a.csv", half);
+        let ran = shell.run("blockdb import sums a.csv --state s");
+        assert!(
+            ran.status == 0 && ran.stderr.contains("line 3 of a.csv has no line end"),
+            "{ran:?}"
+        );
+        assert_eq!(stored(&shell, "sums"), [1]);
+    }
+    shell.write("a.csv", "id,n\na,1\nb,5600\nc,7");
+    assert_eq!(import(&shell, "sums a.csv --state s", 0), [1, 0]);
+    let file = std::fs::File::options().write(true).open(shell.path("a.csv")).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_secs(4000)).unwrap();
+    assert_eq!(import(&shell, "sums a.csv --state s", 0), [1, 0]);
+    assert_eq!(stored(&shell, "sums"), [1, 5600, 7]);
+    assert_eq!(import(&shell, "sums a.csv --state s", 0), [0, 0]);
+}
+
+#[test]
+fn a_renamed_table_keeps_its_types_and_is_not_stored_again_with_other_options() {
+    let shell = Shell::new();
+    shell.write("a.csv", "n,price\n1,1.5\n2,2.5\n");
+    import(&shell, "prices a.csv --state s", 0);
+    shell.write("b.csv", "n,price\n1,1.5\n2,2.5\n3,3.5\n");
+    let ran = shell.run("blockdb import prices b.csv --state s --type price=text");
+    assert!(ran.status == 1 && ran.stderr.contains("options for tables"), "{ran:?}");
+    assert_eq!(import(&shell, "prices b.csv --state s", 0), [1, 0]);
+    assert_eq!(stored(&shell, "prices"), [1, 2, 3]);
 }
 
 #[test]
