@@ -168,6 +168,14 @@ pub const AGGREGATE_PASSES_MAX: u64 = 64;
 pub const AGGREGATE_RESULT_BYTES_MAX: u64 = 256 << 20;
 /// Paths of one projection.
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
+/// Newest records from which notes about types are derived. Reading them takes a few milliseconds.
+pub const SAMPLE_RECORDS_MAX: u64 = 10_000;
+/// Size of the documents of these records, because a client receives them.
+pub const SAMPLE_BYTES_MAX: usize = 8 << 20;
+/// Values of one field in these records that are kept and compared.
+pub const SAMPLE_VALUES_MAX: usize = 1000;
+/// Conditions of a filter that are examined for such notes. Each keeps its own values.
+pub const NOTED_CONDITIONS_MAX: usize = 16;
 /// Ranges that a plan reads in one index. A whole `$in` list can become single points.
 pub const PLAN_RANGES_MAX: usize = FILTER_VALUES_MAX;
 /// The total size of the bounds of these ranges. Beyond it, the plan reads one wider range.

@@ -23,6 +23,7 @@ pub mod incoming;
 pub mod info;
 pub mod leaves;
 pub mod mark;
+mod notes;
 mod omissions;
 mod opened;
 pub mod operation;

@@ -124,7 +124,7 @@ pub fn page(
 pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
     let view = view_of(target, query.as_of, query.all_revisions)?;
     let ended = Ended::of_query(&view, query.all_revisions)?;
-    let query = ended.narrow(&query.query);
+    let (asked, query) = (query, ended.narrow(&query.query));
     let (plan, index) = view.plan(&query)?;
     let mut found = view.find_by(&query, &plan, index.clone())?;
     let mut records_found = 0;
@@ -133,7 +133,14 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
         records_found += 1;
     }
     let reads = found.reads();
-    let plan = plan.explain();
+    let mut plan = plan.explain();
+    let notes = asked.notes(records_found > 0, |newest| {
+        let found = view.find(&ended.narrow(&newest.query))?;
+        Ok(Box::new(Answer { found, name: target.name.to_owned(), projection: Projection::all() }))
+    })?;
+    if !notes.is_empty() {
+        plan.insert("notes", notes);
+    }
     let access = plan.get("access").and_then(|access| access.as_str()).unwrap_or_default();
     Ok(Explain {
         access: access.to_owned(),

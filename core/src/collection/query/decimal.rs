@@ -30,6 +30,11 @@ impl<'a> Decimal<'a> {
     /// Parses an optional sign, digits with an optional point, and an optional exponent. The exponent needs a sign, so that
     /// a hexadecimal name such as `12e345` is not a number.
     pub fn parse(text: &'a str) -> Option<Self> {
+        (text.len() <= TEXT_BYTES_MAX).then(|| Decimal::read(text.as_bytes(), false))?
+    }
+
+    /// Parses the digits and the exponent of a sum, which may be longer than any decimal text.
+    pub fn of_sum(text: &'a str) -> Option<Self> {
         Decimal::read(text.as_bytes(), true)
     }
 
@@ -43,13 +48,11 @@ impl<'a> Decimal<'a> {
             _ => return None,
         }
         let length = size_of::<Printed>() - rest.len();
-        Decimal::read(&space[..length], false)
+        Decimal::read(&space[..length], true)
     }
 
-    fn read(text: &'a [u8], needs_sign: bool) -> Option<Self> {
-        if text.len() > TEXT_BYTES_MAX {
-            return None;
-        }
+    /// `is_own` is true for a text that the engine has printed. Its exponent may be longer, and may have no sign.
+    fn read(text: &'a [u8], is_own: bool) -> Option<Self> {
         let (sign, text) = split_sign(text);
         let (whole, rest) = split_digits(text);
         let (fraction, rest) = match rest {
@@ -62,8 +65,8 @@ impl<'a> Decimal<'a> {
             [b'e' | b'E', rest @ ..] => {
                 let (sign, rest) = split_sign(rest);
                 let (digits, rest) = split_digits(rest);
-                let is_valid = (1..=3).contains(&digits.len()) && rest.is_empty();
-                if !is_valid || (needs_sign && sign.is_none()) {
+                let is_valid = is_own || (sign.is_some() && (1..=3).contains(&digits.len()));
+                if !is_valid || !rest.is_empty() {
                     return None;
                 }
                 let size = digits.iter().fold(0, |size, digit| size * 10 + i32::from(digit - b'0'));

@@ -5,6 +5,7 @@
 //! inside a conjunction, constants folded. This keeps the planner simple. Matching fails only if
 //! reading a value fails, and its recursion is bounded by the nesting limit.
 
+pub(super) mod across;
 mod element;
 mod parse;
 mod render;
@@ -14,7 +15,8 @@ mod tests;
 use std::cmp::Ordering;
 
 use self::element::Element;
-use super::order::{self, compare};
+use super::decimal::TEXTS;
+use super::order::compare;
 use super::source::{Source, seq_value, time_value};
 use super::{FieldPath, IndexFields, Reached, Target};
 use crate::document::{Object, Value};
@@ -55,8 +57,8 @@ pub(super) enum Test {
     Equals(Value),
     /// `$in`: like `$eq`, for any of these values. The list is sorted and has at least two values.
     In(Vec<Value>),
-    /// `$gt`, `$gte`, `$lt`, `$lte`: the value, or an element of it, has the same type as this one
-    /// and is on the given side of it.
+    /// `$gt`, `$gte`, `$lt`, `$lte`: the value, or an element of it, can be compared with this one
+    /// ([`across::order`]) and is on the given side of it.
     Side(Side, Value),
     /// `$prefix`: the value, or an element of it, is a string with this prefix.
     Prefix(String),
@@ -113,6 +115,14 @@ impl Filter {
             true => Filter::all(),
             false => Filter(Node::Is(target.clone(), Test::Exists(true))),
         }
+    }
+
+    /// The filter that accepts all records in which `field` may be decimal text or a time as text.
+    pub fn may_have_readable_text(field: &FieldPath) -> Self {
+        let side = |side, text: &str| {
+            Node::Is(Target::Field(field.clone()), Test::Side(side, text.into()))
+        };
+        Filter(Node::and([side(Side::AtLeast, TEXTS.0), side(Side::Below, TEXTS.1)]))
     }
 
     /// The filter that accepts what both accept.
@@ -335,6 +345,15 @@ fn fold(text: &str) -> String {
 }
 
 impl Test {
+    /// The sorted operands of `$eq` and `$in`. Other tests have none.
+    pub(super) fn listed(&self) -> &[Value] {
+        match self {
+            Test::Equals(operand) => std::slice::from_ref(operand),
+            Test::In(list) => list,
+            _ => &[],
+        }
+    }
+
     /// Whether the test limits a value to intervals, which the planner can look up in an index.
     pub(super) fn has_intervals(&self) -> bool {
         !matches!(self, Test::Contains(_) | Test::ContainsFolded(_) | Test::Element(_))
@@ -378,10 +397,15 @@ impl Test {
 
     fn accepts_itself(&self, value: &Value) -> bool {
         match self {
-            Test::Equals(operand) => compare(value, operand).is_eq(),
-            Test::In(list) => list.binary_search_by(|other| compare(other, value)).is_ok(),
+            Test::Equals(operand) => {
+                compare(value, operand).is_eq() || across::is_among(value, self.listed())
+            }
+            Test::In(list) => {
+                list.binary_search_by(|other| compare(other, value)).is_ok()
+                    || across::is_among(value, list)
+            }
             Test::Side(side, operand) => {
-                order::same_type(value, operand) && side.accepts(compare(value, operand))
+                across::order(value, operand).is_some_and(|order| side.accepts(order))
             }
             Test::Prefix(prefix) => value.as_str().is_some_and(|text| text.starts_with(prefix)),
             Test::Contains(_) | Test::ContainsFolded(_) => {

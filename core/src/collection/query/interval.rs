@@ -4,13 +4,17 @@
 //! encoding is a prefix of another, so a cut is always between two values. It stays correct when
 //! further fields follow, and it can be reversed by complementing its bytes for descending fields.
 
+mod doubt;
+
 use std::cmp::Ordering;
 
 use super::filter::{Side, Test};
 use super::index_key::encode_value;
 use super::order::{self, tag};
-use crate::document::Value;
+use crate::document::{Timestamp, Value};
 use crate::limits::INDEX_VALUE_BYTES_MAX;
+
+pub(super) use doubt::{doubtful, merged};
 
 /// A half-open range of index keys without their sequence numbers: `from` is included, `to` is not.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -201,7 +205,7 @@ pub(super) fn intersect(a: &[Interval], b: &[Interval]) -> Vec<Interval> {
 /// The indexed values that a test accepts, as sorted, disjoint intervals. For an index without
 /// arrays, this is equivalent to the test. For an index with arrays, every record that passes the
 /// test has an entry in these intervals, and every record with such an entry passes the test,
-/// except for `$exists: false`.
+/// except for `$exists: false`. Neither holds for the values in the [`doubtful`] intervals.
 pub(super) fn of_test(test: &Test) -> Vec<Interval> {
     match test {
         Test::Equals(value) => point(value).into_iter().collect(),
@@ -212,7 +216,11 @@ pub(super) fn of_test(test: &Test) -> Vec<Interval> {
             points.sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
             points
         }
-        Test::Side(side, operand) => vec![side_of(*side, operand)],
+        Test::Side(_, Value::Object(_)) => Vec::new(),
+        Test::Side(side, operand) => match operand.as_str().and_then(Timestamp::nanos_of_text) {
+            Some(nanos) => vec![side_of_moment(*side, nanos)],
+            None => vec![side_of(*side, operand)],
+        },
         Test::Prefix(prefix) => {
             let bytes = clip(order::encode_prefix(prefix));
             vec![Interval::between(Cut::before(bytes.clone()), Cut::after(bytes))]
@@ -248,6 +256,16 @@ fn side_of(side: Side, operand: &Value) -> Interval {
     }
 }
 
+/// The timestamps on one side of a moment, which may be between two of them.
+fn side_of_moment(side: Side, nanos: i128) -> Interval {
+    let side = match side {
+        _ if nanos % 1000 == 0 => side,
+        Side::Above | Side::AtLeast => Side::Above,
+        Side::Below | Side::AtMost => Side::AtMost,
+    };
+    side_of(side, &Timestamp::from_micros(nanos.div_euclid(1000) as i64).into())
+}
+
 /// Truncates a bound. It stays longer than any index value, so its order relative to them is
 /// unchanged.
 fn clip(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -280,7 +298,7 @@ mod tests {
             "[\0\u{1}ab]{0,3}".prop_map(Value::String),
             prop::collection::vec(prop_oneof![Just(0), Just(1), Just(255)], 0..3)
                 .prop_map(Value::Binary),
-            (-1..2_i64).prop_map(|us| Value::Timestamp(crate::Timestamp::from_micros(us))),
+            (-1..2_i64).prop_map(|us| Value::Timestamp(Timestamp::from_micros(us))),
         ]
     }
 

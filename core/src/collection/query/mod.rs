@@ -37,6 +37,7 @@ pub mod fields;
 pub mod filter;
 pub mod index_key;
 mod interval;
+pub(crate) mod mismatch;
 pub mod order;
 pub mod path;
 pub mod plan;

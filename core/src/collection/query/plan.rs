@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Every draft is correct: executing its [`Access`], [`Plan::residual`], [`Plan::sorted`] and
-//! [`Plan::runs`] gives the same records. Statistics are used only to choose between drafts, so a
+//! [`Plan::runs`] gives the same records. Estimates are used only to choose between drafts, so a
 //! wrong estimate costs time but never changes the result.
 
 mod conjunction;
@@ -57,13 +57,16 @@ pub struct IndexStat<'a> {
     pub entries: u64,
 }
 
-/// Estimates of the amount of data. They need not be exact.
+/// The amount of data. The numbers are estimates, and need not be exact.
 pub trait Statistics {
     /// The number of records.
     fn records(&self) -> u64;
 
     /// The number of index entries in a range of keys.
     fn range_entries(&self, index: usize, from: &[u8], to: &[u8]) -> u64;
+
+    /// Whether a range of keys has an index entry. Unlike the estimates, false must be certain.
+    fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool;
 
     /// The number of record keys in a range.
     fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64;

@@ -3,6 +3,7 @@
 
 use super::matches::{Matches, encoded};
 use super::{Found, Query, note_use};
+use crate::collection::query::aggregate::Kind;
 use crate::collection::query::{self, Aggregation, Filter, Groups, IndexFields, Sort, Target};
 use crate::document::Document;
 use crate::error::Result;
@@ -40,13 +41,26 @@ impl View {
         for (at, (target, is_max)) in extremes.into_iter().enumerate() {
             let Some(mut found) = self.extreme(target, is_max)? else { return Ok(false) };
             if let Some(leaf) = found.next().transpose()? {
+                let mut kind = Kind::Other;
                 with_document(&leaf, |document| {
-                    groups.add_extreme(at, &encoded(&leaf, document)?)
+                    kind = groups.add_extreme(at, &encoded(&leaf, document)?)?;
+                    Ok(())
                 })?;
+                // An index does not have amounts and times in their order if they are texts.
+                if kind != Kind::Other && self.may_have_readable_text(target)? {
+                    return Ok(false);
+                }
             }
         }
         groups.set_count(self.count(filter)?);
         Ok(true)
+    }
+
+    fn may_have_readable_text(&self, target: &Target) -> Result<bool> {
+        let Some(path) = target.field() else { return Ok(false) };
+        let filter = Filter::may_have_readable_text(path);
+        let query = Query { filter, sort: Sort::default(), limit: Some(1), after_seq: None };
+        Ok(self.find(&query)?.next().transpose()?.is_some())
     }
 
     /// Finds the record with the lowest or highest value. Returns `None` if this would read many records.

@@ -74,6 +74,13 @@ impl Statistics for Figures<'_> {
         index.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
     }
 
+    fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool {
+        let Some(index) = self.indexes.get(index) else { return true };
+        let (lower, upper) = (Bound::Included(from), Bound::Excluded(to));
+        // An error counts as an entry. If the plan reads this range, it returns the error.
+        index.tables.load().scan(lower, upper, self.view.end_seq, false).next().is_some()
+    }
+
     fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
         self.view.core.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
     }

@@ -6,11 +6,13 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
+use super::extreme::{Extreme, Kind};
 use super::period::Start;
 use super::share::{Distinct, Share, Shares};
 use super::sort::Column;
 use super::total::{Overflow, Total};
 use super::{Aggregation, Function, Measure, result_names};
+use crate::collection::query::mismatch::shown;
 use crate::collection::query::source::{Source, seq_value, time_value};
 use crate::collection::query::{Reached, Target, order};
 use crate::document::{Document, Object, Value};
@@ -22,8 +24,7 @@ const GROUP_BYTES: u64 = 100;
 /// The state of one function.
 enum Measured {
     Total(Total),
-    /// The encoding of the lowest or highest value so far. Empty if there is none.
-    Extreme(Vec<u8>),
+    Extreme(Extreme),
     Distinct(Distinct),
 }
 
@@ -31,7 +32,7 @@ impl Measured {
     fn new(measure: &Measure) -> Self {
         match measure.function {
             Function::Sum | Function::Avg => Measured::Total(Total::default()),
-            Function::Min | Function::Max => Measured::Extreme(Vec::new()),
+            Function::Min | Function::Max => Measured::Extreme(Extreme::default()),
             Function::Distinct => Measured::Distinct(Distinct::default()),
         }
     }
@@ -114,9 +115,9 @@ fn value_of<'s>(source: &'s impl Source, target: &Target, list: &str) -> Result<
 fn unusable(what: &str, wanted: &str, value: &Value, source: &impl Source) -> Error {
     // An index entry has no key.
     let record = source.key().map(|key| format!(" in record {key:?}")).unwrap_or_default();
-    let found = value.type_name();
+    let found = shown(value);
     Error::invalid(format!(
-        "{what} needs {wanted}, found a value of type {found}{record}; exclude such records with a filter"
+        "{what} needs {wanted}, found {found}{record}; exclude such records with a filter"
     ))
 }
 
@@ -189,7 +190,7 @@ impl<'a> Groups<'a> {
                 let value = value_of(source, &measure.target, measure.function.as_str())?;
                 self.distinct_bytes += add_distinct(distinct, &value, share, &mut self.encoded);
             } else if !self.counts_only_values {
-                let grown = measured.add(measure, source, times, &mut self.encoded)?;
+                let grown = measured.add(measure, source, times)?;
                 group.bytes += grown;
                 self.group_bytes += grown;
             }
@@ -197,20 +198,23 @@ impl<'a> Groups<'a> {
         self.make_room()
     }
 
-    /// Sets the number of records of the only group. Its extremes are added with [`Groups::add_extreme`].
+    /// Sets the number of records of the only group. Its extremes are added with `add_extreme`.
     pub fn set_count(&mut self, count: u64) {
         self.groups.iter_mut().for_each(|group| group.count = count);
     }
 
-    /// Adds the record with the lowest or highest value of the function at `at`.
-    pub fn add_extreme(&mut self, at: usize, source: &impl Source) -> Result<()> {
+    /// Adds the record with the lowest or highest value of the function at `at`, in the order of sorts. Returns the kind of
+    /// this value.
+    pub(crate) fn add_extreme(&mut self, at: usize, source: &impl Source) -> Result<Kind> {
         let measure = &self.aggregation.measures[at];
         for group in &mut self.groups {
-            let grown = group.measured[at].add(measure, source, 1, &mut self.encoded)?;
+            let grown = group.measured[at].add(measure, source, 1)?;
             group.bytes += grown;
             self.group_bytes += grown;
         }
-        self.make_room()
+        self.make_room()?;
+        let value = value_of(source, &measure.target, measure.function.as_str())?;
+        Ok(measure.kind_of(&value))
     }
 
     /// Writes the key of the record's group: the encodings of its values, then its period.
@@ -231,7 +235,7 @@ impl<'a> Groups<'a> {
         }
         let start = times.calendar.start_of(&value).ok_or_else(|| {
             let what = format!("grouping by the time in {}", times.target.as_str());
-            let wanted = "timestamps or texts such as 2026-01-31T12:00:00Z";
+            let wanted = "timestamps, texts such as 2026-01-31T12:00:00Z, or seconds or milliseconds since 1970";
             unusable(&what, wanted, &value, source)
         })?;
         order::encode(&Value::Int(start.seconds), false, &mut self.key);
@@ -268,7 +272,7 @@ impl<'a> Groups<'a> {
                     Column::By(at) => by[*at].clone(),
                     Column::Time => start.map(|start| start.seconds).into(),
                     Column::Count => row.count.try_into()?,
-                    Column::Measure(at) => row.values[*at].clone(),
+                    Column::Measure(at) => self.aggregation.measures[*at].rank(&row.values[*at]),
                 };
                 order::encode(&value, *descending, &mut row.position);
             }
@@ -372,13 +376,7 @@ fn put(result: &mut Object, list: &str, names: &[&str], value: Value) {
 
 impl Measured {
     /// Adds the value of `times` equal records. Null is left out, as in SQL. Returns how much the memory has grown.
-    fn add(
-        &mut self,
-        measure: &Measure,
-        source: &impl Source,
-        times: u64,
-        encoded: &mut Vec<u8>,
-    ) -> Result<u64> {
+    fn add(&mut self, measure: &Measure, source: &impl Source, times: u64) -> Result<u64> {
         let value = value_of(source, &measure.target, measure.function.as_str())?;
         if value.is_null() {
             return Ok(0);
@@ -389,24 +387,14 @@ impl Measured {
             return match (0..times).all(|_| total.add(&value)) {
                 true => Ok(total.bytes() - known),
                 false => {
-                    Err(unusable(&format!("{function} of {field}"), "numbers", &value, source))
+                    let wanted = "numbers or decimal text such as -12.50";
+                    Err(unusable(&format!("{function} of {field}"), wanted, &value, source))
                 }
             };
         }
-        encoded.clear();
-        order::encode(&value, false, encoded);
         match self {
             Measured::Extreme(known) => {
-                let is_better = match measure.function {
-                    Function::Min => encoded[..] < known[..],
-                    _ => encoded[..] > known[..],
-                };
-                if !known.is_empty() && !is_better {
-                    return Ok(0);
-                }
-                let grown = encoded.len().saturating_sub(known.capacity());
-                known.clone_from(encoded);
-                Ok(grown as u64)
+                Ok(known.add(measure.kind_of(&value), &value, measure.wanted()))
             }
             _ => Ok(0),
         }
@@ -424,8 +412,7 @@ impl Measured {
                 total.average().map_err(overflown)
             }
             Measured::Total(total) => total.sum().map_err(overflown),
-            Measured::Extreme(known) if known.is_empty() => Ok(Value::Null),
-            Measured::Extreme(known) => decoded(&mut &known[..]),
+            Measured::Extreme(known) => decoded(&mut &known.encoded(measure.wanted())[..]),
             Measured::Distinct(distinct) => distinct.count().try_into(),
         }
     }

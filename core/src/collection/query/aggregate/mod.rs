@@ -10,6 +10,7 @@
 //! is the same as missing. Groups, minima and maxima are decoded from this encoding, which has no floats without a
 //! fraction. The result is therefore the same whether it was computed from records or from index entries.
 
+mod extreme;
 mod groups;
 mod period;
 mod share;
@@ -19,6 +20,8 @@ mod sort;
 mod tests;
 mod total;
 
+use std::cmp::Ordering;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,10 +29,11 @@ use self::period::Calendar;
 use self::sort::Order;
 use super::path::argument;
 use super::{Filter, IndexFields, Target};
-use crate::document::{Object, Timestamp};
+use crate::document::{Object, Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{AGGREGATE_VALUES_MAX, GROUP_FIELDS_MAX};
 
+pub(crate) use extreme::Kind;
 pub use groups::Groups;
 pub use period::Period;
 
@@ -192,6 +196,23 @@ impl Function {
 struct Measure {
     function: Function,
     target: Target,
+}
+
+impl Measure {
+    /// How `min` and `max` compare a value. The record's own texts, such as its key, are only texts.
+    fn kind_of(&self, value: &Value) -> Kind {
+        if self.target.field().is_some() { Kind::of(value) } else { Kind::Other }
+    }
+
+    /// The order of a minimum or a maximum to the other values.
+    fn wanted(&self) -> Ordering {
+        if self.function == Function::Min { Ordering::Less } else { Ordering::Greater }
+    }
+
+    /// The value by which a result is sorted among those of other groups.
+    fn rank(&self, value: &Value) -> Value {
+        if self.kind_of(value) == Kind::Other { value.clone() } else { extreme::rank(value) }
+    }
 }
 
 /// A period of time, and the field with the time.

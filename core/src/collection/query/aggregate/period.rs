@@ -10,7 +10,8 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::document::Value;
+use crate::collection::query::reading::{NANOS_PER_SECOND, Reading, nanos};
+use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
@@ -92,25 +93,29 @@ impl Calendar {
         Ok(Calendar { period, zone })
     }
 
-    /// The period that contains the time `value`: a timestamp, or a text in ISO 8601 format. A text without an offset is a
-    /// local time. Returns `None` for other values.
+    /// The period that contains the time `value`: a timestamp, a text in ISO 8601 format, or another value of
+    /// [`Reading::Time`]. A text without an offset is a local time. Returns `None` for other values.
     pub fn start_of(&self, value: &Value) -> Option<Start> {
-        let seconds = match value {
-            Value::Timestamp(time) => time.micros().div_euclid(1_000_000),
-            // `as_second` would round times before 1970 up.
-            Value::String(text) => {
-                i64::try_from(self.parse(text)?.as_nanosecond().div_euclid(1_000_000_000)).ok()?
-            }
-            _ => return None,
-        };
-        Some(self.start(seconds))
+        let other_text = || self.parse(value.as_str()?);
+        let read = || Reading::Time.read(value).as_timestamp().map(Timestamp::nanos);
+        let nanos = nanos(value).or_else(other_text).or_else(read)?;
+        Some(self.start(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }
 
-    fn parse(&self, text: &str) -> Option<jiff::Timestamp> {
+    /// The nanoseconds since 1970 of a text in ISO 8601 format.
+    fn parse(&self, text: &str) -> Option<i128> {
+        if let Ok(time) = text.parse::<jiff::Timestamp>() {
+            return Some(time.as_nanosecond());
+        }
         // The parser of local times ignores the time zone in a text such as `2026-01-31T12:00[Asia/Tokyo]`.
-        let is_local = !text.contains('[');
-        let local = || self.zone.to_timestamp(text.parse::<DateTime>().ok()?).ok();
-        text.parse::<jiff::Timestamp>().ok().or_else(|| is_local.then(local).flatten())
+        let local = text.parse::<DateTime>().ok().filter(|_| !text.contains('['))?;
+        if let Ok(time) = self.zone.to_timestamp(local) {
+            return Some(time.as_nanosecond());
+        }
+        // The timestamps of the library end before the last day of the year 9999.
+        let offset = self.zone.to_offset(jiff::Timestamp::MAX).seconds();
+        let nanos = local.duration_since(EPOCH).as_nanos() - i128::from(offset) * NANOS_PER_SECOND;
+        (local.year() == 9999).then_some(nanos)
     }
 
     fn start(&self, seconds: i64) -> Start {
@@ -160,7 +165,6 @@ fn civil(seconds: i64) -> DateTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::Timestamp;
 
     fn text(period: Period, zone: &str, time: &str) -> String {
         let calendar = Calendar::new(period, zone).unwrap();
@@ -207,7 +211,7 @@ mod tests {
         for other in ["", "yesterday", "2026", "2026-13-01", "2026-07-01T10:15[Asia/Tokyo]"] {
             assert_eq!(hour(other), None, "{other}");
         }
-        assert_eq!(calendar.start_of(&Value::Int(1_767_225_600)), None);
+        assert_eq!(calendar.start_of(&Value::Int(20_260_131)), None);
     }
 
     #[test]

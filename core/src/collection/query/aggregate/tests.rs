@@ -98,7 +98,7 @@ fn periods_are_groups_in_the_order_of_time() {
     expected.reverse();
     assert_eq!(times(&wanted.clone().sort("-time")), expected);
     let error = try_group(&wanted, &[doc! { "at": 12 }]).unwrap_err();
-    assert!(error.detail().contains("found a value of type integer in record \"k-0\""), "{error}");
+    assert!(error.detail().contains("found 12 in record \"k-0\""), "{error}");
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn a_sum_that_does_not_fit_and_a_value_without_a_sum_are_refused() {
     let wanted = Aggregate::new().sum("n");
     let error = try_group(&wanted, &[doc! { "n": i64::MAX }, doc! { "n": 1 }]).unwrap_err();
     assert!(error.detail().contains("use smaller groups"), "{error}");
-    let error = try_group(&wanted, &[doc! { "n": "12" }]).unwrap_err();
-    assert!(error.detail().contains("sum of n needs numbers, found a value of type string"));
+    let error = try_group(&wanted, &[doc! { "n": "1,2" }]).unwrap_err();
+    assert!(error.detail().contains("or decimal text such as -12.50, found \"1,2\""));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! immediately.
 
 use super::element::Element;
-use super::{Filter, Node, Side, Test, fold};
+use super::{Filter, Node, Side, Test, across, fold};
 use crate::collection::query::{FieldPath, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, Violation, check_limit};
@@ -104,6 +104,7 @@ impl Parser {
     /// Parses the condition of a field: operators, or a value for equality.
     fn field(&mut self, target: &Target, value: &Value, place: &str, depth: usize) -> Result<Node> {
         match value {
+            _ if across::marked(value).is_some() => self.condition(target, "$eq", value, place),
             Value::Object(object) if object.iter().any(|(name, _)| name.starts_with('$')) => {
                 self.operators(target, object, place, depth)
             }
@@ -251,7 +252,7 @@ impl Parser {
         // `all` would stop at the first invalid value.
         let faults = values.iter().filter(|value| !self.operand(target, name, value, place));
         match faults.count() {
-            0 => Node::any_of(target.clone(), values.to_vec()),
+            0 => Node::any_of(target.clone(), values.iter().flat_map(equal_values).collect()),
             _ => Node::nothing(),
         }
     }
@@ -264,11 +265,12 @@ impl Parser {
         operand: &Value,
         place: &str,
     ) -> Result<Test, Node> {
-        if matches!(operand, Value::Null | Value::Array(_) | Value::Object(_)) {
+        let is_whole = matches!(operand, Value::Null | Value::Array(_) | Value::Object(_));
+        if is_whole && across::marked(operand).is_none() {
             return Err(self.fault(place, &format!("{name} takes {COMPARABLE}"), found(operand)));
         }
         match self.operand(target, name, operand, place) {
-            true => Ok(Test::Side(side, operand.clone())),
+            true => Ok(Test::Side(side, bound(operand))),
             false => Err(Node::nothing()),
         }
     }
@@ -277,6 +279,10 @@ impl Parser {
     fn operand(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
         if let Err(what) = check_value(operand, 1) {
             self.fault(place, &format!("{name} takes a value that a document can hold"), what);
+            return false;
+        }
+        if let Some(text) = across::marked(operand).filter(|_| !is_decimal(operand)) {
+            self.fault(place, "$decimal takes decimal text, such as \"12.50\"", found(text));
             return false;
         }
         self.fits(target, name, operand, place)
@@ -318,6 +324,29 @@ impl Parser {
 /// Whether the name is a value of the record itself. Elements do not have it.
 fn is_own(name: &str) -> bool {
     Target::parse(name).is_ok_and(|target| target.field().is_none())
+}
+
+/// Whether a decimal operand is valid, also when it is written without an exponent.
+fn is_decimal(operand: &Value) -> bool {
+    let plain = across::decimal_of(operand).map(|decimal| across::decimal_operand(&decimal));
+    plain.is_some_and(|plain| across::decimal_of(&plain).is_some())
+}
+
+/// The operand of a range. A decimal becomes a number if one is equal to it, because an index has numbers in their order.
+fn bound(operand: &Value) -> Value {
+    match across::decimal_of(operand) {
+        Some(decimal) => decimal.exact().unwrap_or_else(|| across::decimal_operand(&decimal)),
+        None => operand.clone(),
+    }
+}
+
+/// The values for which the operand of an equality stands. For a decimal, they are the equal number and all equal texts.
+fn equal_values(operand: &Value) -> impl Iterator<Item = Value> {
+    let values = match across::decimal_of(operand) {
+        Some(decimal) => [decimal.exact(), Some(across::decimal_operand(&decimal))],
+        None => [Some(across::as_stored(operand)), None],
+    };
+    values.into_iter().flatten()
 }
 
 fn check_depth(depth: usize) -> Result<()> {

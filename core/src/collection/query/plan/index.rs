@@ -8,6 +8,9 @@
 //! different elements, and two conditions may be satisfied by two different elements. A sparse
 //! index is used only if the filter refuses all records that the index omits. Records with too many
 //! values for an index have the overflow key, and every plan for this index checks them.
+//!
+//! Some conditions also match values of other types, such as a range of numbers and decimal text.
+//! The planner looks whether the index has such values. Only then are they read and checked.
 
 use super::super::filter::{Node, Test};
 use super::super::index_key::OVERFLOW_KEY;
@@ -47,7 +50,7 @@ pub(super) fn drafts(
         }
         draft(index, walk, residual, shown, sort, statistics)
     };
-    let mut drafts: Vec<Draft> = walks(index, &conditions)
+    let mut drafts: Vec<Draft> = walks(index, &conditions, statistics)
         .into_iter()
         .filter_map(|walk| {
             let residual = conditions.without(&walk.exact);
@@ -59,7 +62,7 @@ pub(super) fn drafts(
         let needed = branches.len().saturating_mul(conditions.values());
         let Some(left) = work.checked_sub(needed) else { continue };
         *work = left;
-        if let Some((walk, exact, shown)) = union(index, &conditions, place, branches) {
+        if let Some((walk, exact, shown)) = union(index, &conditions, place, branches, statistics) {
             let residual = if exact { Filter::all() } else { filter.clone() };
             drafts.extend(draft(walk, residual, shown));
         }
@@ -82,7 +85,11 @@ struct Walk {
 }
 
 /// One walk. For an index with arrays, there may be several that differ in the last condition.
-fn walks(index: &IndexStat<'_>, conditions: &Conjunction<'_>) -> Vec<Walk> {
+fn walks(
+    index: &IndexStat<'_>,
+    conditions: &Conjunction<'_>,
+    statistics: &dyn Statistics,
+) -> Vec<Walk> {
     let fields = index.fields.fields();
     let per_field: Vec<Vec<Narrowing>> =
         fields.iter().map(|field| narrowings(index, conditions, &field.target)).collect();
@@ -98,7 +105,13 @@ fn walks(index: &IndexStat<'_>, conditions: &Conjunction<'_>) -> Vec<Walk> {
         exact: Vec::new(),
     };
     let mut prefixes: Vec<Vec<u8>> = vec![Vec::new()];
-    for (at, (field, ways)) in fields.iter().zip(per_field).enumerate() {
+    for (at, (field, mut ways)) in fields.iter().zip(per_field).enumerate() {
+        for way in &mut ways {
+            way.resolve(|interval| {
+                let mut ranges = prefixes.iter().map(|it| interval.range(it, field.descending));
+                ranges.any(|range| statistics.has_entries(index.id, &range.from, &range.to))
+            });
+        }
         if let Some(points) = ways.iter().find(|way| way.points && way.fits(&prefixes)) {
             walk.fields = at + 1;
             walk.pinned[at] |= points.is_one();
@@ -109,7 +122,7 @@ fn walks(index: &IndexStat<'_>, conditions: &Conjunction<'_>) -> Vec<Walk> {
         }
         let wider: Vec<Narrowing> = ways
             .into_iter()
-            .filter_map(Narrowing::joined)
+            .filter_map(|way| way.wider(&prefixes))
             .filter(|way| way.fits(&prefixes))
             .collect();
         if wider.is_empty() {
@@ -137,7 +150,10 @@ impl Walk {
         walk.exact.extend(&way.exact);
         for prefix in prefixes {
             let ranges = way.intervals.iter().map(|interval| interval.range(prefix, descending));
-            walk.ranges.extend(ranges);
+            match descending {
+                false => walk.ranges.extend(ranges),
+                true => walk.ranges.extend(ranges.rev()),
+            }
         }
         walk
     }
@@ -150,6 +166,32 @@ struct Narrowing {
     points: bool,
     used: Vec<usize>,
     exact: Vec<usize>,
+    /// Values of other types that may match too, until [`Narrowing::resolve`] is called.
+    doubt: Option<Doubt>,
+    /// Whether `intervals` include such values.
+    is_widened: bool,
+}
+
+/// The values of other types that may match.
+struct Doubt {
+    /// An interval with all of them.
+    hull: Interval,
+    /// The intervals with all values that may match, of any type.
+    possible: Vec<Interval>,
+}
+
+impl Doubt {
+    /// `None` if no value of another type can pass all tests.
+    fn of(tests: &[&Test]) -> Option<Doubt> {
+        let doubtful: Vec<Vec<Interval>> = tests.iter().map(|it| interval::doubtful(it)).collect();
+        let all = Some(interval::merged(doubtful.concat())).filter(|all| !all.is_empty())?;
+        let mut possible = vec![Interval::everything()];
+        for (test, doubtful) in tests.iter().zip(doubtful) {
+            let own = interval::merged([interval::of_test(test), doubtful].concat());
+            possible = interval::intersect(&possible, &own);
+        }
+        Some(Doubt { hull: Interval::hull(&interval::intersect(&all, &possible))?, possible })
+    }
 }
 
 /// The remaining values of a field: for all conditions together, or for an index with arrays one
@@ -171,24 +213,35 @@ fn narrowings(
         let single = |(place, test): &(usize, &Test)| {
             // An array that contains null has an entry for null, although the field exists.
             let exact = if matches!(test, Test::Exists(false)) { vec![] } else { vec![*place] };
-            Narrowing::new(interval::of_test(test), vec![*place], exact)
+            Narrowing::new(&[*test], vec![*place], exact)
         };
         let mut ways: Vec<Narrowing> = tests.iter().map(single).collect();
         ways.sort_by_key(|way| (!way.points, way.intervals.len()));
         return ways;
     }
-    let mut intervals = vec![Interval::everything()];
-    for (_, test) in &tests {
-        intervals = interval::intersect(&intervals, &interval::of_test(test));
-    }
-    let places: Vec<usize> = tests.iter().map(|(place, _)| *place).collect();
-    vec![Narrowing::new(intervals, places.clone(), places)]
+    let (places, tests): (Vec<usize>, Vec<&Test>) = tests.into_iter().unzip();
+    vec![Narrowing::new(&tests, places.clone(), places)]
 }
 
 impl Narrowing {
-    fn new(intervals: Vec<Interval>, used: Vec<usize>, exact: Vec<usize>) -> Self {
+    fn new(tests: &[&Test], used: Vec<usize>, exact: Vec<usize>) -> Self {
+        let each = tests.iter().map(|test| interval::of_test(test));
+        let intervals = each.reduce(|a, b| interval::intersect(&a, &b)).unwrap_or_default();
         let points = intervals.iter().all(Interval::is_point);
-        Narrowing { intervals, points, used, exact }
+        Narrowing { intervals, points, used, exact, doubt: Doubt::of(tests), is_widened: false }
+    }
+
+    /// Adds the values of other types if the index has any. The conditions must then be checked.
+    fn resolve(&mut self, has_entries: impl FnOnce(&Interval) -> bool) {
+        if let Some(doubt) = self.doubt.take().filter(|doubt| has_entries(&doubt.hull)) {
+            (self.intervals, self.points, self.is_widened) = (doubt.possible, false, true);
+            self.exact.clear();
+        }
+    }
+
+    /// The intervals that end a walk. Those of different types stay apart, because many entries can be between them.
+    fn wider(self, prefixes: &[Vec<u8>]) -> Option<Self> {
+        if self.is_widened && self.fits(prefixes) { Some(self) } else { self.joined() }
     }
 
     /// Joins the intervals into one, which is then less exact than the conditions.
@@ -203,7 +256,7 @@ impl Narrowing {
 
     /// Whether only one value remains.
     fn is_one(&self) -> bool {
-        self.points && self.intervals.len() == 1
+        self.points && self.intervals.len() == 1 && self.doubt.is_none()
     }
 
     /// Whether the intervals below all prefixes stay within the limits.
@@ -316,6 +369,7 @@ fn union(
     conditions: &Conjunction<'_>,
     place: usize,
     branches: &[Node],
+    statistics: &dyn Statistics,
 ) -> Option<(Walk, bool, Vec<Object>)> {
     let mut all = Walk {
         ranges: Vec::new(),
@@ -327,7 +381,7 @@ fn union(
     let (mut exact, mut bytes, mut shown) = (true, 0, Vec::new());
     for branch in branches {
         let chosen = conditions.choosing(place, branch);
-        let walk = walks(index, &chosen).into_iter().next()?;
+        let walk = walks(index, &chosen, statistics).into_iter().next()?;
         if walk.fields == 0 {
             return None;
         }

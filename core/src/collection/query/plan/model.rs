@@ -89,10 +89,14 @@ struct Model {
     indexes: Vec<ModelIndex>,
 }
 
-/// Random estimates, unrelated to the real amounts.
-struct Random(u64);
+/// Random estimates, unrelated to the real amounts in the indexes.
+struct Random<'a>(u64, &'a [ModelIndex]);
 
-impl Statistics for Random {
+impl Statistics for Random<'_> {
+    fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool {
+        self.1[index].entries.iter().any(|(key, _)| (from..to).contains(&key.as_slice()))
+    }
+
     fn records(&self) -> u64 {
         self.0 % 5000
     }
@@ -280,7 +284,7 @@ proptest! {
         for (filter, sort) in &case.questions {
             let (filter, sort) = (Filter::parse(filter).unwrap(), Sort::parse(sort).unwrap());
             let expected = model.expected(&filter);
-            let statistics = Random(case.seed);
+            let statistics = Random(case.seed, &model.indexes);
             let drafts = drafts(&filter, &sort, &stats, &statistics);
             prop_assert!(!drafts.is_empty());
             for draft in &drafts {
@@ -311,7 +315,8 @@ fn lists_too_long_for_points_are_read_as_one_range() {
         let filter = Filter::parse(&filter.to_object()).unwrap();
         const { assert!(150 * 150 > PLAN_RANGES_MAX) };
         let (sort, expected) = (Sort::default(), model.expected(&filter));
-        let drafts = drafts(&filter, &sort, &[model.indexes[0].stat("i", 0)], &Random(1));
+        let drafts =
+            drafts(&filter, &sort, &[model.indexes[0].stat("i", 0)], &Random(1, &model.indexes));
         assert!(drafts.iter().any(|draft| matches!(draft.access, Access::Index { .. })));
         drafts.iter().for_each(|draft| model.check(draft, &sort, &expected));
     }

@@ -20,6 +20,10 @@ impl Statistics for Counts {
         self.ranges.iter().find(|(id, _)| *id == index).map_or(self.records / 10, |(_, n)| *n)
     }
 
+    fn has_entries(&self, _: usize, _: &[u8], _: &[u8]) -> bool {
+        false
+    }
+
     fn key_range_entries(&self, _: Bound<&[u8]>, _: Bound<&[u8]>) -> u64 {
         self.records / 100
     }

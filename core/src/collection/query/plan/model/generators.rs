@@ -35,8 +35,38 @@ pub(super) fn case() -> impl Strategy<Value = Case> {
     )
 }
 
+/// Amounts and times in all types that filters compare with each other.
+fn readable() -> impl Strategy<Value = Value> {
+    const NOON: i64 = 1_772_625_600;
+    let texts = [
+        ["1", "1.0", "1.50", "-1", "+2", "10"],
+        ["1.0000000000000000001", "1772625600", "2026-03-04", "2026-03-04 12:00", "1x", "2e+0"],
+        [
+            "2026-03-04T12:00:00Z",
+            "2026-03-05 01:00:00 +1300",
+            "2026-03-03T23:30:00-13:00",
+            "2026-03-04T12:00:00.0000005Z",
+            "2026-03-09 12:00 UTC",
+            "1970-01-01T00:00:00Z",
+        ],
+    ];
+    let numbers = [NOON, NOON + 1, NOON * 1000, NOON * 1000 - 1, NOON * 1_000_000_000 + 500];
+    let times = [NOON * 1_000_000, NOON * 1_000_000 + 1, (NOON + 1800) * 1_000_000];
+    let mut values: Vec<Value> = texts.into_iter().flatten().map(Value::from).collect();
+    values.extend(numbers.map(Value::Int));
+    values.extend([NOON as f64, NOON as f64 + 0.5].map(Value::Float));
+    values.extend(times.repeat(3).into_iter().map(|us| Timestamp::from_micros(us).into()));
+    select(values)
+}
+
+fn decimal() -> impl Strategy<Value = Value> {
+    select(vec!["1.00", "1.5", "2", "1.0000000000000000001"])
+        .prop_map(|text| Value::Object(Object::from_iter([("$decimal", text)])))
+}
+
 fn scalar() -> impl Strategy<Value = Value> {
     prop_oneof![
+        5 => readable(),
         2 => Just(Value::Null),
         1 => any::<bool>().prop_map(Value::Bool),
         4 => (0..4_i64).prop_map(Value::Int),
@@ -129,6 +159,7 @@ fn operators() -> impl Strategy<Value = Object> {
     let one = prop_oneof![
         4 => value(true).prop_map(|value| ("$eq", value)),
         1 => value(true).prop_map(|value| ("$ne", value)),
+        1 => (select(vec!["$eq", "$gt", "$lte"]), decimal()),
         6 => (select(vec!["$gt", "$gte", "$lt", "$lte"]), comparable),
         3 => prop::collection::vec(value(true), 0..4).prop_map(|list| ("$in", Value::Array(list))),
         2 => prop::collection::vec(0..4_i64, 2..4).prop_map(|list| ("$in", Value::from(list))),

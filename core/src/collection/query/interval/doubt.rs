@@ -1,0 +1,97 @@
+//! The parts of an index that can contain values which match only after they were read as another type
+//! (`filter/across.rs`). Their entries are not in the order of these readings, so each one must be checked.
+
+use super::{Cut, Interval, side_of};
+use crate::collection::query::decimal::TEXTS;
+use crate::collection::query::filter::{Side, Test, across};
+use crate::collection::query::order::{self, tag};
+use crate::collection::query::reading::{EPOCH_SECONDS, EPOCH_UNITS, NANOS_PER_SECOND};
+use crate::document::{Timestamp, Value};
+
+const DAY_NANOS: i128 = 86_400 * NANOS_PER_SECOND;
+
+/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes exactly if it is
+/// in the intervals of [`super::of_test`].
+pub(in super::super) fn doubtful(test: &Test) -> Vec<Interval> {
+    let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
+    let mut intervals = Vec::new();
+    match test {
+        Test::Side(_, Value::Int(_) | Value::Float(_)) => intervals.push(decimal_texts()),
+        Test::Side(_, Value::Object(_)) => {
+            let numbers = vec![tag::NUMBER];
+            intervals.push(Interval::between(Cut::before(numbers.clone()), Cut::after(numbers)));
+            intervals.push(decimal_texts());
+        }
+        Test::Side(side, Value::Timestamp(time)) => intervals = moments_on(*side, time.nanos()),
+        Test::Side(side, operand @ Value::String(text)) => {
+            if let Some(nanos) = Timestamp::nanos_of_text(text) {
+                intervals = moments_on(*side, nanos);
+                // Texts without an offset are compared by their bytes.
+                intervals.push(side_of(*side, operand));
+            }
+        }
+        _ => {
+            let operands = test.listed();
+            let mut times = operands.iter().filter_map(Value::as_timestamp).map(Timestamp::nanos);
+            if let Some(first) = times.next() {
+                intervals = moments(Some(first), Some(times.next_back().unwrap_or(first)));
+            }
+            if operands.iter().any(|operand| across::marked(operand).is_some()) {
+                intervals.push(decimal_texts());
+            }
+        }
+    }
+    merged(intervals)
+}
+
+/// Sorts intervals, and merges those that overlap.
+pub(in super::super) fn merged(mut intervals: Vec<Interval>) -> Vec<Interval> {
+    intervals.sort_by_cached_key(|interval| interval.lower.under(&[]));
+    let mut out: Vec<Interval> = Vec::with_capacity(intervals.len());
+    for interval in intervals {
+        match out.last_mut() {
+            Some(last) if interval.lower.cmp(&last.upper).is_lt() => {
+                if interval.upper.cmp(&last.upper).is_gt() {
+                    *last = Interval::between(last.lower.clone(), interval.upper);
+                }
+            }
+            _ => out.push(interval),
+        }
+    }
+    out
+}
+
+fn moments_on(side: Side, nanos: i128) -> Vec<Interval> {
+    match side {
+        Side::Above | Side::AtLeast => moments(Some(nanos), None),
+        Side::Below | Side::AtMost => moments(None, Some(nanos)),
+    }
+}
+
+/// The numbers and texts that can stand for a moment from `first` to `last`, in nanoseconds since 1970.
+fn moments(first: Option<i128>, last: Option<i128>) -> Vec<Interval> {
+    // Margins of a second cover the rounding of floats.
+    let second = |nanos: i128| nanos.div_euclid(NANOS_PER_SECOND) as f64;
+    let low = first.map_or(f64::MIN, second).max(EPOCH_SECONDS.start as f64) - 1.0;
+    let high = last.map_or(f64::MAX, second).min(EPOCH_SECONDS.end as f64) + 2.0;
+    let units = EPOCH_UNITS.iter().filter(|_| low < high).map(|unit| *unit as f64);
+    let numbers = units.map(|unit| between(&(low * unit).into(), &(high * unit).into()));
+    // A text begins with its local date, which differs from that in UTC by at most a day.
+    let date = |nanos: Option<i128>, days: i128| {
+        let time = Timestamp::from_nanos(nanos? + days * DAY_NANOS)?;
+        Some(Value::from(&time.to_string()[.."YYYY-MM-DD".len()]))
+    };
+    let from = date(first, -1).unwrap_or_else(|| TEXTS.0.into());
+    let to = date(last, 2).unwrap_or_else(|| TEXTS.1.into());
+    numbers.chain([between(&from, &to)]).collect()
+}
+
+/// The values from `from`, which is included, to `to`, which is not.
+fn between(from: &Value, to: &Value) -> Interval {
+    let cut = |value: &Value| {
+        let mut bytes = Vec::new();
+        order::encode(value, false, &mut bytes);
+        Cut::before(bytes)
+    };
+    Interval::between(cut(from), cut(to))
+}
