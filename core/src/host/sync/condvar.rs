@@ -1,0 +1,128 @@
+//! A condition variable that is safe in a program that forks.
+//!
+//! parking_lot keeps all waiting threads in one table of the process, with pointers to their thread-local memory. A forked
+//! child inherits this table without the threads, and the system reuses their memory. The child then crashes when one of its
+//! own threads waits. Idle workers wait all the time, so each condition variable here has its own queue.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use parking_lot::MutexGuard;
+
+/// A condition variable. Waiting threads are woken in their order, and only by a notification or their timeout.
+#[derive(Debug, Default)]
+pub struct Condvar {
+    queue: std::sync::Mutex<VecDeque<Arc<Sleeper>>>,
+    /// Lets a notification skip the lock of an empty queue. A thread sets it while it holds the mutex of the condition.
+    has_sleepers: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Sleeper {
+    thread: Thread,
+    is_woken: AtomicBool,
+}
+
+impl Sleeper {
+    fn wake(&self) {
+        self.is_woken.store(true, Ordering::Release);
+        self.thread.unpark();
+    }
+
+    fn is_woken(&self) -> bool {
+        self.is_woken.load(Ordering::Acquire)
+    }
+}
+
+impl Condvar {
+    /// A condition variable without waiting threads.
+    pub fn new() -> Self {
+        Condvar::default()
+    }
+
+    /// Releases the mutex, waits for a notification, and locks the mutex again.
+    pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
+        let sleeper = self.enqueue();
+        MutexGuard::unlocked(guard, || {
+            while !sleeper.is_woken() {
+                thread::park();
+            }
+        });
+    }
+
+    /// Like [`Condvar::wait`], for at most `timeout`.
+    #[allow(clippy::disallowed_methods, reason = "real threads wait for real time")]
+    pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
+        let (sleeper, begun) = (self.enqueue(), Instant::now());
+        MutexGuard::unlocked(guard, || {
+            while !sleeper.is_woken() {
+                let left = timeout.saturating_sub(begun.elapsed());
+                if left.is_zero() {
+                    return self.change(|queue| queue.retain(|it| !Arc::ptr_eq(it, &sleeper)));
+                }
+                thread::park_timeout(left);
+            }
+        });
+    }
+
+    /// Wakes the thread that has waited longest.
+    pub fn notify_one(&self) {
+        if self.has_sleepers.load(Ordering::Relaxed)
+            && let Some(sleeper) = self.change(VecDeque::pop_front)
+        {
+            sleeper.wake();
+        }
+    }
+
+    /// Wakes all waiting threads.
+    pub fn notify_all(&self) {
+        if self.has_sleepers.load(Ordering::Relaxed) {
+            self.change(std::mem::take).iter().for_each(|sleeper| sleeper.wake());
+        }
+    }
+
+    fn enqueue(&self) -> Arc<Sleeper> {
+        let sleeper = Arc::new(Sleeper { thread: thread::current(), is_woken: false.into() });
+        self.change(|queue| queue.push_back(sleeper.clone()));
+        sleeper
+    }
+
+    fn change<R>(&self, act: impl FnOnce(&mut VecDeque<Arc<Sleeper>>) -> R) -> R {
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = act(&mut queue);
+        self.has_sleepers.store(!queue.is_empty(), Ordering::Relaxed);
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_whose_time_is_over_does_not_take_the_notification_of_another() {
+        let (turn, changed) = (Mutex::new(0), Condvar::new());
+        changed.wait_for(&mut turn.lock(), Duration::from_millis(1));
+        thread::scope(|scope| {
+            for player in 0..2 {
+                let (turn, changed) = (&turn, &changed);
+                scope.spawn(move || {
+                    for round in 0..500 {
+                        let mut turn = turn.lock();
+                        while *turn != 2 * round + player {
+                            changed.wait(&mut turn);
+                        }
+                        *turn += 1;
+                        changed.notify_one();
+                    }
+                });
+            }
+        });
+        assert_eq!(*turn.lock(), 1000);
+    }
+}
