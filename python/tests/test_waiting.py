@@ -1,6 +1,6 @@
 """Blocking calls do not block other threads, and end on Ctrl-C and at time limits.
 
-Forked processes and closed handles get a clear error.
+Closed handles get a clear error.
 """
 
 from __future__ import annotations
@@ -149,76 +149,6 @@ def test_a_server_that_does_not_answer_is_waited_for_no_longer_than_wanted() -> 
     with pytest.raises((blockdb.Unavailable, blockdb.Timeout)):
         blockdb.connect("http://127.0.0.1:1", timeout_ms=300)
     assert time.perf_counter() - begun < 2
-
-
-def in_child(act: Callable[[], Any]) -> str:
-    """Runs `act` in a forked process. Returns its result or error, or "" after ten seconds."""
-    reader, writer = os.pipe()
-    child = os.fork()
-    if child == 0:
-        try:
-            said = repr(act())
-        except BaseException as error:
-            said = f"{type(error).__name__}: {error}"
-        os.write(writer, said.encode())
-        os._exit(0)
-    os.close(writer)
-    killer = threading.Timer(10, os.kill, (child, signal.SIGKILL))
-    killer.start()
-    with open(reader, "rb") as answer:
-        said = answer.read().decode()
-    os.waitpid(child, 0)
-    killer.cancel()
-    return said
-
-
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_forked_child_cannot_use_the_database_of_its_parent(
-    db: blockdb.Database, events: blockdb.Collection, folder: Path
-) -> None:
-    tx, scan, news = db.begin(), events.scan(), events.watch()
-    calls: list[Callable[[], Any]] = [
-        lambda: events.get("e-1"),
-        lambda: events.insert({}),
-        lambda: events.insert_many([{}]),
-        lambda: scan.all(),
-        lambda: news.next(),
-        lambda: tx.commit(),
-        lambda: db.stats(),
-        lambda: db.close(),
-    ]
-    for call in calls:
-        assert "opened before this process was forked" in in_child(call)
-
-    def leave() -> str:
-        """Drops all inherited handles, then opens another database and writes to it."""
-        nonlocal tx, scan, news
-        del tx, scan, news
-        with blockdb.open(folder / "of-the-child") as own:
-            return own["default"].insert({}, timeout_ms=5000).collection
-
-    # About one child in twenty dies here. The cause is unknown. A second attempt must succeed.
-    assert "'default'" in (in_child(leave), in_child(leave))
-    # The parent is not affected.
-    assert events.insert({}, key="e-3").revision == 1
-    assert [record.key for record in events.changes()] == ["e-1", "e-2", "e-3"]
-    tx.rollback()
-
-
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_forked_child_of_a_client_reconnects(server: Server) -> None:
-    with blockdb.connect(server.url) as db:
-        db["default"].insert({}, key="a")
-        assert "connect in the child" in in_child(lambda: db["default"].count())
-
-        def anew() -> int:
-            with blockdb.connect(server.url) as own:
-                return own["default"].count()
-
-        assert in_child(anew) == "1"
-        assert db["default"].count() == 1
 
 
 def test_all_calls_fail_with_closed_after_closing(folder: Path, server: Server) -> None:

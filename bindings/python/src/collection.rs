@@ -41,7 +41,8 @@ impl Deref for Handle {
 impl Collection {
     pub fn new(home: &Arc<Home>, name: &str, model: Model) -> Self {
         let collection = home.db.collection(name);
-        Collection(Owned::new(Handle { home: home.clone(), collection, model }))
+        let handle = Arc::new(Handle { home: home.clone(), collection, model });
+        Collection(Owned::renewed_by(handle, Handle::renewed))
     }
 
     /// Makes a call that may block.
@@ -57,6 +58,13 @@ impl Collection {
 }
 
 impl Handle {
+    /// The same handle for a forked process.
+    fn renewed(&self) -> blockdb::Result<Arc<Handle>> {
+        let home = self.home.renewed()?;
+        let collection = home.db.collection(self.collection.name());
+        Ok(Arc::new(Handle { home, collection, model: self.model.clone() }))
+    }
+
     /// The type of documents with these fields, or with all if there are none. A part of a document has no model.
     fn model_of(&self, fields: &[String]) -> Model {
         if fields.is_empty() { self.model.clone() } else { Model::default() }

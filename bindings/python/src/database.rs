@@ -1,6 +1,7 @@
 //! Opens, connects and restores databases, and provides the operations on a whole database.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use blockdb::api::calls::stop_flag;
@@ -17,6 +18,7 @@ use crate::collection::Collection;
 use crate::error::{OrRaise, told};
 use crate::feed::Feed;
 use crate::fork::Owned;
+use crate::origin::{Origin, absolute, absolute_if_file};
 use crate::record::{Model, Record};
 use crate::scan::Answer;
 use crate::transaction::Transaction;
@@ -38,17 +40,23 @@ pub struct Home {
     syncs: bool,
     /// Number of open transactions. A write may have to wait for their locks.
     pub transactions: AtomicUsize,
+    /// How a forked process gets its own.
+    origin: Arc<Origin>,
 }
 
 impl Home {
-    fn of(db: Db, style: Style, is_remote: bool, syncs: bool) -> Database {
-        Database(Owned::new(Home {
-            db,
-            style,
-            is_remote,
-            syncs,
-            transactions: AtomicUsize::new(0),
-        }))
+    fn new(db: Db, style: Style, syncs: bool, origin: Arc<Origin>) -> Home {
+        let (is_remote, transactions) = (!db.is_embedded(), AtomicUsize::new(0));
+        Home { db, style, is_remote, syncs, transactions, origin }
+    }
+
+    fn into_database(self) -> Database {
+        Database(Owned::renewed_by(Arc::new(self), Home::renewed))
+    }
+
+    /// The same database for a forked process.
+    pub fn renewed(&self) -> blockdb::Result<Arc<Home>> {
+        self.origin.home(|db| Home::new(db, self.style, self.syncs, self.origin.clone()))
     }
 
     /// Whether the calling thread reads a record itself.
@@ -98,25 +106,32 @@ pub fn open(
     awaited: Arg<bool>,
 ) -> Given {
     let durability = Durability::parse(durability.0).or_raise(py)?;
-    let mut options = Options::new().create(create.0).read_only(read_only.0);
-    options = options.durability(durability).memory_mb(memory_mb.0).wait_ms(wait_ms.0);
-    if let Some(key) = verifier_key.0 {
-        options = options.verifier_key(key);
-    }
-    if let Some(state) = state.0 {
-        options = options.state(state);
-    }
-    if let Some(key) = master_key.0 {
-        options = options.master_key(MasterKey::new(key));
-    }
-    if shared.0 {
-        options = blockdb_server::shared(options).or_raise(py)?;
-    }
+    let verifier_key = verifier_key.0.map(absolute_if_file);
+    let master_key = master_key.0.map(absolute_if_file);
+    let state = state.0.map(absolute);
+    let options = move || {
+        let mut options = Options::new().create(create.0).read_only(read_only.0);
+        options = options.durability(durability).memory_mb(memory_mb.0).wait_ms(wait_ms.0);
+        if let Some(key) = &verifier_key {
+            options = options.verifier_key(key);
+        }
+        if let Some(state) = &state {
+            options = options.state(state);
+        }
+        if let Some(key) = &master_key {
+            options = options.master_key(MasterKey::new(key));
+        }
+        if shared.0 { blockdb_server::shared(options) } else { Ok(options) }
+    };
+    let (first, dir) = (options().or_raise(py)?, absolute(path.0.clone()));
+    let origin = match (shared.0, read_only.0) {
+        (true, _) => Origin::new(move || options()?.join_later(&dir)),
+        (false, true) => Origin::new(move || options()?.open(&dir)),
+        (false, false) => Origin::of_parent(&path.0),
+    };
     let (style, syncs) = (Style::of(awaited.0), matches!(durability, Durability::Sync));
     style.call(py, None, move || {
-        let db = options.open(&path.0)?;
-        let is_remote = !db.is_embedded();
-        Ok(Home::of(db, style, is_remote, syncs))
+        Ok(Home::new(first.open(&path.0)?, style, syncs, origin.clone()).into_database())
     })
 }
 
@@ -134,24 +149,35 @@ pub fn connect(
     reads: Arg<Option<&str>>,
     awaited: Arg<bool>,
 ) -> Given {
-    let mut options = ConnectOptions::new().timeout_ms(timeout_ms.0);
-    if let Some(reads) = reads.0 {
-        options = options.reads(reads.parse().or_raise(py)?);
-    }
+    let reads = reads.0.map(str::parse).transpose().or_raise(py)?;
+    let (verifier_key, state) = (verifier_key.0.map(absolute_if_file), state.0.map(absolute));
+    let options = move || {
+        let mut options = ConnectOptions::new().timeout_ms(timeout_ms.0);
+        if let Some(reads) = reads {
+            options = options.reads(reads);
+        }
+        if let Some(key) = &verifier_key {
+            options = options.verifier_key(key);
+        }
+        if let Some(state) = &state {
+            options = options.state(state);
+        }
+        options
+    };
+    let mut first = options();
     if let Some(token) = token.0 {
-        options = options.token(token);
+        first = first.token(token);
     }
     if let Some(ca) = ca.0 {
-        options = options.ca(&ca.to_string_lossy());
-    }
-    if let Some(key) = verifier_key.0 {
-        options = options.verifier_key(key);
-    }
-    if let Some(state) = state.0 {
-        options = options.state(state);
+        first = first.ca(&ca.to_string_lossy());
     }
     let style = Style::of(awaited.0);
-    style.call(py, None, move || Ok(Home::of(options.connect(&urls.0)?, style, true, true)))
+    style.call(py, None, move || {
+        let db = first.connect(&urls.0)?;
+        let (options, urls, security) = (options.clone(), urls.0.clone(), first.security()?);
+        let origin = Origin::new(move || options().connect_later(&urls, &security));
+        Ok(Home::new(db, style, true, origin).into_database())
+    })
 }
 
 /// `blockdb.restore`
@@ -367,8 +393,12 @@ impl Database {
     }
 
     fn close(&self, py: Python<'_>) -> Given {
-        self.call(py, |db| {
-            db.close()?;
+        let first = self.0.first();
+        // A forked process closes only a database of its own. Handlers that run at its exit close all handles.
+        let renewed = first.origin.close();
+        let home = if self.0.is_inherited() { renewed } else { Some(first.clone()) };
+        first.style.call(py, None, move || {
+            home.as_ref().map_or(Ok(()), |home| home.db.close())?;
             Ok(Nothing)
         })
     }

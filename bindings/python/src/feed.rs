@@ -62,7 +62,8 @@ impl Feed {
     /// Closes the feed, and ends a waiting call of `next`.
     fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
-        if let Some(stopper) = &self.stopper {
+        // The stopper of a forked process would use locks of its parent's threads.
+        if let Some(stopper) = self.stopper.as_ref().filter(|_| !self.watch.is_inherited()) {
             stopper.stop();
         }
     }

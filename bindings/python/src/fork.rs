@@ -1,9 +1,10 @@
-//! Protects against the use of a database after a fork. The child process has a copy of the memory of an open
-//! database, but none of its threads, so waiting for such a thread would block forever. Python reports every fork.
-//! After a fork, existing handles return `closed`, and their native objects are leaked instead of closed.
+//! Keeps handles usable after a fork. The child process has a copy of the memory of an open database, but none of its
+//! threads, so waiting for such a thread would block forever. Python reports every fork. The child leaks the native objects
+//! of its parent instead of closing them. Handles of databases and collections get new ones at their first use, and all
+//! others return `closed`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use arc_swap::ArcSwap;
 use blockdb::api::calls::Calls;
@@ -28,42 +29,96 @@ pub fn calls() -> Arc<Calls> {
 
 /// Python calls this in the child process after a fork.
 #[pyfunction]
-pub fn forked() {
+pub fn forked(py: Python<'_>) -> PyResult<()> {
     FORKS.fetch_add(1, Ordering::Relaxed);
     // The parent's calls never end here. Dropping them would close its databases.
     std::mem::forget(CALLS.swap(Arc::default()));
     close_inherited_locks();
     ending::forked();
+    close_inherited_sockets(py)
 }
+
+/// Closes the sockets of shared folders. Their native objects are never used or dropped in this process.
+#[cfg(unix)]
+fn close_inherited_sockets(py: Python<'_>) -> PyResult<()> {
+    let sockets = blockdb::disk::socket::inherited();
+    if sockets.is_empty() {
+        return Ok(());
+    }
+    let (os, stat) = (py.import("os")?, py.import("stat")?);
+    for (descriptor, inode) in sockets {
+        // The parent may have closed the socket, and used its descriptor for something else.
+        let Ok(found) = os.call_method1("fstat", (descriptor,)) else { continue };
+        let is_socket = stat.call_method1("S_ISSOCK", (found.getattr("st_mode")?,))?.is_truthy()?;
+        if is_socket && found.getattr("st_ino")?.eq(inode)? {
+            os.call_method1("close", (descriptor,))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(not(unix))]
+fn close_inherited_sockets(_: Python<'_>) -> PyResult<()> {
+    Ok(())
+}
+
+/// Makes the value of a forked process from that of its parent.
+type Renew<T> = fn(&T) -> blockdb::Result<Arc<T>>;
 
 /// A value that can only be used in the process that created it.
 pub struct Owned<T: Send + Sync> {
     value: Option<Arc<T>>,
     forks: u64,
+    renew: Renew<T>,
+    /// The value of a forked process.
+    renewed: OnceLock<Box<Owned<T>>>,
 }
 
 impl<T: Send + Sync> Owned<T> {
+    /// A value that returns `closed` in a forked process.
     pub fn new(value: T) -> Self {
-        Owned { value: Some(Arc::new(value)), forks: forks() }
+        Owned::renewed_by(Arc::new(value), |_| {
+            Err(Error::new(
+                Code::Closed,
+                "this transaction, query or feed began before this process was forked, and belongs to the parent; \
+                 begin another one in the child",
+            ))
+        })
     }
 
-    /// Returns the value, or `closed` if this is a forked process.
+    /// A value that `renew` replaces in a forked process.
+    pub fn renewed_by(value: Arc<T>, renew: Renew<T>) -> Self {
+        Owned { value: Some(value), forks: forks(), renew, renewed: OnceLock::new() }
+    }
+
+    /// Whether the value was created before this process was forked.
+    pub fn is_inherited(&self) -> bool {
+        self.forks != forks()
+    }
+
+    /// The value with which this was created, also if it [is inherited](Owned::is_inherited).
+    pub fn first(&self) -> &Arc<T> {
+        self.value.as_ref().expect("only drop takes the value")
+    }
+
+    /// Returns the value of this process.
     pub fn get(&self) -> blockdb::Result<&Arc<T>> {
-        match &self.value {
-            Some(value) if self.forks == forks() => Ok(value),
-            _ => Err(Error::new(
-                Code::Closed,
-                "the database was opened before this process was forked, and belongs to the parent; \
-                 open or connect in the child, or start children by \"spawn\"",
-            )),
+        let value = self.first();
+        if !self.is_inherited() {
+            return Ok(value);
         }
+        if let Some(renewed) = self.renewed.get() {
+            return renewed.get();
+        }
+        let renewed = Box::new(Owned::renewed_by((self.renew)(value)?, self.renew));
+        self.renewed.get_or_init(|| renewed).get()
     }
 }
 
 impl<T: Send + Sync> Drop for Owned<T> {
     fn drop(&mut self) {
         let value = self.value.take();
-        if self.forks != forks() {
+        if self.is_inherited() {
             std::mem::forget(value);
             return;
         }

@@ -25,6 +25,7 @@ mod ending;
 mod error;
 mod feed;
 mod fork;
+mod origin;
 mod port;
 mod proof;
 mod record;
