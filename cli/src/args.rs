@@ -79,7 +79,7 @@ pub struct Cli {
     #[arg(display_order = GLOBAL_ORDER)]
     pub output: Format,
 
-    /// How long to wait while another command has the database folder open for writing, in seconds [default: 5]
+    /// How long to wait for a folder that another process has locked, or for a server that is starting, in seconds [default: 5, and 2 for a server]
     #[arg(long, global = true, value_name = "SECONDS", hide_short_help = true)]
     #[arg(display_order = GLOBAL_ORDER)]
     pub wait: Option<u32>,

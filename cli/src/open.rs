@@ -1,10 +1,13 @@
-//! Opens the database given by `--db`: for reading, for writing, or to create it. Only `create`, `import` and
-//! `restore` create a database, and `serve` if its folder is named. Commands that only read change no byte, and work while another process writes. If
-//! `--db` is a URL, the same commands use the server.
+//! Opens the database of a command. Commands take part in a shared folder like any program: they use the process that shares
+//! it, and a command that writes for a while shares the folder itself. Otherwise, commands that only read change no byte, and
+//! work while another process writes. If `--db` is a URL, the same commands use the server.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
 
+use blockdb::database::guests::Participant;
 use blockdb::database::memory::is_in_memory;
 use blockdb::host::command::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
@@ -16,6 +19,13 @@ use crate::output::{Format, note};
 /// How long commands wait for the lock of the folder by default. Hooks often run several commands at once, and each holds
 /// the lock for less than a second.
 const WAIT_SECONDS: u32 = 5;
+/// How long commands wait by default for a server that is starting. A person who has mistyped its address waits as long.
+#[cfg(feature = "server")]
+const START_SECONDS: u32 = 2;
+/// How long a command has the folder open before it serves other processes. Until then they wait, and short commands do not
+/// pay for starting a server.
+const SHARES_AFTER: Duration = Duration::from_millis(250);
+const NOT_SHARED: &str = "other processes cannot use the folder until this command ends";
 
 impl Cli {
     /// The URL of the server, if `--db` is a URL.
@@ -51,8 +61,29 @@ impl Cli {
         self.url().is_some() || self.db.join("global_metadata").exists()
     }
 
-    /// Opens the existing database for reading.
+    /// Opens the existing database for reading. If another process shares the folder, the result is its client, and has all
+    /// acknowledged writes.
     pub fn open_to_read(&self) -> Result<Db> {
+        #[cfg(feature = "server")]
+        if self.own_keys().is_some() {
+            match self.sharing(self.writing()?)?.join(&self.db) {
+                Ok(Some(db)) => return Ok(db),
+                Ok(None) => {}
+                // A user who may only read cannot connect.
+                Err(error) if error.code() == Code::StorageFailed && is_others(&error) => {}
+                Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
+                    let why = exit::detail(&error);
+                    note(self.output, &format!("{why}; only records in closed blocks are read"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.open_files()
+    }
+
+    /// Like [`Cli::open_to_read`], but reads the files of a shared folder too. So the result does not depend on another process,
+    /// and has [`Db::database`] unless `--db` is a URL.
+    pub fn open_files(&self) -> Result<Db> {
         let db = self.open(Options::new().create(false).read_only(true))?;
         for warning in db.recovery().into_iter().flat_map(|found| &found.warnings) {
             note(self.output, warning);
@@ -94,8 +125,15 @@ impl Cli {
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
     /// the recovery report.
     #[cfg(feature = "server")]
-    pub fn open_to_serve(&self, options: Options) -> Result<Db> {
-        self.open(options)
+    pub fn open_to_serve(&self, options: Options, has_tokens: bool) -> Result<Db> {
+        if self.folder().is_err() {
+            return self.open(options);
+        }
+        let options = blockdb_server::shared(options)?;
+        let options = options.participant(Participant::Server { has_tokens });
+        let db = self.open(options.clone())?;
+        self.serve_guests(&options, &db);
+        Ok(db)
     }
 
     /// Options for opening the database with the settings of a server.
@@ -121,18 +159,19 @@ impl Cli {
         sign: impl FnOnce(&Db) -> Result<T>,
     ) -> Outcome<T> {
         let reader = self.open_to_read()?;
-        if self.url().is_some() {
+        if !reader.is_embedded() {
             return Ok(sign(&reader)?);
         }
         if let Some(found) = already(&reader)? {
             return Ok(found);
         }
-        // By default this does not wait: a server may hold the lock, and then the last signed state is the answer.
+        // By default this does not wait: a program may hold the lock, and then the last signed state is the answer.
         let wait_ms = u64::from(self.wait.unwrap_or(0)) * 1000;
-        match self.open(self.writing()?.create(false).wait_ms(wait_ms)) {
+        let options = self.sharing(self.writing()?.create(false).wait_ms(wait_ms))?;
+        match self.open(options.clone()) {
             Ok(db) => {
                 drop(reader);
-                self.act_on(&db, |db| Ok(sign(db)?))
+                self.act_on(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
             }
             Err(error) if is_others(&error) => {
                 let why = exit::detail(&error);
@@ -159,7 +198,8 @@ impl Cli {
             self.signing_command.as_deref(),
         )?;
         let wait_ms = u64::from(self.wait.unwrap_or(WAIT_SECONDS)) * 1000;
-        Ok(Options::new().keys(keys.unwrap_or_default()).wait_ms(wait_ms))
+        let options = Options::new().participant(Participant::Command);
+        Ok(options.keys(keys.unwrap_or_default()).wait_ms(wait_ms))
     }
 
     /// Options for connecting to a server, with the token and the CA certificate given on the command line.
@@ -191,7 +231,8 @@ impl Cli {
 
     #[cfg(feature = "server")]
     fn connect(&self, url: &str) -> Result<Db> {
-        self.connect_options()?.impatient().connect(url)
+        let wait = Duration::from_secs(self.wait.unwrap_or(START_SECONDS).into());
+        self.connect_options()?.starts_within(wait).connect(url)
     }
 
     #[cfg(not(feature = "server"))]
@@ -201,15 +242,50 @@ impl Cli {
         Err(Error::new(Code::Unsupported, detail))
     }
 
-    fn join_or_act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+    /// Adds the sharing of the folder to `options`. Keys on the command line are for a database that this process has alone.
+    fn sharing(&self, options: Options) -> Result<Options> {
         #[cfg(feature = "server")]
-        // Keys on the command line are for a database that this process opens itself.
-        if self.own_keys().is_some()
-            && let Some(db) = options.join(&self.db)?
-        {
-            return self.act_on(&db, act);
+        if self.own_keys().is_some() {
+            return blockdb_server::shared(options);
         }
-        self.act(options, act)
+        Ok(options)
+    }
+
+    fn join_or_act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        let options = self.sharing(options)?;
+        self.act(options.clone(), |db| self.while_sharing(&options, db, act))
+    }
+
+    /// Runs `act`. If it takes a while, other processes can use `db` meanwhile.
+    fn while_sharing<T>(
+        &self,
+        options: &Options,
+        db: &Db,
+        act: impl FnOnce(&Db) -> Outcome<T>,
+    ) -> Outcome<T> {
+        if !db.is_embedded() {
+            return act(db);
+        }
+        std::thread::scope(|scope| {
+            // Nothing is sent. The channel closes when `act` has ended.
+            let (_running, ended) = channel::<()>();
+            let share = move || {
+                if ended.recv_timeout(SHARES_AFTER) == Err(RecvTimeoutError::Timeout) {
+                    self.serve_guests(options, db);
+                }
+            };
+            if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, share) {
+                note(self.output, &format!("{NOT_SHARED}: cannot start a thread: {error}"));
+            }
+            act(db)
+        })
+    }
+
+    /// Lets other processes use `db`. Some file systems have no sockets, and the command must work there too.
+    fn serve_guests(&self, options: &Options, db: &Db) {
+        if let Err(error) = options.serve_guests(db, &self.db) {
+            note(self.output, &format!("{NOT_SHARED}: {}", exit::detail(&error)));
+        }
     }
 
     fn act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {

@@ -4,7 +4,6 @@
 
 mod shell;
 
-use std::io::Write;
 use std::process::Stdio;
 
 use shell::{Shell, objects};
@@ -130,22 +129,14 @@ fn reading_changes_no_byte_and_works_while_another_process_writes() {
     }
     assert_eq!(shell.database(), before, "a reading command wrote something");
 
-    let mut writer = shell
-        .blockdb("import events - --batch 1 --acks")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdin = writer.stdin.take().unwrap();
-    stdin.write_all(b"{}\n").unwrap();
-    let mut line = String::new();
-    let mut stdout = std::io::BufReader::new(writer.stdout.take().unwrap());
-    std::io::BufRead::read_line(&mut stdout, &mut line).unwrap();
+    // This process has the folder open, and does not share it.
+    let writer = blockdb::Db::open(shell.path("data")).unwrap();
+    writer.collection("events").insert(blockdb::doc! {}).unwrap();
     assert_eq!(shell.ok("blockdb get events e-1 | cut -f 1").trim(), "e-1");
     let ran = shell.run("blockdb --output json insert events '{}' --wait 0");
     assert_eq!((ran.status, &objects(&ran.stderr)[0]["code"]), (1, &"locked".into()), "{ran:?}");
     let ran = shell.run("blockdb --output json checkpoint events");
-    assert!(ran.stderr.contains(&format!("locked by process {}", writer.id())), "{ran:?}");
+    assert!(ran.stderr.contains(&format!("locked by process {}", std::process::id())), "{ran:?}");
     assert_eq!((ran.status, &objects(&ran.stdout)[0]["size"]), (0, &4.into()), "{ran:?}");
     let ran = shell.run("blockdb prove events e-1 -o e-1.receipt && blockdb verifier-key > key");
     assert_eq!(ran.status, 0, "{ran:?}");
@@ -156,8 +147,7 @@ fn reading_changes_no_byte_and_works_while_another_process_writes() {
         ran.status == 4 && ran.stderr.contains("only sees the records in closed blocks"),
         "{ran:?}"
     );
-    drop(stdin);
-    assert!(writer.wait().unwrap().success());
+    writer.close().unwrap();
     assert_eq!(shell.ok("blockdb count events").trim(), "2");
     let checked = shell.json("check e-1.receipt --verifier-key key --key e-1", 0);
     assert_eq!(checked[0]["body_matches"], true, "{checked:?}");

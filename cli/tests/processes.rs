@@ -7,6 +7,9 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
+#[path = "processes/commands.rs"]
+mod commands;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -421,6 +424,6 @@ fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
     ok("seal users");
     ok("drop users --purge --yes");
     for line in ["encrypt", "key rotate"] {
-        assert!(run(line).1.contains("locked"), "{line}");
+        assert!(run(line).1.contains("needs the folder alone"), "{line}");
     }
 }

@@ -121,8 +121,9 @@ fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 
-    let ran = shell.run("blockdb insert events '{\"n\":2}' --wait 0");
-    assert!(ran.status == 1 && ran.stderr.contains("locked"), "{ran:?}");
+    // Commands use the folder through the server.
+    shell.ok("blockdb create others --wait 0 && blockdb insert others '{\"n\":2}' --wait 0");
+    assert_eq!(shell.ok("blockdb count others").trim(), "1");
     assert_eq!(shell.ok("blockdb count events").trim(), "1");
 
     // The old log level stays in force, so both the rejection and the next reload are logged.

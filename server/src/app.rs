@@ -329,9 +329,10 @@ impl App {
         offer.perform(&self.db, arguments, control)
     }
 
-    /// Fails if the server does not authenticate, because otherwise every client could create an administrator.
+    /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Guests of
+    /// a shared folder can do that with its files anyway.
     fn check_authentication(&self) -> Result<()> {
-        match self.access.is_required() {
+        match self.access.is_required() || self.access.has_files {
             true => Ok(()),
             false => Err(Error::new(
                 Code::PermissionDenied,

@@ -6,8 +6,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb::database::Database;
-use blockdb::database::guests::GuestServer;
 use blockdb::database::guests::connections::Listener as Socket;
+use blockdb::database::guests::{GuestServer, Participant};
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -25,6 +25,9 @@ use crate::{connections, grpc, monitor};
 
 /// How long running calls may continue when this process closes the database. Other processes cannot use it meanwhile.
 const ENDS_WITHIN: Duration = Duration::from_millis(500);
+/// The same for a command. It ends at any moment, and nobody waits to start it again, so an export of another command may
+/// finish.
+const COMMAND_ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// A process may read a result as slowly as from its own database.
 const IDLE_MS_MAX: u32 = 24 * 3600 * 1000;
 
@@ -37,6 +40,7 @@ impl GuestServer for Guests {
         &self,
         database: Arc<Database>,
         socket: Socket,
+        owner: Participant,
     ) -> Result<Box<dyn std::fmt::Debug + Send>> {
         let limits = Limits {
             connections_max: u32::MAX,
@@ -46,7 +50,7 @@ impl GuestServer for Guests {
         };
         let (db, config) = (Db::of_database(database)?, Config { limits, ..Config::default() });
         let tls = Arc::new(Tls::new(&config.tls)?);
-        let access = Arc::new(Access::new(&db, &config.auth)?);
+        let access = Arc::new(Access::of_guests(&db)?);
         let app = App::with_access(db, access, None, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, None));
         let router = grpc::client_routes(running.app.clone()).into_axum_router();
@@ -77,7 +81,12 @@ impl GuestServer for Guests {
         };
         let connections = runtime.spawn(connections::accept(listener, front));
         runtime.spawn(monitor::end_abandoned(running.clone()));
-        Ok(Box::new(Serving { runtime: Some(runtime), running, connections: Some(connections) }))
+        let ends_within = match owner {
+            Participant::Command => COMMAND_ENDS_WITHIN,
+            Participant::Program | Participant::Server { .. } => ENDS_WITHIN,
+        };
+        let (runtime, connections) = (Some(runtime), Some(connections));
+        Ok(Box::new(Serving { runtime, running, connections, ends_within }))
     }
 }
 
@@ -88,6 +97,8 @@ struct Serving {
     runtime: Option<Runtime>,
     running: Arc<Running>,
     connections: Option<JoinHandle<()>>,
+    /// How long running calls may continue.
+    ends_within: Duration,
 }
 
 impl Drop for Serving {
@@ -99,11 +110,11 @@ impl Drop for Serving {
         // Guests repeat the calls that end here. The next owner recognises those that were executed.
         self.running.enter(Phase::Ending);
         self.running.database().end_waits();
-        let running = self.running.clone();
+        let (running, ends_within) = (self.running.clone(), self.ends_within);
         let (ended, end) = mpsc::channel::<()>();
         runtime.spawn(async move {
             let _ended = ended;
-            if timeout(ENDS_WITHIN, &mut connections).await.is_err() {
+            if timeout(ends_within, &mut connections).await.is_err() {
                 running.enter(Phase::Over);
                 let _ = connections.await;
             }

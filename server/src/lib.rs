@@ -67,7 +67,7 @@ pub use tls::names_of;
 
 /// Lets several processes use a folder at the same time. The first one that opens it serves the others over a Unix socket in
 /// the folder, or on Windows over a port of this machine. When it ends, another one takes over. Their calls continue, and no
-/// write is lost or executed twice. All processes need this option, and should have the same other options.
+/// write is lost or executed twice. All processes need this option, and the same durability.
 ///
 /// Transactions that are open at that moment fail with `conflict`, and [`Db::transaction`](blockdb::Db::transaction) runs them
 /// again. Scans and bulk inserts fail with `unavailable`.

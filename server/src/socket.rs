@@ -34,6 +34,8 @@ impl Listener {
             }
             Listener::Local(listener) => {
                 let (stream, _) = listener.accept().await?;
+                #[cfg(unix)]
+                blockdb::disk::socket::register(&stream)?;
                 #[cfg(not(unix))]
                 let _ = stream.set_nodelay(true);
                 Ok((Socket::Local(stream), (Ipv4Addr::LOCALHOST, 0).into()))

@@ -39,9 +39,9 @@ pub struct Encrypt {
 impl Encrypt {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let status = match (self.status, cli.url()) {
-            (true, Some(_)) => cli.open_to_read()?.encryption()?,
+            (true, Some(_)) => cli.open_files()?.encryption()?,
             (true, None) => {
-                let db = cli.open_to_read()?;
+                let db = cli.open_files()?;
                 if let Err(error) = db.database().check_master_key() {
                     note(cli.output, error.detail());
                 }

@@ -130,7 +130,7 @@ impl Key {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
             Act::List => {
-                let pairs = cli.open_to_read()?.key_pairs()?;
+                let pairs = cli.open_files()?.key_pairs()?;
                 let now_us = Host::real().clock.wall_us();
                 let next = pairs.iter().skip(1).map(Some).chain([None]);
                 let shown: Vec<Shown> = pairs

@@ -148,7 +148,7 @@ impl Serve {
             let folder = NodeFolder { dir, options, seeds, request, credentials };
             return Ok(blockdb_server::run_node(&folder, &sources, config)?);
         }
-        let db = cli.open_to_serve(options)?;
+        let db = cli.open_to_serve(options, config.auth.required)?;
         Ok(blockdb_server::run(db, &sources, config)?)
     }
 

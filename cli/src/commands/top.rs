@@ -58,7 +58,7 @@ impl Top {
         if output.is_json() || !output.is_terminal() {
             return Err(Error::invalid("top is for terminals; blockdb stats prints figures").into());
         }
-        let mut db = cli.open_to_read()?;
+        let mut db = cli.open_files()?;
         let clock = Stopwatch::start();
         let mut screen = view::Screen::new(cli.db.display().to_string(), Look::take(&db, clock)?);
         let mut terminal = ratatui::try_init()?;
@@ -73,7 +73,7 @@ impl Top {
                 Err(error) => break Err(error.into()),
             }
             let looked = match db.is_beside_writer() {
-                true => cli.open_to_read().and_then(|fresh| {
+                true => cli.open_files().and_then(|fresh| {
                     db = fresh;
                     Look::take(&db, clock)
                 }),

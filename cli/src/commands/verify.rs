@@ -68,7 +68,7 @@ impl Verify {
         // Listed before the database is opened, because a server may publish more meanwhile.
         let published = self.against.as_deref().filter(|place| is_place(place));
         let published = published.map(Published::list).transpose()?;
-        let db = cli.open_to_read()?;
+        let db = cli.open_files()?;
         let progress =
             progress_bar(0, "{bar:30} {human_pos} of {human_len} leaves, {per_sec}, {eta} left");
         let report = db.verify(&options, &|done, total| {

@@ -31,7 +31,7 @@ pub struct Watch {
 
 impl Watch {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let db = cli.open_to_read()?;
+        let db = cli.open_files()?;
         let collection = db.collection(&self.name);
         let after = self.after.unwrap_or_default();
         let mut watch = match &self.filter {

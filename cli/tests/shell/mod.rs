@@ -129,6 +129,7 @@ impl Shell {
                 let path = entry.unwrap().path();
                 match path.is_dir() {
                     true => folders.push(path),
+                    false if path.ends_with("SOCKET") => {}
                     false => files.push((path.clone(), std::fs::read(path).unwrap())),
                 }
             }

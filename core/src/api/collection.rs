@@ -26,6 +26,7 @@ use crate::api::watch::Watch;
 use crate::api::witness::{Cosigned, Witness};
 use crate::api::witnessed;
 use crate::collection::query::Aggregate;
+use crate::database::Database;
 use crate::database::export_tlog::TlogExport;
 use crate::database::model::IndexOptions;
 use crate::database::proofs::ProveOptions;
@@ -435,8 +436,17 @@ impl Collection {
         dir: impl AsRef<Path>,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<TlogExport> {
-        match self.engine.embedded() {
-            Some(database) => proofs::export_tlog(database, &self.name, dir.as_ref(), progress),
+        let export =
+            |database: &Database| proofs::export_tlog(database, &self.name, dir.as_ref(), progress);
+        if let Some(database) = self.engine.embedded() {
+            return export(database);
+        }
+        // The owner of a shared folder signs. This process writes the export, with its own rights.
+        match self.engine.shared_folder() {
+            Some(open_files) => {
+                self.checkpoint()?;
+                export(&*open_files()?)
+            }
             None => Err(Error::new(
                 Code::Unsupported,
                 format!(

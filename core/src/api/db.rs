@@ -89,11 +89,30 @@ impl Options {
         Ok(Db { engine: Arc::new(Embedded::new(database)), trust })
     }
 
-    /// Connects to the process that shares the folder `path`, for a command that writes once. `None` if there is none.
+    /// Connects to the process that shares the folder `path`, for a command that reads. `None` if there is none.
     #[doc(hidden)]
     #[cfg(feature = "client")]
     pub fn join(&self, path: &Path) -> Result<Option<Db>> {
         SharedFolder::join(self, path)
+    }
+
+    /// Returns a handle of the shared folder `path` without waiting: its first call connects to the owner, or takes over.
+    #[doc(hidden)]
+    #[cfg(feature = "client")]
+    pub fn join_later(&self, path: &Path) -> Result<Db> {
+        SharedFolder::join_later(self, path)
+    }
+
+    /// Lets other processes use `db`, which a command or a server has opened in `path` with these options. Does nothing if `db`
+    /// is a client, or if the options are not for a shared folder.
+    #[doc(hidden)]
+    pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
+        let Some((database, server)) = db.engine.embedded().zip(self.guest_server.as_deref())
+        else {
+            return Ok(());
+        };
+        let dir = std::path::absolute(path).map_err(|error| Error::storage("find", path, error))?;
+        database.serve_guests(&dir, server, self.participant)
     }
 
     /// Reads the trusted keys and the state file from these options. `BLOCKDB_VERIFIER_KEY` and

@@ -55,6 +55,9 @@ pub type CollectionInfos = Box<dyn Iterator<Item = Result<CollectionInfo>> + Sen
 /// A function that a scan calls for each record.
 pub type Visit<'a> = &'a mut dyn FnMut(RecordRef<'_>) -> Result<()>;
 
+/// Opens the files of a database read-only.
+pub type OpenFiles<'a> = Box<dyn FnOnce() -> Result<Arc<Database>> + 'a>;
+
 /// Progress callback of long operations: the amount of work done, and the total.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
@@ -186,6 +189,11 @@ pub trait Engine: Debug + Send + Sync {
     }
     /// The embedded database, for operations that need its files; `None` for a server.
     fn embedded(&self) -> Option<&Arc<Database>> {
+        None
+    }
+
+    /// If this is a guest of a shared folder: a function that opens its files read-only.
+    fn shared_folder(&self) -> Option<OpenFiles<'_>> {
         None
     }
 

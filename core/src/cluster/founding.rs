@@ -15,6 +15,7 @@ use super::raft_log::{RaftLog, RaftLogOptions};
 use super::receiving::{begin_log, remove_within, replaced};
 use super::types::{LogId, Member, Membership, NodeId};
 use crate::collection::CollectionId;
+use crate::database::folder_lock::SERVER_LOCK;
 use crate::database::{Database, Options, recovery};
 use crate::disk::encryption::folder::KEY_FILES;
 use crate::disk::{Access, Vfs};
@@ -189,7 +190,7 @@ fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));
         if entry.is_dir {
             copy_folder(vfs, &from, &to)?;
-        } else if entry.name != "LOCK" {
+        } else if !["LOCK", SERVER_LOCK, "SOCKET"].contains(&&*entry.name) {
             copy_file(vfs, &from, &to).during("copy", &from)?;
         }
     }

@@ -111,6 +111,7 @@ impl Database {
     ) -> Result<()> {
         let known = [
             "LOCK",
+            super::folder_lock::SERVER_LOCK,
             "SOCKET",
             "log",
             "shard",

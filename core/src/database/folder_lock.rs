@@ -3,13 +3,21 @@
 use std::path::Path;
 
 use crate::database::Options;
+use crate::database::guests::Participant;
 use crate::database::memory::IN_MEMORY;
 use crate::disk::{Vfs, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Background;
+use crate::shard::environment::Durability;
 
 /// Ends the text in the lock file of a process that serves other processes.
-const SHARES: &str = " (shared)";
+pub(super) const SHARES: &str = " (shared)";
+/// Follows the id of a process that shares the folder and is a command or a server.
+pub(super) const OF_COMMAND: &str = " of blockdb";
+/// Precedes the durability of a process, unless it is `sync`.
+pub(super) const WITH_DURABILITY: &str = " with durability ";
+/// A server locks this file while it waits for the lock of a shared folder.
+pub(crate) const SERVER_LOCK: &str = "LOCK.server";
 
 /// The error for a folder without a database.
 pub(super) fn missing(dir: &Path) -> Error {
@@ -17,14 +25,14 @@ pub(super) fn missing(dir: &Path) -> Error {
 }
 
 /// Whether a process has the database open for writing.
-pub(super) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
+pub(crate) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
     let path = dir.join("LOCK");
     vfs.is_locked(&path).during("look at the lock", &path)
 }
 
 /// Takes the lock of the folder. Creates the folder if it is missing and `create` is set.
 pub(crate) fn take_lock(vfs: &dyn Vfs, dir: &Path, create: bool) -> Result<Box<dyn VfsLock>> {
-    take_lock_and_tell(vfs, dir, create, "")
+    take_lock_and_tell(vfs, dir, create, "", Participant::Command)
 }
 
 /// [`take_lock`], with `more` in the text for processes that find the folder locked.
@@ -33,6 +41,7 @@ fn take_lock_and_tell(
     dir: &Path,
     create: bool,
     more: &str,
+    participant: Participant,
 ) -> Result<Box<dyn VfsLock>> {
     if vfs.list(dir).is_err() {
         if !create {
@@ -47,12 +56,21 @@ fn take_lock_and_tell(
         std::io::ErrorKind::WouldBlock => {
             // The error text ends with the owner of the lock; see `Vfs::lock`.
             let text = error.to_string();
-            let advice = match text.trim_end_matches(SHARES).ends_with(&format!(" by {owner}")) {
-                true => "which is this process: use the handle that is open, or close it first",
-                false => {
+            let is_own = format!("{text} ").contains(&format!(" by {owner} "));
+            let advice = match (text.ends_with(SHARES), participant) {
+                _ if is_own => "which is this process: use the handle that is open, or close it first",
+                (true, Participant::Program) => {
+                    "and one process can write at a time: open it with the option `shared` in this process too, or \
+                     read-only"
+                }
+                (false, Participant::Program) => {
                     "and one process can write at a time: open it with the option `shared` in all processes, or \
                      read-only"
                 }
+                (false, Participant::Command) if more.ends_with(SHARES) => {
+                    "which does not share it: end that process, or let it open the folder with the option `shared`"
+                }
+                _ => "and this needs the folder alone: end that process first",
             };
             let dir = dir.display();
             Error::new(Code::Locked, format!("the database in {dir} is {text}, {advice}"))
@@ -80,9 +98,12 @@ pub(crate) fn is_shared(error: &Error) -> bool {
 pub(super) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn VfsLock>> {
     let (host, wait_ms) = (&options.host, options.wait_ms);
     let deadline_us = host.clock.monotonic_us().saturating_add(wait_ms.saturating_mul(1000));
-    let more = if options.guest_server.is_some() { SHARES } else { "" };
+    let more = announcement(options);
+    // A repair and a node of a cluster cannot share a folder, so they get the advice of a command that cannot.
+    let is_alone = options.repair.is_some() || options.member;
+    let participant = if is_alone { Participant::Command } else { options.participant };
     loop {
-        match take_lock_and_tell(&*host.vfs, dir, options.create, more) {
+        match take_lock_and_tell(&*host.vfs, dir, options.create, &more, participant) {
             // The file system tries for some milliseconds before it reports the lock. A simulated one does not wait.
             Err(error)
                 if error.code() == Code::Locked
@@ -94,6 +115,22 @@ pub(super) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
             taken => return taken,
         }
     }
+}
+
+/// The text in the lock file after the id of the process. `guests/terms.rs` reads it.
+fn announcement(options: &Options) -> String {
+    let shares = options.guest_server.is_some();
+    let mut text = String::new();
+    if shares && options.participant != Participant::Program {
+        text += OF_COMMAND;
+    }
+    if options.durability != Durability::Sync {
+        text += &format!("{WITH_DURABILITY}{}", options.durability);
+    }
+    if shares {
+        text += SHARES;
+    }
+    text
 }
 
 /// Refuses to create a folder whose name other databases interpret differently.

@@ -15,6 +15,8 @@
 //! Both numbers are new each time, so recorded messages are useless.
 
 pub mod connections;
+#[cfg(feature = "client")]
+pub(crate) mod terms;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -40,6 +42,22 @@ pub type Stamp = [u8; NONCE_BYTES + TAG_BYTES];
 /// The answer of a guest: the number of a key, and a [`Stamp`] of the challenge with this key.
 pub type Proof = [u8; 4 + NONCE_BYTES + TAG_BYTES];
 
+/// The kinds of processes that share a folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Participant {
+    /// A program that uses the library. It serves guests as soon as it is the owner.
+    Program,
+    /// A command. It accepts the durability of any owner. Most commands are short, so it serves guests only after
+    /// `Options::serve_guests`.
+    Command,
+    /// A server. It needs the database in its own process, so it is never a guest. It serves guests after
+    /// `Options::serve_guests`.
+    Server {
+        /// Whether its clients need tokens. Guests need none, so only the user of the lock file can connect then.
+        has_tokens: bool,
+    },
+}
+
 /// Serves a database to other processes of this machine. The engine has no server, so the crate `blockdb-server` implements
 /// this.
 pub trait GuestServer: Debug + Send + Sync {
@@ -48,6 +66,7 @@ pub trait GuestServer: Debug + Send + Sync {
         &self,
         database: Arc<Database>,
         socket: connections::Listener,
+        owner: Participant,
     ) -> Result<Box<dyn Debug + Send>>;
 }
 
@@ -68,13 +87,21 @@ impl Drop for Serving {
 impl Database {
     /// Serves guests until the last handle of this process is closed. Does nothing if they are served already. `dir` is the
     /// absolute path of the database.
-    pub fn serve_guests(&self, dir: &Path, server: &dyn GuestServer) -> Result<()> {
+    pub fn serve_guests(
+        &self,
+        dir: &Path,
+        server: &dyn GuestServer,
+        owner: Participant,
+    ) -> Result<()> {
         let mut serving = self.serving.lock();
         if serving.is_none() {
-            let (socket, secret) = connections::listen(dir, &*self.shard.env.host.random)
-                .map_err(|error| Error::storage("create", &dir.join(connections::NAME), error))?;
+            let is_private = owner == Participant::Server { has_tokens: true };
+            let (socket, secret) =
+                connections::listen(dir, is_private, &*self.shard.env.host.random).map_err(
+                    |error| Error::storage("create", &dir.join(connections::NAME), error),
+                )?;
             *self.guest_secret.lock() = secret;
-            let server = server.start(self.lend(), socket)?;
+            let server = server.start(self.lend(), socket, owner)?;
             *serving = Some(Serving { dir: dir.to_owned(), _server: server });
         }
         Ok(())

@@ -7,7 +7,7 @@ use crate::database::Database;
 use crate::database::background::Crew;
 use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::Parent;
-use crate::database::guests::GuestServer;
+use crate::database::guests::{GuestServer, Participant};
 use crate::database::keyring::KeySource;
 use crate::database::memory::is_in_memory;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
@@ -43,6 +43,8 @@ pub struct Options {
     pub(crate) erasures: Option<Arc<str>>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
+    /// The kind of this process, which decides how it shares a folder.
+    pub(crate) participant: Participant,
     /// Whether the files of the database are in memory.
     pub(crate) is_in_memory: bool,
     /// Resources and worker threads for several databases; `None` if each has its own.
@@ -72,6 +74,7 @@ impl Default for Options {
             assumes_writer: false,
             erasures: None,
             guest_server: None,
+            participant: Participant::Program,
             is_in_memory: false,
             crew: None,
             parent: None,
@@ -192,7 +195,8 @@ impl Options {
     }
 
     /// How long to wait, in milliseconds, while another process has the database open for writing (default 0: fail with
-    /// `locked` at once).
+    /// `locked` at once). In a shared folder, this also limits the wait for a process that does not answer, which is a minute by
+    /// default.
     pub fn wait_ms(mut self, wait_ms: u64) -> Self {
         self.wait_ms = wait_ms;
         self
@@ -209,6 +213,13 @@ impl Options {
     #[cfg(feature = "client")]
     pub fn shared_by(mut self, server: Arc<dyn GuestServer>) -> Self {
         self.guest_server = Some(server);
+        self
+    }
+
+    /// The kind of this process (default: a program).
+    #[doc(hidden)]
+    pub fn participant(mut self, participant: Participant) -> Self {
+        self.participant = participant;
         self
     }
 

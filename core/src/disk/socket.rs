@@ -1,12 +1,15 @@
 //! The Unix socket in the folder of a database that several processes use (`database/guests.rs`).
 
+use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::symlink;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::{MetadataExt, lchown, symlink};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::Mode;
 use rustix::io::{Errno, FdFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketType};
@@ -16,17 +19,43 @@ pub const NAME: &str = "SOCKET";
 /// Connections that wait until they are accepted. Further ones are refused.
 const WAITING_MAX: i32 = 128;
 
+/// How long a thread waits for [`SOCKETS`]. Others hold it for less than a microsecond.
+const LOCKED_WITHIN: Duration = Duration::from_millis(20);
+
+/// The descriptors of the sockets between owners and guests, with their inodes. Entries of closed sockets stay until their
+/// descriptor is used for another one.
+static SOCKETS: Mutex<BTreeMap<RawFd, u64>> = Mutex::new(BTreeMap::new());
+
 /// Creates the socket in the folder `dir`, whose lock this process must hold. Replaces one that a killed process has left.
-/// `dir` must be absolute. The users who can write to the lock file can connect.
-pub fn listen(dir: &Path) -> io::Result<UnixListener> {
+/// `dir` must be absolute. The users who can write to the lock file can connect, or only its own user if the socket
+/// `is_private`.
+pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
     remove(dir)?;
     let socket = new_socket()?;
     with_address(dir, |address| rustix::net::bind(&socket, address))?;
     // Before `listen`, the system refuses all connections.
-    let lock = Mode::from_raw_mode(rustix::fs::stat(dir.join("LOCK"))?.st_mode);
-    rustix::fs::chmod(dir.join(NAME), lock & Mode::from_raw_mode(0o666))?;
+    copy_rights(&dir.join("LOCK"), &dir.join(NAME), is_private)?;
     rustix::net::listen(&socket, WAITING_MAX)?;
     Ok(UnixListener::from(socket))
+}
+
+/// Gives `socket` the user, the group and the mode of `lock`, as far as this process may.
+fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
+    let lock_stat = rustix::fs::stat(lock)?;
+    // Only root can give a file away, and only to a group of the caller otherwise.
+    let has_group = lchown(socket, None, Some(lock_stat.st_gid)).is_ok()
+        || socket.symlink_metadata()?.gid() == lock_stat.st_gid;
+    let allowed = match (is_private, has_group) {
+        (true, _) => 0o600,
+        (false, true) => 0o666,
+        // Another group must not get the rights of the lock's group.
+        (false, false) => 0o606,
+    };
+    let mode = Mode::from_raw_mode(lock_stat.st_mode) & Mode::from_raw_mode(allowed);
+    rustix::fs::chmod(socket, mode)?;
+    // If this is refused, the user of the lock connects as a member of its group.
+    let _ = lchown(socket, Some(lock_stat.st_uid), None);
+    Ok(())
 }
 
 /// Connects to the process that listens on the socket in the folder `dir`, which must be absolute. Does not wait.
@@ -47,9 +76,28 @@ pub fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Adds a socket to those that [`inherited`] returns.
+#[allow(clippy::unnecessary_cast, reason = "the type of an inode depends on the system")]
+pub fn register(socket: impl AsFd) -> io::Result<()> {
+    let inode = rustix::fs::fstat(&socket)?.st_ino as u64;
+    // A fork can leave the mutex locked for ever. A socket that is missing here only delays a takeover.
+    if let Some(mut sockets) = SOCKETS.try_lock_for(LOCKED_WITHIN) {
+        sockets.insert(socket.as_fd().as_raw_fd(), inode);
+    }
+    Ok(())
+}
+
+/// For a process that was just forked: the descriptors and inodes of the sockets of its parent. The caller must close each
+/// descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of the parent.
+pub fn inherited() -> BTreeMap<RawFd, u64> {
+    // A thread of the parent may have held the mutex during the fork.
+    SOCKETS.try_lock().map(|mut sockets| std::mem::take(&mut *sockets)).unwrap_or_default()
+}
+
 fn new_socket() -> io::Result<OwnedFd> {
     let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None)?;
     rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+    register(&socket)?;
     // Otherwise a write to a process that has ended could end this one. Accepted connections inherit this. On Linux, writes
     // have a flag for it.
     #[cfg(target_vendor = "apple")]
@@ -82,7 +130,15 @@ fn link_to(dir: &Path) -> io::Result<PathBuf> {
         match symlink(dir, &link) {
             // A killed process with the same id has left it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => return created.map(|()| link),
+            // The error has another kind, because `NotFound` would mean that there is no socket.
+            Err(error) => {
+                return Err(io::Error::other(format!(
+                    "the path is too long for a socket, and the link {} cannot be created: {error}; set TMPDIR to a \
+                     folder that this user can write to, or use a shorter path",
+                    link.display()
+                )));
+            }
+            Ok(()) => return Ok(link),
         }
     }
 }
@@ -104,10 +160,11 @@ mod tests {
             lock.set_permissions(std::fs::Permissions::from_mode(0o640)).unwrap();
             assert_eq!(connect(&dir).unwrap_err().kind(), io::ErrorKind::NotFound);
 
-            drop(listen(&dir).unwrap());
+            drop(listen(&dir, true).unwrap());
+            assert_eq!(dir.join(NAME).symlink_metadata().unwrap().mode() & 0o777, 0o600);
             assert_eq!(connect(&dir).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 
-            let listener = listen(&dir).unwrap();
+            let listener = listen(&dir, false).unwrap();
             let rights = dir.join(NAME).symlink_metadata().unwrap().permissions().mode();
             assert_eq!(rights & 0o777, 0o640);
             connect(&dir).unwrap().write_all(b"x").unwrap();

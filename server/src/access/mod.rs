@@ -66,6 +66,8 @@ struct Rules {
 #[derive(Debug)]
 pub struct Access {
     is_required: bool,
+    /// Whether each client could open the files of the database itself.
+    pub(crate) has_files: bool,
     db: Db,
     registry: Arc<Registry>,
     audit: Arc<AuditLog>,
@@ -137,6 +139,7 @@ impl Access {
     pub fn new(db: &Db, settings: &AuthSettings) -> Result<Access> {
         let access = Access {
             is_required: settings.required,
+            has_files: false,
             db: db.clone(),
             registry: Arc::new(Registry::new(&db.database().shard)),
             audit: Arc::new(AuditLog::new(db.database())),
@@ -146,6 +149,11 @@ impl Access {
         };
         access.reconfigure(settings)?;
         Ok(access)
+    }
+
+    /// For the other processes that use the folder of `db`. The permissions of its files decide who can connect.
+    pub(crate) fn of_guests(db: &Db) -> Result<Access> {
+        Ok(Access { has_files: true, ..Access::new(db, &AuthSettings::default())? })
     }
 
     /// Applies changed settings, except `auth.required`, which needs a restart.

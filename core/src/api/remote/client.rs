@@ -37,18 +37,19 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Connects, and checks that a server answers. If this client `waits`, the server may still be starting.
+    /// Connects, and checks that a server answers. A server that is starting has `starts_within` for this.
     pub fn connect(
         urls: &str,
         timeout: Duration,
         reads: Option<Reads>,
         security: &Security,
         random: &dyn Random,
-        waits: bool,
+        starts_within: Duration,
     ) -> Result<Remote> {
         let line = Arc::new(Line::new(urls, timeout, reads, security)?);
         let needs_leader = !matches!(reads, Some(Reads::Local | Reads::Session));
-        let greeted = greet(&line, needs_leader, waits).and_then(|()| line.compare_databases());
+        let greeted =
+            greet(&line, needs_leader, starts_within).and_then(|()| line.compare_databases());
         greeted.map_err(|error| match error.detail().contains("://") {
             true => error,
             false => error.note(format!("address: {urls}")),
@@ -63,11 +64,20 @@ impl Remote {
         random: &dyn Random,
     ) -> Result<Remote> {
         let line = Arc::new(Line::dialing(server, timeout)?);
-        greet(&line, true, true)?;
+        greet(&line, true, Duration::MAX)?;
         Ok(Remote::over(line, random))
     }
 
-    fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
+    /// Like [`Remote::dialing`], but the first call connects.
+    pub fn dialing_later(
+        server: Arc<dyn Dial>,
+        timeout: Duration,
+        random: &dyn Random,
+    ) -> Result<Remote> {
+        Ok(Remote::over(Arc::new(Line::dialing(server, timeout)?), random))
+    }
+
+    pub(super) fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
         let lanes = Arc::new(Lanes::new(random));
         let (shared, searched) = (Arc::default(), Arc::default());
         let (reads_past, reads_revisions) = Default::default();

@@ -12,6 +12,7 @@ use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 
 use crate::api::remote::line::Act;
+use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
 /// The bytes of a connection.
@@ -23,6 +24,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub trait Dial: Debug + Send + Sync {
     /// Opens a connection. This may take long, so it runs on a thread of a runtime that may block.
     fn dial(&self) -> Result<Box<dyn Stream>>;
+    /// Opens the files of the server's database read-only.
+    fn open_files(&self) -> Result<Arc<Database>>;
     /// Releases what the connections needed. No further ones are opened.
     fn close(&self) -> Result<()>;
 }
@@ -85,6 +88,10 @@ mod tests {
                 2 => Error::new(Code::NotFound, "there is no database"),
                 _ => Error::new(Code::Unavailable, "no process answers"),
             })
+        }
+
+        fn open_files(&self) -> Result<Arc<Database>> {
+            Err(Error::new(Code::NotFound, "there is no database"))
         }
 
         fn close(&self) -> Result<()> {

@@ -9,7 +9,9 @@ use blockdb_proto::v1;
 use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
-use crate::api::engine::{CollectionInfos, Committed, Engine, Events, Follow, Records, Session};
+use crate::api::engine::{
+    CollectionInfos, Committed, Engine, Events, Follow, OpenFiles, Records, Session,
+};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::incoming::Incoming;
 use crate::api::leaves::VerifiedLeaves;
@@ -28,6 +30,7 @@ use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
+use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object};
 use crate::error::{Error, Result};
@@ -123,6 +126,11 @@ impl Engine for Remote {
             dir.to_str().ok_or_else(|| Error::invalid("the folder's name is not UTF-8"))?;
         let request = v1::BackupRequest { folder: folder.to_owned() };
         wire::read_told(&ask!(self.line, Repeat::UntilSentWithoutLimit, backup, request)?.json)
+    }
+
+    fn shared_folder(&self) -> Option<OpenFiles<'_>> {
+        let server = self.line.local_server()?;
+        Some(Box::new(move || server.open_files()))
     }
 
     fn close(&self) -> Result<()> {

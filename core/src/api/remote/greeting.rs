@@ -24,10 +24,10 @@ pub fn greeting() -> v1::ListCollectionsRequest {
 }
 
 /// Greets the addresses of `line` in turn until one answers, at most for the timeout of a call. If the client does not
-/// need the leader of a cluster, any answer of a node is enough. If it does not wait, an address where no server listens
-/// is reported at once.
-pub fn greet(line: &Arc<Line>, needs_leader: bool, waits: bool) -> Result<()> {
-    let (count, deadline) = (line.addresses(), line.deadline());
+/// need the leader of a cluster, any answer of a node is enough. An address where no server listens is reported after
+/// `starts_within`.
+pub fn greet(line: &Arc<Line>, needs_leader: bool, starts_within: Duration) -> Result<()> {
+    let (count, begun, deadline) = (line.addresses(), line.now(), line.deadline());
     let (mut reason, mut hopeless) = (None, 0);
     for greeting in 1.. {
         let (at, now) = (line.at(), line.now());
@@ -48,6 +48,7 @@ pub fn greet(line: &Arc<Line>, needs_leader: bool, waits: bool) -> Result<()> {
             return Ok(());
         }
         // Count the addresses in a row where waiting does not help.
+        let waits = now - begun < starts_within;
         let can_pass = (is_answer && count > 1) || (waits && !is_lasting(&status));
         hopeless = if can_pass { 0 } else { hopeless + 1 };
         // The answer of a server explains more than a failed connection to another address.

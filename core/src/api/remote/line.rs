@@ -210,6 +210,11 @@ impl Line {
         self.server.is_some()
     }
 
+    /// The server, if it is another process of this machine.
+    pub fn local_server(&self) -> Option<&dyn Dial> {
+        self.server.as_deref()
+    }
+
     /// Whether another server continues if the one in use ends. It does not know open transactions.
     pub fn has_successors(&self) -> bool {
         self.addresses() > 1 || self.is_local()

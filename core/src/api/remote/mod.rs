@@ -66,7 +66,8 @@ pub use security::{Credentials, Security};
 #[derive(Clone, Debug)]
 pub struct ConnectOptions {
     timeout_ms: u64,
-    waits: bool,
+    /// How long connecting waits while no server listens, unless the timeout is shorter.
+    starts_within: Duration,
     reads: Option<Reads>,
     security: Given,
     /// The trusted keys, the state file, and the sources of files, time and randomness.
@@ -77,7 +78,7 @@ impl Default for ConnectOptions {
     fn default() -> Self {
         ConnectOptions {
             timeout_ms: 30_000,
-            waits: true,
+            starts_within: Duration::MAX,
             reads: None,
             security: Given::default(),
             surroundings: Options::new(),
@@ -99,8 +100,14 @@ impl ConnectOptions {
 
     /// Reports at once if no server listens at the address, for a person who may have mistyped it.
     #[doc(hidden)]
-    pub fn impatient(mut self) -> Self {
-        self.waits = false;
+    pub fn impatient(self) -> Self {
+        self.starts_within(Duration::ZERO)
+    }
+
+    /// Waits only for `time` while no server listens at the address.
+    #[doc(hidden)]
+    pub fn starts_within(mut self, time: Duration) -> Self {
+        self.starts_within = time;
         self
     }
 
@@ -158,8 +165,25 @@ impl ConnectOptions {
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
         let random = &*self.surroundings.host.random;
         let urls = addresses(urls).join(",");
-        let remote =
-            Remote::connect(&urls, timeout, self.reads, &self.security()?, random, self.waits)?;
+        let remote = Remote::connect(
+            &urls,
+            timeout,
+            self.reads,
+            &self.security()?,
+            random,
+            self.starts_within,
+        )?;
+        Ok(Db { engine: Arc::new(remote), trust })
+    }
+
+    /// Like [`ConnectOptions::connect`], but does not wait: the first call connects. `security` is the result of
+    /// [`ConnectOptions::security`], because a forked process may have given up the right to read those files.
+    #[doc(hidden)]
+    pub fn connect_later(&self, urls: &str, security: &Security) -> Result<Db> {
+        let trust = self.surroundings.trust()?;
+        let timeout = Duration::from_millis(self.timeout_ms.max(1));
+        let line = line::Line::new(&addresses(urls).join(","), timeout, self.reads, security)?;
+        let remote = Remote::over(Arc::new(line), &*self.surroundings.host.random);
         Ok(Db { engine: Arc::new(remote), trust })
     }
 }

@@ -18,16 +18,24 @@ use crate::disk::socket;
 use crate::host::Random;
 
 /// Accepts guests of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Guests must prove that they
-/// have the secret, if there is one.
+/// have the secret, if there is one. If the socket `is_private`, only the user of the lock file can connect.
 #[cfg(unix)]
-pub fn listen(dir: &Path, _: &dyn Random) -> io::Result<(Listener, Option<Secret>)> {
-    Ok((socket::listen(dir)?, None))
+pub fn listen(
+    dir: &Path,
+    is_private: bool,
+    _: &dyn Random,
+) -> io::Result<(Listener, Option<Secret>)> {
+    Ok((socket::listen(dir, is_private)?, None))
 }
 
 /// Accepts guests of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Guests must prove that they
 /// have the secret, if there is one.
 #[cfg(not(unix))]
-pub fn listen(dir: &Path, random: &dyn Random) -> io::Result<(Listener, Option<Secret>)> {
+pub fn listen(
+    dir: &Path,
+    _is_private: bool,
+    random: &dyn Random,
+) -> io::Result<(Listener, Option<Secret>)> {
     let (listener, secret) = loopback::listen(dir, random)?;
     Ok((listener, Some(secret)))
 }

@@ -1,0 +1,255 @@
+//! The command, `import` and `serve` in a shared folder.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use blockdb::{Code, CollectionOptions, ConnectOptions, Durability, Options, doc};
+
+use super::{PATIENCE, open, owner};
+
+/// A working directory with the database `data`.
+struct Place(tempfile::TempDir);
+
+/// A command that runs. Dropping this kills it.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended.
+        let _ = self.0.kill();
+        self.0.wait().unwrap();
+    }
+}
+
+impl Place {
+    fn new() -> Place {
+        Place(tempfile::tempdir().unwrap())
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.0.path().join("data")
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        command.current_dir(self.0.path()).env("BLOCKDB_DB", "data").args(line.split(' '));
+        command
+    }
+
+    /// Runs a command that must succeed, and returns its output.
+    fn ok(&self, line: &str) -> String {
+        let done = self.command(line).output().unwrap();
+        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).unwrap()
+    }
+
+    fn start(&self, line: &str) -> Running {
+        let mut command = self.command(line);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        Running(command.spawn().unwrap())
+    }
+
+    /// Starts a server, and returns it with its address when it is ready.
+    fn serve(&self, options: &str) -> (Running, String) {
+        let line = format!("--wait 60 serve --listen 127.0.0.1:0{options}");
+        let mut command = self.command(&line);
+        command.env("BLOCKDB_LOG_FORMAT", "json").stderr(Stdio::piped());
+        let mut server = Running(command.spawn().unwrap());
+        let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let ready = log.find(|line| line.contains("the server is ready")).expect("it starts");
+        std::thread::spawn(move || log.count());
+        let ready: serde_json::Value = serde_json::from_str(&ready).unwrap();
+        (server, format!("http://{}", ready["address"].as_str().unwrap()))
+    }
+}
+
+impl Running {
+    /// Sends a line to an import with `--acks`, and waits until it is stored.
+    fn store(&mut self, line: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
+        let mut ack = String::new();
+        BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut ack).unwrap();
+        assert!(ack.trim().parse::<u64>().is_ok(), "{ack:?}");
+    }
+
+    fn finish(&mut self) {
+        drop(self.0.stdin.take());
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+fn open_with(folder: &Path, options: Options) -> blockdb::Result<blockdb::Db> {
+    blockdb_server::shared(options).unwrap().open(folder)
+}
+
+#[test]
+fn a_command_reads_proves_and_exports_what_the_command_before_it_has_written() {
+    let place = Place::new();
+    let db = open(&place.folder());
+    // Its blocks stay open, so the files of the ledger do not have the records.
+    let options = CollectionOptions::new().key_field("id").set("seal_interval_ms", 0);
+    db.create_collection("events", options).unwrap();
+    place.ok(r#"insert events {"id":"a"}"#);
+    assert!(place.ok("get events a").starts_with("a\t"));
+    assert_eq!(place.ok("count events"), "1\n");
+    assert_eq!(place.ok("export events").lines().count(), 1);
+    place.ok("prove events a -o a.receipt");
+    place.ok(r#"insert events {"id":"b"}"#);
+    let exported = place.ok("--output json export-tlog events log");
+    let exported: serde_json::Value = serde_json::from_str(&exported).unwrap();
+    let note = std::fs::read_to_string(place.0.path().join("log/checkpoint")).unwrap();
+    assert_eq!(note, db.collection("events").checkpoint().unwrap());
+    assert_eq!(exported["size"], 5, "the genesis, and two records with their block headers");
+    place.ok("token create app --role reader");
+    assert!(place.ok("token list").contains("app"));
+}
+
+#[test]
+fn an_import_from_a_pipe_shares_its_folder_and_takes_it_over() {
+    let place = Place::new();
+    let mut first = place.start("import log - --key-field id --acks");
+    first.store(r#"{"id":"a"}"#);
+    place.ok("--wait 60 prove log a -o a.receipt");
+    let mut second = place.start("import log - --acks");
+    second.store(r#"{"id":"b"}"#);
+    // A program may ask for less durability than a command has.
+    let db = open_with(&place.folder(), Options::new().durability(Durability::None)).unwrap();
+    assert_eq!(db.collection("log").count().unwrap(), 2);
+    db.close().unwrap();
+    assert_eq!(owner(&place.folder()), Some(first.0.id()));
+
+    first.finish();
+    second.store(r#"{"id":"c"}"#);
+    assert_eq!(owner(&place.folder()), Some(second.0.id()));
+    assert_eq!(place.ok("count log"), "3\n");
+    second.finish();
+    assert!(!place.folder().join("SOCKET").exists());
+    place.ok("verify");
+}
+
+#[test]
+fn a_server_shares_its_folder_and_gets_it_back_after_a_restart() {
+    let place = Place::new();
+    let (server, _) = place.serve("");
+    let db = open(&place.folder());
+    let events = db.create_collection("events", CollectionOptions::new()).unwrap();
+    drop(server);
+    events.insert(doc! {}).unwrap();
+    assert_eq!(owner(&place.folder()), Some(std::process::id()));
+
+    let (server, url) = place.serve("");
+    events.insert(doc! {}).unwrap();
+    assert_eq!(owner(&place.folder()), Some(server.0.id()));
+    assert_eq!(place.ok(&format!("--db {url} count events")), "2\n");
+    drop(server);
+    db.close().unwrap();
+    assert!(!place.ok("verify").contains("LOCK"));
+
+    // A program that has opened the folder first keeps it.
+    let _db = open(&place.folder());
+    let refused = place.command("--wait 0 serve --listen 127.0.0.1:0").output().unwrap();
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("a server that has started before them"), "{message}");
+}
+
+#[test]
+fn a_server_with_tokens_lets_only_the_user_of_its_files_in_without_one() {
+    let place = Place::new();
+    place.ok("create events");
+    #[cfg(unix)]
+    let mode = |name: &str| {
+        use std::os::unix::fs::{MetadataExt, PermissionsExt};
+        let lock = place.folder().join("LOCK");
+        std::fs::set_permissions(lock, PermissionsExt::from_mode(0o666)).unwrap();
+        place.folder().join(name).metadata().unwrap().mode() & 0o777
+    };
+    #[cfg(unix)]
+    assert_eq!(mode("LOCK"), 0o666);
+    let (_server, url) = place.serve(" --auth");
+    #[cfg(unix)]
+    assert_eq!(mode("SOCKET"), 0o600);
+
+    let token = place.ok("token create app --role reader");
+    let client = ConnectOptions::new().token(token.trim()).connect(&url).unwrap();
+    assert_eq!(client.collection("events").count().unwrap(), 0);
+    place.ok("token revoke app");
+    assert_eq!(client.collection("events").count().unwrap_err().code(), Code::Unauthenticated);
+    assert!(place.ok("export _audit").contains("revoke_token"));
+}
+
+#[test]
+fn a_command_waits_for_a_server_that_is_starting() {
+    let place = Place::new();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let mut early = place.start(&format!("--db http://{address} --wait 30 create events"));
+    let _server = place.start(&format!("serve --listen {address}"));
+    early.finish();
+    assert_eq!(place.ok("count events"), "0\n");
+}
+
+#[test]
+fn a_program_is_refused_if_the_owner_has_another_durability() {
+    let place = Place::new();
+    let mut serve = place.command("serve --listen 127.0.0.1:0");
+    serve.env("BLOCKDB_SERVER_DURABILITY", "none").stderr(Stdio::null());
+    let _server = Running(serve.spawn().unwrap());
+    let begun = Instant::now();
+    while !place.folder().join("SOCKET").exists() {
+        assert!(begun.elapsed() < PATIENCE);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    let refused = open_with(&place.folder(), Options::new()).unwrap_err();
+    assert_eq!(refused.code(), Code::Locked);
+    assert!(refused.detail().contains("with durability none, not sync"), "{refused}");
+    open_with(&place.folder(), Options::new().durability(Durability::None)).unwrap();
+
+    let other = Place::new();
+    let _program = super::start_owner(&other.folder());
+    let refused = open_with(&other.folder(), Options::new().durability(Durability::None));
+    assert!(refused.unwrap_err().detail().contains("with durability sync, not none"));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_stopped_owner_is_asked_again_for_as_long_as_the_caller_waits() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let place = Place::new();
+    let program = super::start_owner(&place.folder());
+    place.ok("--wait 60 count events");
+    let signal = |signal| kill_process(Pid::from_child(&program.0), signal).unwrap();
+    signal(Signal::STOP);
+    let mut insert = place.start("--wait 60 insert events {}");
+
+    let begun = Instant::now();
+    let refused = open_with(&place.folder(), Options::new().wait_ms(500)).unwrap_err();
+    assert!(begun.elapsed() < Duration::from_secs(30));
+    let detail = refused.detail();
+    assert!(detail.contains("has not answered for 500 ms") && !detail.contains('`'), "{detail}");
+    let read = place.command("--wait 0 count events").output().unwrap();
+    let message = String::from_utf8_lossy(&read.stderr);
+    assert!(read.status.success() && message.contains("closed blocks"), "{message}");
+
+    signal(Signal::CONT);
+    insert.finish();
+    assert_eq!(place.ok("count events"), "1\n");
+}
+
+#[cfg(unix)]
+#[test]
+fn a_long_path_without_a_folder_for_temporary_files_is_reported_at_once() {
+    let place = Place::new();
+    let long = "long".repeat(30);
+    let insert = || {
+        let mut command = place.command(&format!("--db {long} --wait 60 insert default {{}}"));
+        command.env("TMPDIR", place.0.path().join("missing")).output().unwrap()
+    };
+    let db = open(&place.0.path().join(&long));
+    let message = String::from_utf8(insert().stderr).unwrap();
+    assert!(message.contains("set TMPDIR"), "{message}");
+    db.close().unwrap();
+    assert!(insert().status.success(), "a command that is alone needs no socket");
+}

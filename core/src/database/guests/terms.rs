@@ -1,0 +1,95 @@
+//! What a program checks before it relies on the owner of a shared folder: that its writes are as durable as it has asked for,
+//! and that it can take over.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use crate::database::folder_lock::{OF_COMMAND, SHARES, WITH_DURABILITY, is_locked};
+use crate::database::guests::Participant;
+use crate::database::keyring::key_folder;
+use crate::database::{KeySource, Options};
+use crate::disk::{Access, Vfs};
+use crate::error::{Code, Error, Result, Storage};
+
+/// The text of a lock file is far shorter.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// The description of the owner of the folder `dir`, from its lock file.
+pub fn owner(options: &Options, dir: &Path) -> Result<String> {
+    let text = lock_text(options, dir)?;
+    Ok(if text.is_empty() { "another process".to_owned() } else { text })
+}
+
+/// Whether a process has the folder `dir` open and has announced that it shares it.
+pub fn is_shared(options: &Options, dir: &Path) -> Result<bool> {
+    Ok(is_locked(&*options.host.vfs, dir)? && lock_text(options, dir)?.ends_with(SHARES))
+}
+
+/// Refuses an owner with another durability, because a guest's writes have that of the owner. Each guest can become the owner,
+/// so a stronger one is refused too. A command that syncs is accepted: the operator may start it before the programs.
+pub fn check_durability(options: &Options, dir: &Path) -> Result<()> {
+    if options.participant != Participant::Program || options.guest_server.is_none() {
+        return Ok(());
+    }
+    let text = lock_text(options, dir)?;
+    let described = text.trim_end_matches(SHARES);
+    let (owner, found) = described.split_once(WITH_DURABILITY).unwrap_or((described, "sync"));
+    let wanted = options.durability.to_string();
+    // Without a text, the owner has just ended, and the guest connects again.
+    if text.is_empty() || found == wanted || (found == "sync" && owner.ends_with(OF_COMMAND)) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the database in {} is open in {owner} with durability {found}, not {wanted}: use the same durability in all \
+         processes that share the folder",
+        dir.display()
+    );
+    Err(Error::new(Code::Locked, detail))
+}
+
+/// Refuses a program that may not read the signing keys. It would fail only later, when the owner ends.
+pub fn check_takeover(options: &Options, dir: &Path) -> Result<()> {
+    if options.participant != Participant::Program || !matches!(options.keys, KeySource::Folder) {
+        return Ok(());
+    }
+    let (files, folder) = (plain_files(options), key_folder(dir));
+    let keys = match files.list(&folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        listed => listed.during("list", &folder)?,
+    };
+    for key in keys.iter().filter(|key| key.name.ends_with(".key")) {
+        let path = folder.join(&key.name);
+        match files.open(&path, Access::Read) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(Error::storage("open", &path, error).note(format!(
+                    "each process that shares a folder must be able to take it over, so it needs the signing keys: run \
+                     all of them as one user, or let their group read the keys with `chmod g+r {}/*.key`",
+                    folder.display()
+                )));
+            }
+            // Other errors do not depend on the user, and the owner has read the key.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn lock_text(options: &Options, dir: &Path) -> Result<String> {
+    let path = dir.join("LOCK");
+    let read = || {
+        let file = plain_files(options).open(&path, Access::Read)?;
+        let mut bytes = vec![0; (file.size()? as usize).min(TEXT_BYTES_MAX)];
+        match file.read_exact_at(&mut bytes, 0) {
+            // The owner has just emptied the file.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(String::new()),
+            read => read.map(|()| String::from_utf8_lossy(&bytes).into_owned()),
+        }
+    };
+    read().during("read", &path)
+}
+
+/// The file system without encryption.
+fn plain_files(options: &Options) -> &dyn Vfs {
+    let vfs = &*options.host.vfs;
+    vfs.encryption().map_or(vfs, |encryption| &**encryption.files())
+}
