@@ -461,7 +461,7 @@ def open(
 
     With `shared` in all processes, several of them can use the folder at the same time, such as the
     workers of a web server. The first one serves the others, and another one takes over when it
-    ends.
+    ends. Its handles also work in a forked process.
 
     A `RecoveryWarning` reports that a damaged write was removed, or that the system clock may be
     wrong. `Database.recovery` has the details.

@@ -228,7 +228,7 @@ class Locked(Error):
 
 
 class Closed(Error):
-    """The handle was closed, or belongs to the parent of a forked process."""
+    """The handle was closed, or only the parent of this forked process can use it."""
 
     code = "closed"
 
