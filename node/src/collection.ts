@@ -67,6 +67,8 @@ import {
   readGroups,
   type ScanOptions,
   scanArguments,
+  SEARCH,
+  type SearchOptions,
 } from './queries.js'
 import type { Reader } from './reader.js'
 import {
@@ -324,13 +326,13 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /** Returns the number of keys, or of records that match a filter. */
-  count(filter?: Filter<D>, options: Moment & Waiting = {}): Answer<M, number> {
+  count(filter?: Filter<D>, options: SearchOptions & Waiting = {}): Answer<M, number> {
     return this.#ask(
       'count',
       readValue<number>,
       () => {
-        checkOptions(options, ...MOMENT)
-        return [filter && new Encoded(filter, true), momentOf(options)]
+        checkOptions(options, ...SEARCH)
+        return [filter && new Encoded(filter, true), momentOf(options), options.allRevisions]
       },
       options,
     )

@@ -27,7 +27,7 @@ type Path<D, Depth extends 0[] = []> = string extends keyof D
 /** A field of a document or of the record itself. Documents without a type can have any field. */
 export type Field<D extends object = Document> = string extends keyof D
   ? string
-  : Path<D> | '$key' | '$seq' | '$time'
+  : Path<D> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
 
 /** The conditions of a query, for example `{ user: 'u1', size: { $gte: 1000 } }`; see `docs/queries.md`. */
 export type Filter<D extends object = Document> = string extends keyof D
@@ -53,6 +53,12 @@ export interface Moment {
   asOfSeq?: number
 }
 
+/** The records that a query searches. */
+export interface SearchOptions extends Moment {
+  /** Search all revisions of each key, not only the newest one. */
+  allRevisions?: boolean
+}
+
 /** The key range of a scan. */
 export interface ScanOptions extends Moment {
   /** Common prefix of the keys. */
@@ -70,7 +76,7 @@ export interface ScanOptions extends Moment {
 export type Order<D extends object = Document> = Field<D> | `-${Field<D>}`
 
 /** Sort order, fields and limit of a query. */
-export interface FindOptions<D extends object = Document> extends Moment {
+export interface FindOptions<D extends object = Document> extends SearchOptions {
   /** Fields to sort by. A leading `-` sorts in descending order. Without `sort`, the order is unspecified. */
   sort?: Order<D> | Order<D>[]
   /** Return only these fields of each document. */
@@ -86,7 +92,7 @@ export interface Page<D extends object> {
 }
 
 /** The groups of `aggregate`, and the values of each group. */
-export interface AggregateOptions<D extends object = Document> extends Moment {
+export interface AggregateOptions<D extends object = Document> extends SearchOptions {
   /** Use only records that match this filter. */
   filter?: Filter<D>
   /** Records with equal values in these fields form a group. */
@@ -128,12 +134,13 @@ export interface Group {
 /** @internal */
 export function aggregateArguments(options: AggregateOptions<any>): Argument[] {
   const lists = ['by', 'sum', 'min', 'max', 'avg', 'distinct', 'sort'] as const
-  checkOptions(options, 'filter', 'per', 'time', 'timeZone', 'limit', ...MOMENT, ...lists)
+  checkOptions(options, 'filter', 'per', 'time', 'timeZone', 'limit', ...SEARCH, ...lists)
   const { filter = {}, per = null, time = null, timeZone = null, limit } = options
   const given = lists.map(name => [name, namesOf(name, options[name]) ?? []])
   const query = { filter, per, time, time_zone: timeZone, limit: limitOf(limit) ?? null }
   const moment = { as_of: placeOf(options.asOf) ?? null, as_of_seq: options.asOfSeq ?? null }
-  return [new Encoded({ ...query, ...moment, ...Object.fromEntries(given) }, true)]
+  const revisions = { all_revisions: options.allRevisions ?? false }
+  return [new Encoded({ ...query, ...moment, ...revisions, ...Object.fromEntries(given) }, true)]
 }
 
 /** @internal */
@@ -156,7 +163,7 @@ export function findArguments(
   options: FindOptions<any>,
   limit = options.limit,
 ): Argument[] {
-  checkOptions(options, 'sort', 'fields', 'limit', 'cursor', ...MOMENT)
+  checkOptions(options, 'sort', 'fields', 'limit', 'cursor', ...SEARCH)
   const { sort, fields } = options
   return [
     new Encoded(filter, true),
@@ -164,11 +171,15 @@ export function findArguments(
     namesOf('fields', fields),
     limitOf(limit),
     momentOf(options),
+    options.allRevisions,
   ]
 }
 
 /** @internal The names of the options in `Moment`. */
 export const MOMENT = ['asOf', 'asOfSeq']
+
+/** @internal The names of the options in `SearchOptions`. */
+export const SEARCH = [...MOMENT, 'allRevisions']
 
 /** @internal */
 export function momentOf({ asOf, asOfSeq }: Moment): string | undefined {

@@ -143,9 +143,10 @@ impl NativeDatabase {
         collection: &str,
         matching: Option<String>,
         as_of: Option<String>,
+        all_revisions: bool,
     ) -> Result<i64> {
         let find = self.0.collection(collection).find(filter(matching.as_deref())?)?;
-        Ok(find.as_of(place(as_of.as_deref())?).count()? as i64)
+        Ok(find.as_of(place(as_of.as_deref())?).all_revisions(all_revisions).count()? as i64)
     }
 
     /// Groups records. `query` is a JSON object with the names of the engine. Returns one document per group.

@@ -173,13 +173,16 @@ pub struct NativeQuery {
     pub limit: Option<i64>,
     /// The moment whose state is read; the present by default.
     pub as_of: Option<String>,
+    /// Whether all revisions of each key are searched.
+    pub all_revisions: bool,
 }
 
 impl NativeQuery {
     /// Converts the query to the engine's type.
     pub fn read(&self) -> Result<FindQuery> {
         let as_of = place(self.as_of.as_deref())?;
-        let mut query = FindQuery::new(filter(self.filter.as_deref())?)?.as_of(as_of);
+        let query = FindQuery::new(filter(self.filter.as_deref())?)?.as_of(as_of);
+        let mut query = query.all_revisions(self.all_revisions);
         if !self.sort.is_empty() {
             query = query.sort_by(&self.sort)?;
         }

@@ -119,7 +119,7 @@ impl<'a> Request<'a> {
         Ok(KeyRange::between(prefix, start, end, self.flag()?))
     }
 
-    /// Reads the filter, sort order, fields, limit and moment of a query.
+    /// Reads the filter, sort order, fields, limit and moment of a query, and whether it searches all revisions.
     pub fn query(&mut self) -> Result<FindQuery> {
         let mut query = FindQuery::new(self.object()?)?;
         let (sort, fields) = (self.texts()?, self.texts()?);
@@ -132,7 +132,7 @@ impl<'a> Request<'a> {
         if let Some(limit) = self.optional(Self::number)? {
             query = query.limit(limit);
         }
-        Ok(query.as_of(self.place()?))
+        Ok(query.as_of(self.place()?).all_revisions(self.flag()?))
     }
 
     /// Reads the description of groups.

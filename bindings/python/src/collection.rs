@@ -209,7 +209,8 @@ impl Collection {
         Ok(answer.of_collection(&handle.collection, Vec::new()))
     }
 
-    #[pyo3(signature = (filter, sort, fields, limit, as_of=None))]
+    #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
+    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false)))]
     fn find(
         &self,
         py: Python<'_>,
@@ -218,10 +219,13 @@ impl Collection {
         fields: Arg<Vec<String>>,
         limit: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
+        all_revisions: Arg<bool>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?;
         let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?;
-        let find = handle.collection.find_as(query.as_of(place("as_of", as_of)?));
+        let find = handle
+            .collection
+            .find_as(query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0));
         let (style, model) = (handle.home.style, handle.model_of(&fields.0));
         let answer = Answer::of_records(style, &model, move |first| match least(limit.0, first) {
             Some(limit) => find.clone().limit(limit).iter(),
@@ -231,7 +235,7 @@ impl Collection {
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
-    #[pyo3(signature = (filter, sort, fields, limit, cursor, as_of=None))]
+    #[pyo3(signature = (filter, sort, fields, limit, cursor, as_of=None, all_revisions=Arg(false)))]
     fn page(
         &self,
         py: Python<'_>,
@@ -241,9 +245,10 @@ impl Collection {
         limit: Arg<u64>,
         cursor: Arg<Option<String>>,
         as_of: Option<&Bound<'_, PyAny>>,
+        all_revisions: Arg<bool>,
     ) -> Given {
         let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?;
-        let query = query.as_of(place("as_of", as_of)?);
+        let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
             let page = collection.find_as(query.clone()).page(limit.0, cursor.0.as_deref())?;
             let model = collection.model_of(&fields.0);
@@ -252,7 +257,8 @@ impl Collection {
         })
     }
 
-    #[pyo3(signature = (filter, sort, fields, limit, as_of=None))]
+    #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
+    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false)))]
     fn explain(
         &self,
         py: Python<'_>,
@@ -261,20 +267,25 @@ impl Collection {
         fields: Arg<Vec<String>>,
         limit: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
+        all_revisions: Arg<bool>,
     ) -> Given {
         let query = query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?;
-        let query = query.as_of(place("as_of", as_of)?);
+        let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |events| told(&events.find_as(query.clone()).explain()?))
     }
 
-    #[pyo3(signature = (filter, as_of=None))]
+    #[pyo3(signature = (filter, as_of=None, all_revisions=Arg(false)))]
     fn count(
         &self,
         py: Python<'_>,
         filter: Option<&Bound<'_, PyAny>>,
         as_of: Option<&Bound<'_, PyAny>>,
+        all_revisions: Arg<bool>,
     ) -> Given {
-        let query = query(filter, &[], &[], None).or_raise(py)?.as_of(place("as_of", as_of)?);
+        let query = query(filter, &[], &[], None)
+            .or_raise(py)?
+            .as_of(place("as_of", as_of)?)
+            .all_revisions(all_revisions.0);
         self.call(py, None, move |collection| collection.find_as(query.clone()).count())
     }
 

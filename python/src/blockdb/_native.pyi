@@ -254,6 +254,7 @@ class Collection:
         fields: list[str],
         limit: int | None,
         as_of: datetime | str | int | None = ...,
+        all_revisions: bool = ...,
     ) -> Answer: ...
     def page(
         self,
@@ -263,6 +264,7 @@ class Collection:
         limit: int,
         cursor: str | None,
         as_of: datetime | str | int | None = ...,
+        all_revisions: bool = ...,
     ) -> tuple[list[Record[Any]], str | None]: ...
     def explain(
         self,
@@ -271,8 +273,14 @@ class Collection:
         fields: list[str],
         limit: int | None,
         as_of: datetime | str | int | None = ...,
+        all_revisions: bool = ...,
     ) -> str: ...
-    def count(self, filter: _Document | None, as_of: datetime | str | int | None = ...) -> int: ...
+    def count(
+        self,
+        filter: _Document | None,
+        as_of: datetime | str | int | None = ...,
+        all_revisions: bool = ...,
+    ) -> int: ...
     def aggregate(self, query: dict[str, Any]) -> list[dict[str, Any]]: ...
     def changes(
         self,

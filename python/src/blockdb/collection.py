@@ -261,17 +261,20 @@ class Collection(Generic[D]):
         limit: int | None = None,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
+        all_revisions: bool = False,
     ) -> Find[D]:
         """Returns the records that match a filter.
 
         `sort` names the fields to sort by; a leading `-` sorts in descending order. Without it, the
-        order is unspecified. `$key`, `$seq` and `$time` refer to the record itself.
+        order is unspecified. `$key`, `$seq`, `$time`, `$actor`, `$revision` and `$transaction`
+        refer to the record itself. `all_revisions` also searches the earlier revisions of each key.
 
         >>> [record.key for record in events.find({"user": {"$in": ["u1", "u2"]}}, sort="-$seq")]
         ['e-2', 'e-1']
         """
         past = moment(as_of, as_of_seq)
-        return Find(self._native, self.name, filter, names(sort), names(fields), limit, past)
+        sort, fields = names(sort), names(fields)
+        return Find(self._native, self.name, filter, sort, fields, limit, past, all_revisions)
 
     def find_one(
         self, filter: Mapping[str, Any], *, sort: str | Sequence[str] = ()
@@ -289,13 +292,14 @@ class Collection(Generic[D]):
         *,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
+        all_revisions: bool = False,
     ) -> int:
         """Returns the number of keys, or of records that match a filter.
 
         >>> events.count(), events.count({"user": "u1"})
         (2, 1)
         """
-        return self._native.count(filter, moment(as_of, as_of_seq))
+        return self._native.count(filter, moment(as_of, as_of_seq), all_revisions)
 
     def aggregate(
         self, filter: Mapping[str, Any] | None = None, **groups: Unpack[Groups]

@@ -32,6 +32,8 @@ class Groups(TypedDict, total=False):
     """Use the records of this time instead of the newest ones."""
     as_of_seq: int | None
     """Use the records up to this sequence number."""
+    all_revisions: bool
+    """Use all revisions of each key, not only the newest one."""
 
 
 SINGLE = {"per", "time", "time_zone", "limit", "as_of", "as_of_seq"}

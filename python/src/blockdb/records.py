@@ -156,18 +156,19 @@ class Find(Records[D]):
         fields: list[str],
         limit: int | None,
         as_of: datetime | str | int | None = None,
+        all_revisions: bool = False,
     ) -> None:
-        answer = collection.find(filter, sort, fields, limit, as_of)
+        answer = collection.find(filter, sort, fields, limit, as_of, all_revisions)
         # The engine has already rejected filters that are not objects.
         self._filter = dict(filter or {})
         super().__init__(answer, f"find in {name}: {self._filter}")
         self._collection = collection
         self._sort, self._fields, self._limit = sort, fields, limit
-        self._as_of = as_of
+        self._as_of, self._all_revisions = as_of, all_revisions
 
     def count(self) -> int:
         """Returns the number of matching records, regardless of the limit."""
-        return self._collection.count(self._filter, self._as_of)
+        return self._collection.count(self._filter, self._as_of, self._all_revisions)
 
     def page(self, limit: int = 100, cursor: str | None = None) -> results.Page[D]:
         """Returns one page, from the beginning or after `cursor`. All pages show the same snapshot.
@@ -179,7 +180,7 @@ class Find(Records[D]):
         ['e-2']
         """
         told = self._collection.page(
-            self._filter, self._sort, self._fields, limit, cursor, self._as_of
+            self._filter, self._sort, self._fields, limit, cursor, self._as_of, self._all_revisions
         )
         return then(told, lambda it: results.Page(records=it[0], next_cursor=it[1]))
 
@@ -190,7 +191,7 @@ class Find(Records[D]):
         1
         """
         told = self._collection.explain(
-            self._filter, self._sort, self._fields, self._limit, self._as_of
+            self._filter, self._sort, self._fields, self._limit, self._as_of, self._all_revisions
         )
         return results.read(results.Explain, told)
 

@@ -249,7 +249,8 @@ fn records() -> Value {
         "Filter": {
             "type": "object",
             "description": "Fields and their conditions: {\"section\": \"games\"}, \
-                            {\"size\": {\"$gte\": 1000}}. $key, $seq and $time belong to the record.",
+                            {\"size\": {\"$gte\": 1000}}. $key, $seq, $time, $actor, $revision and $transaction belong \
+                            to the record.",
         },
         "Record": object(json!({
             "collection": text(),

@@ -271,10 +271,11 @@ impl<'a> Play<'a> {
                 Answer::One(shown.into())
             }
             "explain" => Answer::of(&find(on, a)?.explain()?)?,
-            "count" => match (a.object("filter"), a.moment()) {
-                (None, LogBound::Open) => Answer::One((on.count()? as i64).into()),
-                (filter, moment) => {
+            "count" => match (a.object("filter"), a.moment(), a.flag("all_revisions")) {
+                (None, LogBound::Open, None) => Answer::One((on.count()? as i64).into()),
+                (filter, moment, all_revisions) => {
                     let find = on.find(filter.unwrap_or_default())?.as_of(moment);
+                    let find = find.all_revisions(all_revisions.unwrap_or_default());
                     Answer::One((find.count()? as i64).into())
                 }
             },
@@ -393,6 +394,7 @@ fn verify(db: &Db, collection: Option<String>, a: &mut Arguments) -> Result<Answ
 
 fn find(on: &Collection, a: &mut Arguments) -> Result<Find> {
     let mut find = on.find(a.object("filter").unwrap_or_default())?.as_of(a.moment());
+    find = find.all_revisions(a.flag("all_revisions").unwrap_or_default());
     if a.given("sort") {
         find = find.sort_by(&a.texts("sort"))?;
     }

@@ -53,7 +53,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "explain" => Items::new().info(&events.find_as(ask.query()?).explain()?).into(),
         "count" => {
             let filter = ask.optional(Request::object)?.unwrap_or_default();
-            Items::new().number(events.find(filter)?.as_of(ask.place()?).count()?).into()
+            let find = events.find(filter)?.as_of(ask.place()?).all_revisions(ask.flag()?);
+            Items::new().number(find.count()?).into()
         }
         "aggregate" => Items::new().documents(&events.aggregate(&ask.aggregate()?)?).into(),
         "changes" => {

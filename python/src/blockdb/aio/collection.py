@@ -211,10 +211,17 @@ class Collection(Generic[D]):
         limit: int | None = None,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
+        all_revisions: bool = False,
     ) -> Find[D]:
         """`blockdb.Collection.find`"""
         twin = self._twin.find(
-            filter, sort=sort, fields=fields, limit=limit, as_of=as_of, as_of_seq=as_of_seq
+            filter,
+            sort=sort,
+            fields=fields,
+            limit=limit,
+            as_of=as_of,
+            as_of_seq=as_of_seq,
+            all_revisions=all_revisions,
         )
         return Find(twin)
 

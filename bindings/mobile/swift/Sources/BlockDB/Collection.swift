@@ -161,7 +161,7 @@ public struct Collection: Sendable {
     /// Returns the number of keys, or of records that match `filter`.
     public func count(_ filter: Document? = nil) async throws -> Int64 {
         let text = try filter.map { try Value.object($0).json() }
-        return try await away { try native.count(collection: name, matching: text, asOf: nil) }
+        return try await away { try native.count(collection: name, matching: text, asOf: nil, allRevisions: false) }
     }
 
     /// Groups the records that match `filter`. Returns one document per group, with the number of records and other values.
@@ -394,8 +394,10 @@ private struct NewestBlock: Codable {
 }
 
 func query(
-    _ filter: Document, _ sort: [String], _ fields: [String], _ limit: Int64?, _ asOf: LogPlace? = nil
+    _ filter: Document, _ sort: [String], _ fields: [String], _ limit: Int64?, _ asOf: LogPlace? = nil,
+    _ allRevisions: Bool = false
 ) throws -> NativeQuery {
     NativeQuery(
-        filter: try Value.object(filter).json(), sort: sort, fields: fields, limit: limit, asOf: asOf?.word)
+        filter: try Value.object(filter).json(), sort: sort, fields: fields, limit: limit, asOf: asOf?.word,
+        allRevisions: allRevisions)
 }

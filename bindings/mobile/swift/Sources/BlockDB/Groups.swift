@@ -6,7 +6,8 @@ func groups(
     _ fields: (sum: [String], min: [String], max: [String], avg: [String], distinct: [String]),
     _ sort: [String],
     _ limit: Int64?,
-    _ asOf: LogPlace? = nil
+    _ asOf: LogPlace? = nil,
+    _ allRevisions: Bool = false
 ) throws -> String {
     let list = { (names: [String]) in Value.array(names.map(Value.string)) }
     let text = { (name: String?) in name.map(Value.string) ?? .null }
@@ -24,6 +25,7 @@ func groups(
         "sort": list(sort),
         "limit": limit.map(Value.int) ?? .null,
         "as_of": text(asOf?.word),
+        "all_revisions": .bool(allRevisions),
     ]
     return try Value.object(query).json()
 }

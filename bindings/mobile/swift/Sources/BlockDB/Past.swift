@@ -38,7 +38,9 @@ extension Collection {
     /// `count` in the state at this moment.
     public func count(_ filter: Document? = nil, asOf: LogPlace) async throws -> Int64 {
         let text = try filter.map { try Value.object($0).json() }
-        return try await away { try native.count(collection: name, matching: text, asOf: asOf.word) }
+        return try await away {
+            try native.count(collection: name, matching: text, asOf: asOf.word, allRevisions: false)
+        }
     }
 
     /// `aggregate` of the state at this moment.

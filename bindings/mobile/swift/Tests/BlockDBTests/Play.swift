@@ -204,6 +204,19 @@ final class Play {
         case "scan":
             if let moment = a.moment { return try await records(on.scan(asOf: moment)) }
             return try await records(a.scan(on.scan))
+        case "find" where a.flag("all_revisions") == true:
+            let found = on.find(a.object("filter") ?? [:], sort: a.texts("sort"), asOf: a.moment, allRevisions: true)
+            return try await records(found)
+        case "page" where a.flag("all_revisions") == true:
+            let page = try await on.page(limit: a.number("limit") ?? 100, cursor: a.text("cursor"), allRevisions: true)
+            let shown = try page.records.map { try $0.shown }
+            return .value(["records": .array(shown), "next_cursor": page.nextCursor.map(Value.string) ?? .null])
+        case "explain" where a.flag("all_revisions") == true:
+            return .value(try told(try await on.explain(a.object("filter") ?? [:], allRevisions: true)))
+        case "count" where a.flag("all_revisions") == true:
+            return .value(.int(try await on.count(a.object("filter"), asOf: a.moment, allRevisions: true)))
+        case "aggregate" where a.flag("all_revisions") == true:
+            return .values(try await on.aggregate(by: a.texts("by"), allRevisions: true).map(Value.object))
         case "find":
             if let moment = a.moment {
                 return try await records(on.find(a.object("filter") ?? [:], asOf: moment))

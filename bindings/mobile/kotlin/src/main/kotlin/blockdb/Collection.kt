@@ -100,7 +100,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
 
     /**
      * Returns the records that match [filter]. Without [sort] (`listOf("-amount", "\$seq")`), the order is
-     * unspecified.
+     * unspecified. [allRevisions] also searches the earlier revisions of each key.
      */
     fun find(
         filter: Map<String, Any?> = emptyMap(),
@@ -108,7 +108,8 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
         fields: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
-    ): Flow<Record> = blocking.find(filter, sort, fields, limit, asOf).flow()
+        allRevisions: Boolean = false,
+    ): Flow<Record> = blocking.find(filter, sort, fields, limit, asOf, allRevisions).flow()
 
     /** Returns one page of a result, from the beginning or after [cursor]. All pages show the same snapshot. */
     suspend fun page(
@@ -118,7 +119,8 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
         limit: Long = 100,
         cursor: String? = null,
         asOf: Place? = null,
-    ): Page = away { blocking.page(filter, sort, fields, limit, cursor, asOf) }
+        allRevisions: Boolean = false,
+    ): Page = away { blocking.page(filter, sort, fields, limit, cursor, asOf, allRevisions) }
 
     /** Runs a query. Returns its plan and the amount of data read. */
     suspend fun explain(
@@ -127,11 +129,12 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
         fields: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
-    ): Explain = away { blocking.explain(filter, sort, fields, limit, asOf) }
+        allRevisions: Boolean = false,
+    ): Explain = away { blocking.explain(filter, sort, fields, limit, asOf, allRevisions) }
 
     /** Returns the number of keys, or of records that match [filter]. */
-    suspend fun count(filter: Map<String, Any?>? = null, asOf: Place? = null): Long =
-        away { blocking.count(filter, asOf) }
+    suspend fun count(filter: Map<String, Any?>? = null, asOf: Place? = null, allRevisions: Boolean = false): Long =
+        away { blocking.count(filter, asOf, allRevisions) }
 
     /**
      * Groups the records that match [filter]. Returns one map per group, with the number of records and other values.
@@ -159,8 +162,11 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
         sort: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
+        allRevisions: Boolean = false,
     ): List<Map<String, Any?>> = away {
-        blocking.aggregate(filter, by, per, time, timeZone, sum, min, max, avg, distinct, sort, limit, asOf)
+        blocking.aggregate(
+            filter, by, per, time, timeZone, sum, min, max, avg, distinct, sort, limit, asOf, allRevisions,
+        )
     }
 
     /** Returns all revisions of all records in sequence order, after [after] and up to [until] or the present. */

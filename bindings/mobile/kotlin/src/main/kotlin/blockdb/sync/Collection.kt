@@ -101,15 +101,19 @@ class Collection internal constructor(private val native: NativeDatabase, val na
     ): Records = Records { native.scan(name, NativeRange(prefix, start, end, limit, reverse, asOf?.word)) }
 
     /** See [blockdb.Collection.find]. */
+    @JvmOverloads
     fun find(
         filter: Map<String, Any?> = emptyMap(),
         sort: List<String> = emptyList(),
         fields: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
-    ): Records = query(filter, sort, fields, limit, asOf).let { asked -> Records { native.find(name, asked) } }
+        allRevisions: Boolean = false,
+    ): Records =
+        query(filter, sort, fields, limit, asOf, allRevisions).let { asked -> Records { native.find(name, asked) } }
 
     /** See [blockdb.Collection.page]. */
+    @JvmOverloads
     fun page(
         filter: Map<String, Any?> = emptyMap(),
         sort: List<String> = emptyList(),
@@ -117,31 +121,36 @@ class Collection internal constructor(private val native: NativeDatabase, val na
         limit: Long = 100,
         cursor: String? = null,
         asOf: Place? = null,
+        allRevisions: Boolean = false,
     ): Page {
-        val asked = query(filter, sort, fields, null, asOf)
+        val asked = query(filter, sort, fields, null, asOf, allRevisions)
         val page = crossing { native.page(name, asked, limit, cursor) }
         return Page(page.records.map(::Record), page.nextCursor)
     }
 
     /** See [blockdb.Collection.explain]. */
+    @JvmOverloads
     fun explain(
         filter: Map<String, Any?> = emptyMap(),
         sort: List<String> = emptyList(),
         fields: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
+        allRevisions: Boolean = false,
     ): Explain {
-        val asked = query(filter, sort, fields, limit, asOf)
+        val asked = query(filter, sort, fields, limit, asOf, allRevisions)
         return report(crossing { native.explain(name, asked) })
     }
 
     /** See [blockdb.Collection.count]. */
-    fun count(filter: Map<String, Any?>? = null, asOf: Place? = null): Long {
+    @JvmOverloads
+    fun count(filter: Map<String, Any?>? = null, asOf: Place? = null, allRevisions: Boolean = false): Long {
         val text = filter?.let(::textOf)
-        return crossing { native.count(name, text, asOf?.word) }
+        return crossing { native.count(name, text, asOf?.word, allRevisions) }
     }
 
     /** See [blockdb.Collection.aggregate]. */
+    @JvmOverloads
     fun aggregate(
         filter: Map<String, Any?> = emptyMap(),
         by: List<String> = emptyList(),
@@ -156,8 +165,10 @@ class Collection internal constructor(private val native: NativeDatabase, val na
         sort: List<String> = emptyList(),
         limit: Long? = null,
         asOf: Place? = null,
+        allRevisions: Boolean = false,
     ): List<Map<String, Any?>> {
-        val query = groups(filter, by, per, time, timeZone, sum, min, max, avg, distinct, sort, limit, asOf)
+        val query =
+            groups(filter, by, per, time, timeZone, sum, min, max, avg, distinct, sort, limit, asOf, allRevisions)
         return crossing { native.aggregate(name, query) }.map(::fieldsOf)
     }
 

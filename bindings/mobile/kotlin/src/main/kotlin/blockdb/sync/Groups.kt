@@ -18,6 +18,7 @@ internal fun groups(
     sort: List<String>,
     limit: Long?,
     asOf: Place? = null,
+    allRevisions: Boolean = false,
 ): String = textOf(
     mapOf(
         "filter" to filter,
@@ -33,5 +34,6 @@ internal fun groups(
         "sort" to sort,
         "limit" to limit,
         "as_of" to asOf?.word,
+        "all_revisions" to allRevisions,
     ),
 )

@@ -29,7 +29,8 @@ internal fun query(
     fields: List<String>,
     limit: Long?,
     asOf: Place? = null,
-) = NativeQuery(textOf(filter), sort, fields, limit, asOf?.word)
+    allRevisions: Boolean = false,
+) = NativeQuery(textOf(filter), sort, fields, limit, asOf?.word, allRevisions)
 
 /**
  * Records as they are committed. `hasNext` blocks until there is one. [close] can be called from any thread and also
