@@ -281,7 +281,7 @@ It needs no database and removes its temporary files.")]
     Export(export::Export),
     /// Show a record by its key
     Get(read::Get),
-    /// Show all revisions of a key, oldest first
+    /// Show who wrote what: all revisions of a key, a collection or the database, oldest first
     History(read::History),
     /// Show records in key order
     Scan(read::Scan),

@@ -29,6 +29,17 @@ pub enum Format {
     Json,
 }
 
+/// The columns of a table of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Columns {
+    /// Key, sequence number, revision, time and document. A terminal also shows actors.
+    Usual,
+    /// In a pipe, a record that has an actor also has it, as the last column.
+    WithActor,
+    /// Like `WithActor`, after a column with the collection.
+    WithCollection,
+}
+
 /// Standard output in the chosen format.
 pub struct Output {
     format: Format,
@@ -169,8 +180,17 @@ impl Output {
         &mut self,
         records: impl Iterator<Item = blockdb::Result<Record>>,
     ) -> Outcome<u64> {
+        self.records_with(Columns::Usual, records)
+    }
+
+    /// [`Output::records`] with other columns.
+    pub fn records_with(
+        &mut self,
+        columns: Columns,
+        records: impl Iterator<Item = blockdb::Result<Record>>,
+    ) -> Outcome<u64> {
         let mut count = 0;
-        let mut rows = Vec::new();
+        let mut waiting = Vec::new();
         for record in records {
             let record = record?;
             count += 1;
@@ -178,17 +198,47 @@ impl Output {
                 writeln!(self.out, "{}", record.to_json())?;
                 continue;
             }
-            rows.push(record_row(&record, self.terminal));
-            if !self.terminal || rows.len() == TABLE_ROWS_MAX {
-                self.record_rows(std::mem::take(&mut rows))?;
+            let mut row = record_row(&record, self.terminal);
+            if columns == Columns::WithCollection {
+                row.insert(0, record.collection);
+            }
+            waiting.push((row, record.actor));
+            if !self.terminal || waiting.len() == TABLE_ROWS_MAX {
+                self.record_rows(columns, std::mem::take(&mut waiting))?;
             }
         }
-        self.record_rows(rows)?;
+        self.record_rows(columns, waiting)?;
         Ok(count)
     }
 
-    fn record_rows(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
-        self.arranged(&RECORD_HEADINGS, rows, ContentArrangement::Dynamic)
+    /// Writes the rows of records, each with its actor.
+    fn record_rows(
+        &mut self,
+        columns: Columns,
+        rows: Vec<(Vec<String>, Option<String>)>,
+    ) -> std::io::Result<()> {
+        let has_actors = rows.iter().any(|(_, actor)| actor.is_some())
+            && (self.terminal || columns != Columns::Usual);
+        let mut headings = RECORD_HEADINGS.to_vec();
+        if columns == Columns::WithCollection {
+            headings.insert(0, "collection");
+        }
+        // A terminal cuts the document, so it comes last. In a pipe, the other columns keep their numbers.
+        let actor_at = headings.len() - usize::from(self.terminal);
+        if has_actors {
+            headings.insert(actor_at, "actor");
+        }
+        let complete = |(mut row, actor): (Vec<String>, Option<String>)| {
+            if has_actors {
+                row.insert(actor_at, actor.unwrap_or_default());
+            }
+            row
+        };
+        self.arranged(
+            &headings,
+            rows.into_iter().map(complete).collect(),
+            ContentArrangement::Dynamic,
+        )
     }
 }
 

@@ -152,6 +152,14 @@ impl Period {
         }
     }
 
+    /// Returns a function that returns whether a commit time is in the period.
+    pub fn includes(&self) -> Result<impl Fn(Timestamp) -> bool + use<>> {
+        let (first, last) = self.times()?;
+        Ok(move |time: Timestamp| {
+            first.is_none_or(|first| time >= first) && last.is_none_or(|last| time <= last)
+        })
+    }
+
     fn first(&self) -> Result<Option<Timestamp>> {
         // An unknown zone is refused even if the period does not need one.
         self.zone()?;

@@ -9,6 +9,7 @@ use crate::commands::find::parse_filter;
 use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
+use crate::period;
 use crate::spreadsheet::restore;
 
 #[derive(Args, Debug)]
@@ -18,6 +19,7 @@ Example:
   blockdb aggregate packages --by '$each(tags)' --sort -count --limit 10
   blockdb aggregate events --per month --time-zone Europe/Zurich --avg cents
   blockdb aggregate events --by user --filter '{\"cents\": {\"$gte\": 1000}}'
+  blockdb aggregate people --by '$actor' --all-revisions --since yesterday
 
 The number of records is always shown. Without --by and --per, all records are one group. On a
 terminal the result is a table, otherwise CSV with the names of the columns. --output json prints
@@ -34,9 +36,6 @@ pub struct Aggregate {
     /// Field with the time for --per [default: the commit time]
     #[arg(long, value_name = "FIELD", requires = "per")]
     time: Option<String>,
-    /// Time zone in which periods begin, such as Europe/Zurich [default: UTC]
-    #[arg(long, value_name = "ZONE", requires = "per")]
-    time_zone: Option<String>,
     /// Add up these fields
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     sum: Vec<String>,
@@ -61,6 +60,11 @@ pub struct Aggregate {
     /// At most this many groups
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
+    /// Use all revisions of each key, not only the newest one
+    #[arg(long)]
+    all_revisions: bool,
+    #[command(flatten)]
+    period: period::Period,
     #[command(flatten)]
     moment: Moment,
 }
@@ -68,12 +72,14 @@ pub struct Aggregate {
 impl Aggregate {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
+        // Without `--per` and without a period, the engine refuses the zone.
+        let is_zone_of_groups = self.per.is_some() || self.period.is_open();
         let query = Query {
-            filter: filter.clone(),
+            filter: self.period.narrow_object(filter.clone())?,
             by: field_list(&self.by),
             per: self.per,
             time: self.time.clone(),
-            time_zone: self.time_zone.clone(),
+            time_zone: self.period.time_zone.clone().filter(|_| is_zone_of_groups),
             sum: field_list(&self.sum),
             min: field_list(&self.min),
             max: field_list(&self.max),
@@ -83,7 +89,7 @@ impl Aggregate {
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
-            all_revisions: false,
+            all_revisions: self.all_revisions,
         };
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
@@ -166,7 +172,6 @@ mod tests {
             by: names(&["count", "maker.city"]),
             per: Some(Period::Year),
             time: None,
-            time_zone: None,
             sum: names(&["size"]),
             min: Vec::new(),
             max: Vec::new(),
@@ -175,6 +180,8 @@ mod tests {
             filter: None,
             sort: Vec::new(),
             limit: None,
+            all_revisions: false,
+            period: period::Period::default(),
             moment: Moment::default(),
         };
         let columns = command.columns();

@@ -1,25 +1,59 @@
-//! `erasures`: prints the file of erasures, which `restore --erasures` applies.
+//! `erasures`: prints the file of erasures, which `restore --erasures` applies, or lists the erasures of a period.
 
 use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::Output;
+use crate::period::Period;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   blockdb erasures > erasures.txt
   blockdb --db shop-again restore /mnt/backup/last-year --erasures erasures.txt
+  blockdb erasures --since 7d
 
 The output lists collections and positions. It contains no keys, documents or reasons. Store it
-outside of the database after each erasure, because an older backup still has these documents.")]
-pub struct Erasures {}
+outside of the database after each erasure, because an older backup still has these documents.
+
+With --since or --until it prints a table instead: the time, the actor and the number of records of
+each erasure in the period. A restore always needs the whole file.")]
+pub struct Erasures {
+    #[command(flatten)]
+    period: Period,
+}
 
 impl Erasures {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        // The period is checked in any case.
+        self.period.times()?;
+        if !self.period.is_open() {
+            return self.list(cli, output);
+        }
         // The output is a file for `restore`, so it does not depend on `--output`.
         let text = cli.open_to_read()?.erasures()?;
         Ok(output.raw(text.as_bytes())?)
+    }
+
+    fn list(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let (after, until) = self.period.span(None)?;
+        let db = cli.open_to_read()?;
+        let mut erasures = Vec::new();
+        for info in db.collections("")? {
+            erasures.extend(db.collection(&info.name).erasures(after, until)?);
+        }
+        // These times have a fixed width.
+        erasures.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
+        let headings = ["collection", "seq", "timestamp", "records", "actor"];
+        Ok(output.list(&erasures, &headings, |erasure| {
+            vec![
+                erasure.collection.clone(),
+                erasure.seq.to_string(),
+                erasure.timestamp.clone(),
+                erasure.records.to_string(),
+                erasure.actor.clone().unwrap_or_default(),
+            ]
+        })?)
     }
 }

@@ -8,7 +8,8 @@ use crate::args::{Cli, Moment};
 use crate::commands::similar;
 use crate::commands::write::quoted;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Columns, Output, note};
+use crate::period::Period;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -16,17 +17,19 @@ Example:
   blockdb find packages '{\"section\": \"games\"}' --sort -size --limit 10
   blockdb find events '{\"user\": \"u1\", \"amount_cents\": {\"$gte\": 1000}}' \\
       --sort='-$seq' --explain
+  blockdb find people '{\"$actor\": \"ada\"}' --all-revisions --since yesterday
 
 Operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $and $or $not $prefix $contains $icontains
 $elemMatch. Dotted names address fields of nested objects, also of those in an array, and fields whose
 names contain dots. Write \\$id for a field $id, and \\, for a comma in a name of a list. A scalar
-matches an array that contains it. $key, $seq and $time refer to
+matches an array that contains it. $key, $seq, $time, $actor, $revision and $transaction refer to
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.")]
 pub struct Find {
     /// Name of the collection
     name: String,
-    /// Filter as a JSON object; {} matches all records
+    /// Filter as a JSON object; without one, all records match
+    #[arg(default_value = "{}", hide_default_value = true)]
     filter: String,
     /// Fields to sort by; prefix a field with - for descending order
     #[arg(long, value_name = "F,-G", allow_hyphen_values = true)]
@@ -40,6 +43,11 @@ pub struct Find {
     /// Show the query plan instead of the records
     #[arg(long)]
     explain: bool,
+    /// Search all revisions of each key, not only the newest one
+    #[arg(long)]
+    all_revisions: bool,
+    #[command(flatten)]
+    period: Period,
     #[command(flatten)]
     moment: Moment,
 }
@@ -49,7 +57,8 @@ impl Find {
         let filter = parse_filter(&self.filter)?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let mut find = collection.find(filter.clone())?.as_of(self.moment.read()?);
+        let find = collection.find(self.period.narrow_object(filter.clone())?)?;
+        let mut find = find.all_revisions(self.all_revisions).as_of(self.moment.read()?);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
         }
@@ -62,7 +71,8 @@ impl Find {
         if self.explain {
             return Ok(output.object(&find.explain()?)?);
         }
-        let count = output.records(find.into_iter())?;
+        let columns = if self.all_revisions { Columns::WithActor } else { Columns::Usual };
+        let count = output.records_with(columns, find.into_iter())?;
         if count == 0 && self.limit != Some(0) && output.is_terminal() {
             output.flush()?;
             note(output.format(), "no record matches the filter");
@@ -83,6 +93,11 @@ pub struct Count {
     name: String,
     /// Count only records that match this JSON object
     filter: Option<String>,
+    /// Search all revisions of each key, not only the newest one
+    #[arg(long)]
+    all_revisions: bool,
+    #[command(flatten)]
+    period: Period,
     #[command(flatten)]
     moment: Moment,
 }
@@ -92,7 +107,8 @@ impl Count {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let find = collection.find(filter.clone().unwrap_or_default())?;
+        let narrowed = self.period.narrow_object(filter.clone().unwrap_or_default())?;
+        let find = collection.find(narrowed)?.all_revisions(self.all_revisions);
         let count = find.as_of(self.moment.read()?).count()?;
         match output.is_json() {
             true => output.object(&json!({ "count": count }))?,

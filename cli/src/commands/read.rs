@@ -1,12 +1,13 @@
 //! `get`, `history` and `scan`: read records by key.
 
 use blockdb::shard::read::KeyRange;
-use blockdb::{Code, Error, LogBound};
+use blockdb::{Code, Error, LogBound, Record};
 use clap::Args;
 
 use crate::args::{Cli, Moment, quoted};
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Columns, Output};
+use crate::period::Period;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -55,21 +56,50 @@ impl Get {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb history notes n-1")]
+  blockdb history notes n-1
+  blockdb history notes --since 2h
+  blockdb history --since yesterday --time-zone Europe/Zurich
+
+Without a key it shows the revisions of all keys, and without a name those of all collections. The
+actor is the token that wrote the record through a server. In a pipe it is the last column. Days
+begin in UTC, unless --time-zone is given.")]
 pub struct History {
-    /// Name of the collection
-    name: String,
-    /// Key of the record
-    key: String,
+    /// Name of the collection; all collections by default
+    name: Option<String>,
+    /// Key of the record; all keys by default
+    key: Option<String>,
+    #[command(flatten)]
+    period: Period,
 }
 
 impl History {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let revisions = cli.open_to_read()?.collection(&self.name).history(&self.key)?;
-        if revisions.is_empty() {
-            return Err(missing(cli, &self.name, &self.key).into());
-        }
-        output.records(revisions.into_iter().map(Ok)).map(drop)
+        let (is_within, last) = (self.period.includes()?, self.period.times()?.1);
+        let (after, until) = self.period.span(None)?;
+        let db = cli.open_to_read()?;
+        let count = match (&self.name, &self.key) {
+            (Some(name), Some(key)) => {
+                let mut revisions = db.collection(name).history(key)?;
+                if revisions.is_empty() {
+                    return Err(missing(cli, name, key).into());
+                }
+                revisions.retain(|record| is_within(record.timestamp));
+                output.records_with(Columns::WithActor, revisions.into_iter().map(Ok))
+            }
+            (Some(name), None) => {
+                output.records_with(Columns::WithActor, db.collection(name).changes(after, until)?)
+            }
+            (None, _) => {
+                let after = (after != LogBound::Open).then(|| after.to_string());
+                let events = db.changes("", after.as_deref())?;
+                let is_late = |record: &Record| last.is_some_and(|last| record.timestamp > last);
+                let records = events
+                    .map(|event| event.map(|event| event.record))
+                    .take_while(|record| !record.as_ref().is_ok_and(is_late));
+                output.records_with(Columns::WithCollection, records)
+            }
+        };
+        count.map(drop)
     }
 }
 
@@ -100,6 +130,8 @@ pub struct Scan {
     #[arg(long)]
     reverse: bool,
     #[command(flatten)]
+    period: Period,
+    #[command(flatten)]
     moment: Moment,
 }
 
@@ -109,10 +141,16 @@ impl Scan {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let mut scan = db.collection(&self.name).scan_range(range).as_of(self.moment.read()?);
-        if let Some(limit) = self.limit {
+        let is_within = self.period.includes()?;
+        if let Some(limit) = self.limit.filter(|_| self.period.is_open()) {
             scan = scan.limit(limit);
         }
-        output.records(scan.into_iter()).map(drop)
+        let records = scan
+            .into_iter()
+            .filter(|record| record.as_ref().map_or(true, |record| is_within(record.timestamp)));
+        output
+            .records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))
+            .map(drop)
     }
 }
 

@@ -1,23 +1,33 @@
-//! `watch`: prints records as they are committed, until interrupted.
+//! `watch`: prints records as they are committed, until interrupted or until the end of a period.
 
-use blockdb::LogBound;
+use std::time::Duration;
+
+use blockdb::collection::query::Filter;
+use blockdb::host::Host;
+use blockdb::{Error, LogBound, Record, Timestamp};
 use clap::Args;
 
 use crate::args::{Cli, parsed};
 use crate::commands::find::parse_filter;
 use crate::exit::Outcome;
 use crate::output::Output;
+use crate::period::Period;
+
+/// Longest wait for a record before the clock is compared with `--until` again.
+const WAIT_US_MAX: i64 = 1_000_000;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   blockdb --db http://127.0.0.1:7420 watch events
   blockdb watch events --after 1200 --filter '{\"user\": \"u1\"}'
+  blockdb watch events --since 15m
 
 Output starts with the next committed record, or after the position given by --after: a sequence
 number, a time, or both values of a record, joined by @ (see blockdb export --help). A server sends
 records as soon as they are committed. If --db is a folder, the command reads while another process
-writes, and shows records after that process has sealed them, usually within a second.")]
+writes, and shows records after that process has sealed them, usually within a second. With
+--until, the command ends at that time.")]
 pub struct Watch {
     /// Name of the collection
     name: String,
@@ -27,22 +37,56 @@ pub struct Watch {
     /// Only records that match this JSON object
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
+    #[command(flatten)]
+    period: Period,
 }
 
 impl Watch {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let now = || Timestamp::from_micros(Host::real().clock.wall_us());
+        let filter = self.filter.as_deref().map(parse_filter).transpose()?;
+        let (first, last) = self.period.times()?;
+        let (mut after, until) = self.period.span(self.after)?;
+        if let (LogBound::Open, Some(last)) = (after, last) {
+            if last < now() {
+                let detail =
+                    format!("--until is in the past, {last}; add --since to see earlier records");
+                return Err(Error::invalid(detail).into());
+            }
+            after = now().into();
+        }
         let db = cli.open_files()?;
         let collection = db.collection(&self.name);
-        let after = self.after.unwrap_or_default();
-        let mut watch = match &self.filter {
-            Some(filter) => collection.watch_matching(after, parse_filter(filter)?)?,
+        let mut watch = match &filter {
+            Some(filter) => collection.watch_matching(after, filter.clone())?,
             None => collection.watch(after)?,
         };
-        watch.try_for_each(|event| {
-            output.record(&event?.record)?;
+        let mut show = |record: &Record| -> Outcome {
+            // A feed that starts in the future begins with the next commit.
+            if first.is_none_or(|first| record.timestamp >= first) {
+                output.record(record)?;
+            }
             // Flush after each record, so that readers of a pipe see it immediately.
-            output.flush()?;
-            Ok(())
-        })
+            Ok(output.flush()?)
+        };
+        let Some(last) = last else { return watch.try_for_each(|event| show(&event?.record)) };
+        while let left_us @ 1.. = last.micros() - now().micros() {
+            let wait = Duration::from_micros(left_us.min(WAIT_US_MAX).unsigned_abs());
+            let Some(event) = watch.next_within(wait)? else { continue };
+            if event.record.timestamp > last {
+                return Ok(());
+            }
+            show(&event.record)?;
+            after = LogBound::from(&event.record);
+        }
+        // The feed may not have delivered all records of the period yet.
+        let filter = Filter::parse(&filter.unwrap_or_default())?;
+        for record in db.refreshed()?.collection(&self.name).changes(after, until)? {
+            let record = record?;
+            if filter.check(&record.encoded())? {
+                show(&record)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -2,11 +2,13 @@
 
 use crate::api::collection::Collection;
 use crate::api::db::Db;
+use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::operation::erasure::{
     Due, DueRecords, Erase, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
 };
 use crate::api::operation::expiry::Expire;
 use crate::api::operation::{self, Control};
+use crate::api::place::LogBound;
 use crate::database::erase::EraseOptions;
 use crate::database::expire::ExpiryReport;
 use crate::document::Document;
@@ -30,6 +32,44 @@ impl Collection {
             all_revisions: options.revisions == ErasedRevisions::All,
             background: options.in_background,
         })
+    }
+
+    /// Returns the erasures after `after` and up to `until`, in the order of the log. They include expired records.
+    pub fn erasures(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Result<Vec<ErasureInfo>> {
+        self.list_erased(after.into(), until.into(), ListErased::default()).collect()
+    }
+
+    /// Iterates over all pages of `asked` for a range of this log.
+    pub(crate) fn list_erased(
+        &self,
+        after: LogBound,
+        until: LogBound,
+        asked: ListErased,
+    ) -> impl Iterator<Item = Result<ErasureInfo>> + Send + use<> {
+        let [after, until] =
+            [after, until].map(|bound| (bound != LogBound::Open).then(|| bound.to_string()));
+        let mut next =
+            Some(ListErased { collection: self.name().to_owned(), after, until, ..asked });
+        let collection = self.clone();
+        let pages = std::iter::from_fn(move || {
+            let asked = next.take()?;
+            Some(match collection.perform(&asked) {
+                Ok(page) => {
+                    next = page.next.map(|(from_erasure, from_seq)| ListErased {
+                        from_erasure,
+                        from_seq,
+                        ..asked
+                    });
+                    page.erasures.into_iter().map(Ok).collect()
+                }
+                Err(error) => vec![Err(error)],
+            })
+        });
+        pages.flatten()
     }
 
     /// Sets a legal hold: nobody can erase these records until it is released. Without keys and filter, it protects all

@@ -24,6 +24,7 @@ pub mod aggregation;
 pub mod collections;
 pub mod database;
 pub mod encryption;
+pub mod erased;
 pub mod erasure;
 pub mod expiry;
 mod facts;

@@ -116,6 +116,7 @@ fn perform_document<O: Operation>(
 
 const FAMILIES: &[&[Offer]] = &[
     collections::OPERATIONS,
+    super::erased::OPERATIONS,
     super::erasure::OPERATIONS,
     super::expiry::OPERATIONS,
     records::OPERATIONS,

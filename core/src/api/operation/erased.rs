@@ -1,0 +1,169 @@
+//! The erasures in a range of a log, for [`Collection::diff`](crate::Collection::diff) and for lists of erasures. An erased
+//! record is missing in all other reads, so only the erasure's leaf shows when it was erased, and by which actor.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use crate::access::Permission;
+use crate::api::embedded::places::{first_after, first_behind};
+use crate::api::place::LogBound;
+use crate::document::Timestamp;
+use crate::error::Result;
+use crate::host::supervision;
+use crate::limits::PAGE_RECORDS_MAX;
+use crate::proof::{LeafKind, Positions};
+use crate::shard::state::View;
+use crate::shard::two_phase::Reach;
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] = &[Offer::generic::<ListErased>()];
+
+/// Returns a page of the erasures in a range of the log.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListErased {
+    /// The name of the collection.
+    pub collection: String,
+    /// The place after which the range begins.
+    pub after: Option<String>,
+    /// The last place of the range.
+    pub until: Option<String>,
+    /// Return one entry per key. Then records that were written in the range and erased later are included too.
+    pub by_key: bool,
+    /// With `by_key`: only this key.
+    pub key: Option<String>,
+    /// The first erasure of the page, by the sequence number of its leaf.
+    pub from_erasure: u64,
+    /// The first record of this erasure on the page.
+    pub from_seq: u64,
+}
+
+/// An erasure, or its part for one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[non_exhaustive]
+pub struct ErasureInfo {
+    /// The name of the collection.
+    pub collection: String,
+    /// The position of the erasure in the log.
+    pub seq: u64,
+    /// Its commit time, in RFC 3339.
+    pub timestamp: String,
+    /// The authenticated user who requested it.
+    pub actor: Option<String>,
+    /// The number of erased records.
+    pub records: u64,
+    /// The key, if keys were requested. Personal keys are erased too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The revision of each erased record, if keys were requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revisions: Vec<u64>,
+}
+
+/// A page of erasures, in the order of the log.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ErasedPage {
+    /// The erasures.
+    pub erasures: Vec<ErasureInfo>,
+    /// `from_erasure` and `from_seq` of the next page, if there is one.
+    pub next: Option<(u64, u64)>,
+}
+
+impl Answer for ErasedPage {}
+
+impl Operation for ListErased {
+    type Answer = ErasedPage;
+
+    const FACTS: Facts = on_collection("erased", "Lists the erasures in a range of the log.")
+        .needs(Permission::Read)
+        .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ErasedPage> {
+        let view = on.on(&self.collection).settled(Reach::Collection)?;
+        let (after, until) = (self.after.as_deref(), self.until.as_deref());
+        let first_seq = first_after(on.database, &view, LogBound::parse_given(after)?, 0)?;
+        let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
+        let of_key = self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
+        let (mut page, mut left) = (ErasedPage::default(), PAGE_RECORDS_MAX);
+        let erasures = view.core.erasures.load_full();
+        let leaves = first_seq.max(self.from_erasure)..view.end_seq;
+        for leaf in erasures.leaves.iter().filter(|leaf| leaves.contains(&leaf.seq)) {
+            supervision::check()?;
+            let is_within = leaf.seq < end_seq;
+            let names_range = self.by_key && leaf.first < end_seq && leaf.last >= first_seq;
+            if !is_within && !names_range {
+                continue;
+            }
+            let from_seq = if leaf.seq == self.from_erasure { self.from_seq } else { 0 };
+            if left == 0 {
+                return Ok(ErasedPage { next: Some((leaf.seq, from_seq)), ..page });
+            }
+            let (erasure, stored) =
+                (view.core.erasure_at(leaf.seq)?, view.core.read_leaf(leaf.seq)?);
+            let whole = ErasureInfo {
+                collection: self.collection.clone(),
+                seq: leaf.seq,
+                timestamp: Timestamp::from_micros(stored.time_us).to_string(),
+                actor: stored.actor,
+                records: erasure.records,
+                key: None,
+                revisions: Vec::new(),
+            };
+            if !self.by_key {
+                page.erasures.push(whole);
+                left -= 1;
+                continue;
+            }
+            // List the records that concern the range, as many as the page can take.
+            let mut positions = match is_within {
+                true => erasure.positions.within(from_seq, u64::MAX),
+                false => erasure.positions.within(from_seq.max(first_seq), end_seq),
+            };
+            if let Some(entries) = &of_key {
+                let seqs = entries.iter().rev().map(|entry| entry.seq);
+                let runs: Vec<_> =
+                    seqs.filter(|seq| positions.contains(*seq)).map(|seq| (seq, seq)).collect();
+                positions = Positions::from_runs(runs);
+            }
+            let mut seqs = positions.iter();
+            let taken: Vec<u64> = seqs.by_ref().take(left).collect();
+            left -= taken.len();
+            page.erasures.extend(by_key(&view, &whole, &taken)?);
+            if let Some(next_seq) = seqs.next() {
+                return Ok(ErasedPage { next: Some((leaf.seq, next_seq)), ..page });
+            }
+        }
+        Ok(page)
+    }
+}
+
+/// Divides an erasure by the keys of the records at `seqs`.
+fn by_key(view: &View, whole: &ErasureInfo, seqs: &[u64]) -> Result<Vec<ErasureInfo>> {
+    let mut keys: BTreeMap<Option<String>, Vec<u64>> = BTreeMap::new();
+    let mut reader = view.core.ledger.reader();
+    for seq in seqs {
+        // The positions of an erasure can include headers of blocks.
+        let leaf = view.core.look_with(&mut reader, *seq)?;
+        let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
+        // A personal key can still be in a file, until the background work has removed it.
+        let key = leaf.key.as_deref().filter(|_| !view.core.has_personal_keys);
+        let key = key.map(|key| String::from_utf8_lossy(key).into_owned());
+        keys.entry(key).or_default().push(leaf.revision.unwrap_or(1));
+    }
+    let part = |(key, revisions): (Option<String>, Vec<u64>)| ErasureInfo {
+        records: revisions.len() as u64,
+        key,
+        revisions,
+        ..whole.clone()
+    };
+    Ok(keys.into_iter().map(part).collect())
+}
