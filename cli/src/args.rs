@@ -11,8 +11,8 @@ use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
     access, aggregate, backup, bench, check, checkpoint, collections, configure, create, describe,
-    drop, encrypt, erase, erasures, expire, export, export_tlog, find, hold, import, index, key,
-    manual, prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn,
+    diff, drop, encrypt, erase, erasures, expire, export, export_tlog, find, hold, import, index,
+    key, manual, prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn,
     verifier_key, verify, watch, write,
 };
 use crate::output::Format;
@@ -283,6 +283,8 @@ It needs no database and removes its temporary files.")]
     Get(read::Get),
     /// Show who wrote what: all revisions of a key, a collection or the database, oldest first
     History(read::History),
+    /// Show what changed between two revisions or two moments, field by field
+    Diff(diff::Diff),
     /// Show records in key order
     Scan(read::Scan),
     /// Show the records that match a filter

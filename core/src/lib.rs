@@ -67,6 +67,8 @@ pub mod transaction;
 #[cfg(all(test, explored))]
 mod schedules;
 
+pub use api::diff::{Change, ChangeKind, Diff, FieldChange};
+pub use api::operation::erased::ErasureInfo;
 pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,

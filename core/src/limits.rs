@@ -43,6 +43,8 @@ pub const PAGE_RECORDS_MAX: usize = 1000;
 /// A page ends after the document with which it reaches this size. A thousand documents of the
 /// maximum size would need 16 GiB of memory.
 pub const PAGE_BYTES_MAX: usize = 8 << 20;
+/// Revisions that a diff reads with one query. Their sort fits into `SORT_BYTES_MAX`, even with the longest keys.
+pub const DIFF_RECORDS_AT_ONCE: u64 = 25_000;
 /// Secondary indexes of a collection. Every write computes and stores the entries of each.
 pub const INDEXES_MAX: usize = 64;
 /// Memory for sorting without an index. A larger sort needs a limit or an index.

@@ -18,6 +18,7 @@ pub mod demo;
 pub mod describe;
 #[cfg(feature = "server")]
 pub mod dev;
+pub mod diff;
 pub mod drop;
 pub mod encrypt;
 pub mod erase;
@@ -88,6 +89,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Export(args) => args.run(cli, output),
         Command::Get(args) => args.run(cli, output),
         Command::History(args) => args.run(cli, output),
+        Command::Diff(args) => args.run(cli, output),
         Command::Scan(args) => args.run(cli, output),
         Command::Find(args) => args.run(cli, output),
         Command::Count(args) => args.run(cli, output),

@@ -1,0 +1,277 @@
+//! What changed between two revisions of a key, or between two moments of a collection.
+//!
+//! ```text
+//!   revisions, by key ──▶ Comparison (one per key) ──▶ Change: added, changed or ended
+//!   erasures in the log ─────────────────────────────▶ Change: erased
+//! ```
+//!
+//! This runs in the caller's process and uses only queries, so it works the same on a folder and through a server. It
+//! holds three revisions of one key at a time.
+
+mod comparison;
+mod revisions;
+
+use serde::{Serialize, Serializer};
+
+use self::comparison::Comparison;
+use self::revisions::Revisions;
+use crate::api::collection::Collection;
+use crate::api::operation::erased::{ErasureInfo, ListErased};
+use crate::api::place::{LogBound, Place};
+use crate::api::record::Record;
+use crate::collection::query::FieldPath;
+use crate::document::{Object, Timestamp, Value};
+use crate::error::{Code, Error, Result};
+
+/// What happened to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ChangeKind {
+    /// The key did not exist before.
+    Added,
+    /// The key has another document.
+    Changed,
+    /// The document got the collection's `ended_field`.
+    Ended,
+    /// Revisions of the key were erased.
+    Erased,
+}
+
+impl ChangeKind {
+    /// The name in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            ChangeKind::Added => "added",
+            ChangeKind::Changed => "changed",
+            ChangeKind::Ended => "ended",
+            ChangeKind::Erased => "erased",
+        }
+    }
+}
+
+/// The difference of one key. Position, time, actor and transaction are those of its last revision, or of the erasure.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Change {
+    /// The collection's name.
+    pub collection: String,
+    /// The key. `None` for erased records with personal keys.
+    pub key: Option<String>,
+    /// What happened.
+    #[serde(rename = "change")]
+    pub kind: ChangeKind,
+    /// The earlier revision of the comparison. `None` for a new key and for an erasure.
+    pub from_revision: Option<u64>,
+    /// The later revision of the comparison. `None` for an erasure.
+    pub revision: Option<u64>,
+    /// The position in the log.
+    pub seq: u64,
+    /// The commit time.
+    #[serde(serialize_with = "as_text")]
+    pub timestamp: Timestamp,
+    /// The authenticated user.
+    pub actor: Option<String>,
+    /// The id of the transaction.
+    pub transaction: Option<String>,
+    /// The fields that differ, sorted by name.
+    pub fields: Vec<FieldChange>,
+    /// The revisions that the erasure names, or those that are missing in the comparison. Their values are unknown, so a
+    /// field may have got its value in one of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub erased_revisions: Vec<u64>,
+}
+
+/// A field with two different values. Objects are compared field by field, and arrays as a whole.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct FieldChange {
+    /// The path, as a filter takes it.
+    pub field: String,
+    /// The earlier value. `None` if the field did not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<Value>,
+    /// The later value. `None` if the field was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<Value>,
+    /// The last revision that changed this field.
+    pub revision: u64,
+    /// Its commit time.
+    #[serde(serialize_with = "as_text")]
+    pub timestamp: Timestamp,
+    /// The authenticated user who wrote it.
+    pub actor: Option<String>,
+}
+
+/// Writes a commit time as records do.
+fn as_text<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(time)
+}
+
+/// An iterator over changes. Stop at the first error.
+pub type Diff = Box<dyn Iterator<Item = Result<Change>> + Send>;
+
+impl Collection {
+    /// Compares the state at the moment `after` with that at `until`; `None` means the beginning and the present. Returns the
+    /// keys that differ, in key order. Then follow the records that were erased between the moments, and those that were
+    /// written between them and erased later. A change that was undone in between is not a difference.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// use blockdb::{CollectionOptions, doc};
+    /// let people = db.create_collection("people", CollectionOptions::new().revisions(true))?;
+    /// let first = people.put("ada", doc! { "role": "guest", "city": "London" }, None)?;
+    /// people.put("ada", doc! { "role": "admin", "city": "London" }, None)?;
+    /// let change = people.diff(&first, None)?.next().expect("ada")?;
+    /// assert_eq!(change.fields.len(), 1);
+    /// assert_eq!(change.fields[0].after, Some("admin".into()));
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn diff(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Result<Diff> {
+        self.diff_of(None, after.into(), until.into())
+    }
+
+    /// [`Collection::diff`] for one key.
+    pub fn diff_key(
+        &self,
+        key: &str,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Result<Diff> {
+        self.diff_of(Some(key), after.into(), until.into())
+    }
+
+    /// Compares two revisions of a key. By default `to` is the newest revision, and `from` the one before `to`. Revision 0
+    /// is the state before the first one. Errors: `not_found` or `erased` for the revision `to`; `invalid_argument` if `from`
+    /// is not below it.
+    pub fn diff_revisions(&self, key: &str, from: Option<u64>, to: Option<u64>) -> Result<Change> {
+        let Some(last) = self.get_given(key, to, LogBound::Open)? else {
+            let revision = to.map(|to| format!("revision {to} of ")).unwrap_or_default();
+            let detail = format!("there is no {revision}key {key:?} in {:?}", self.name());
+            return Err(Error::new(Code::NotFound, detail));
+        };
+        let from = from.unwrap_or(last.revision - 1);
+        if from >= last.revision {
+            return Err(Error::invalid(format!(
+                "revision {from} is not before revision {}; compare an earlier revision with a later one",
+                last.revision
+            )));
+        }
+        let mut comparison = Comparison::new(from, self.readable(key, from)?)?;
+        let mut between = of_key(Some(key));
+        between.insert(
+            "$revision",
+            Object::from_iter([("$gt", from as i64), ("$lt", last.revision as i64)]),
+        );
+        for record in Revisions::new(self, between, LogBound::Open) {
+            comparison.add(record?)?;
+        }
+        let ended = self.ended_field()?;
+        comparison.finish(last, ended.as_ref())
+    }
+
+    fn diff_of(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
+        let ended = self.ended_field()?;
+        let asked =
+            ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
+        // The first page is read now, because this call refuses places of another log.
+        let mut erased = self.list_erased(after, until, asked);
+        let first_erased = erased.next().transpose()?;
+        let erased = first_erased.map(Ok).into_iter().chain(erased);
+
+        let mut filter = of_key(key);
+        filter.extend(condition_after(after));
+        let mut revisions = Revisions::new(self, filter, until).peekable();
+        let collection = self.clone();
+        let mut next_key = move || -> Result<Option<Change>> {
+            let Some(mut last) = revisions.next().transpose()? else { return Ok(None) };
+            let (from, earlier) = collection.before(&last, after)?;
+            let mut comparison = Comparison::new(from, earlier)?;
+            // An error is taken too, so that no key is compared incompletely.
+            while let Some(next) =
+                revisions.next_if(|next| next.as_ref().map_or(true, |next| next.key == last.key))
+            {
+                comparison.add(std::mem::replace(&mut last, next?))?;
+            }
+            comparison.finish(last, ended.as_ref()).map(Some)
+        };
+        let changes = std::iter::from_fn(move || next_key().transpose())
+            .filter(|change| !change.as_ref().is_ok_and(Change::is_nothing));
+        Ok(Box::new(changes.chain(erased.map(|erasure| Change::of_erasure(erasure?)))))
+    }
+
+    /// The state of a key at the moment `after`, given its `first` readable revision after it: the number of the revision
+    /// (0 for none), and the record unless it is erased.
+    fn before(&self, first: &Record, after: LogBound) -> Result<(u64, Option<Record>)> {
+        let previous = first.revision - 1;
+        if let Some(record) = self.readable(&first.key, previous)? {
+            return Ok((previous, Some(record)));
+        }
+        if previous == 0 || after == LogBound::Open {
+            return Ok((0, None));
+        }
+        // The previous revision is erased, and may have been written after the moment.
+        match self.get_as_of(&first.key, after) {
+            Ok(Some(record)) if record.revision < previous => Ok((record.revision, Some(record))),
+            Err(error) if error.code() != Code::Erased => Err(error),
+            _ => Ok((previous, None)),
+        }
+    }
+
+    /// A revision of a key, unless it is erased or 0.
+    fn readable(&self, key: &str, revision: u64) -> Result<Option<Record>> {
+        if revision == 0 {
+            return Ok(None);
+        }
+        match self.get_revision(key, revision) {
+            Err(error) if error.code() == Code::Erased => Ok(None),
+            found => found,
+        }
+    }
+
+    fn ended_field(&self) -> Result<Option<FieldPath>> {
+        self.describe()?.settings.ended_field.as_deref().map(FieldPath::parse).transpose()
+    }
+}
+
+/// The filter for one key, or for all.
+fn of_key(key: Option<&str>) -> Object {
+    key.map(|key| ("$key", key)).into_iter().collect()
+}
+
+/// The condition for records after a place.
+fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
+    let seq = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
+    let (name, value) = match after {
+        LogBound::Open => return None,
+        LogBound::Place(Place::Time(time)) => ("$time", Value::Timestamp(time)),
+        LogBound::Place(Place::Seq(number)) | LogBound::Record { seq: number, .. } => seq(number),
+        LogBound::Event(mark) => seq(mark.seq),
+    };
+    Some((name, Object::from_iter([("$gt", value)])))
+}
+
+impl Change {
+    /// Whether the key is known to have the same document as before.
+    fn is_nothing(&self) -> bool {
+        self.kind == ChangeKind::Changed
+            && self.fields.is_empty()
+            && self.erased_revisions.is_empty()
+    }
+
+    fn of_erasure(erasure: ErasureInfo) -> Result<Change> {
+        Ok(Change {
+            collection: erasure.collection,
+            key: erasure.key,
+            kind: ChangeKind::Erased,
+            from_revision: None,
+            revision: None,
+            seq: erasure.seq,
+            timestamp: Timestamp::parse(&erasure.timestamp)?,
+            actor: erasure.actor,
+            transaction: None,
+            fields: Vec::new(),
+            erased_revisions: erasure.revisions,
+        })
+    }
+}

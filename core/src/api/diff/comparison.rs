@@ -1,0 +1,140 @@
+//! Compares the first and the last revision of a key. The revisions between them show which one has changed each field.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Change, ChangeKind, FieldChange};
+use crate::api::record::Record;
+use crate::collection::query::{FieldPath, Reached};
+use crate::document::{Object, Timestamp, Value};
+use crate::error::Result;
+
+/// The revision that has changed a field.
+#[derive(Clone)]
+struct Author {
+    revision: u64,
+    timestamp: Timestamp,
+    actor: Option<String>,
+}
+
+/// The names of a field, outermost first, with its earlier and its later value.
+type Difference<'a> = (Vec<String>, Option<&'a Value>, Option<&'a Value>);
+
+/// The comparison of the revisions of one key, which are added oldest first.
+pub(super) struct Comparison {
+    /// The number of the first revision; 0 if the key did not exist.
+    from: u64,
+    /// Its document; empty if there is none.
+    first: Object,
+    /// Number and document of the revision that was added last.
+    previous: (u64, Object),
+    /// The last change of each field.
+    authors: BTreeMap<Vec<String>, Author>,
+    erased: Vec<u64>,
+}
+
+impl Comparison {
+    /// Begins with revision `from`. Without its `record`, this revision is erased, or 0.
+    pub fn new(from: u64, record: Option<Record>) -> Result<Self> {
+        let erased = Vec::from_iter((from > 0 && record.is_none()).then_some(from));
+        let first = record.map(|record| record.document.try_to_object()).transpose()?;
+        let first = first.unwrap_or_default();
+        let previous = (from, first.clone());
+        Ok(Comparison { from, first, previous, authors: BTreeMap::new(), erased })
+    }
+
+    /// Adds the next revision that is not erased.
+    pub fn add(&mut self, record: Record) -> Result<()> {
+        let document = record.document.try_to_object()?;
+        let Record { revision, timestamp, actor, .. } = record;
+        let author = Author { revision, timestamp, actor };
+        self.erased.extend(self.previous.0 + 1..revision);
+        for (names, ..) in differences(&self.previous.1, &document) {
+            self.authors.insert(names, author.clone());
+        }
+        self.previous = (revision, document);
+        Ok(())
+    }
+
+    /// Adds the last revision, and returns the difference. `ended` is the field that marks ended records.
+    pub fn finish(mut self, last: Record, ended: Option<&FieldPath>) -> Result<Change> {
+        self.add(last.clone())?;
+        let document = &self.previous.1;
+        let is_ended = |document: &Object| {
+            ended.is_some_and(|field| !Reached::in_object(document, field).is_missing())
+        };
+        let kind = match self.from {
+            _ if is_ended(document) && !is_ended(&self.first) => ChangeKind::Ended,
+            0 => ChangeKind::Added,
+            _ => ChangeKind::Changed,
+        };
+        let mut fields = Vec::new();
+        for (names, before, after) in differences(&self.first, document) {
+            let Author { revision, timestamp, actor } = self.author_of(&names).clone();
+            let field = FieldPath::from_names(&names).to_string();
+            let (before, after) = (before.cloned(), after.cloned());
+            fields.push(FieldChange { field, before, after, revision, timestamp, actor });
+        }
+        Ok(Change {
+            collection: last.collection,
+            key: Some(last.key),
+            kind,
+            from_revision: (self.from > 0).then_some(self.from),
+            revision: Some(last.revision),
+            seq: last.seq,
+            timestamp: last.timestamp,
+            actor: last.actor,
+            transaction: last.transaction,
+            fields,
+            erased_revisions: self.erased,
+        })
+    }
+
+    /// The last revision that has changed this field, an object around it, or a field inside it.
+    fn author_of(&self, names: &[String]) -> &Author {
+        let around = (1..names.len()).filter_map(|length| self.authors.get(&names[..length]));
+        let inside = self.authors.range(names.to_vec()..);
+        let inside = inside.take_while(|(other, _)| other.starts_with(names));
+        let authors = around.chain(inside.map(|(_, author)| author));
+        authors.max_by_key(|author| author.revision).expect("a revision has changed the value")
+    }
+}
+
+/// The fields in which two documents differ, sorted by name.
+fn differences<'a>(before: &'a Object, after: &'a Object) -> Vec<Difference<'a>> {
+    let mut found = Vec::new();
+    compare(&mut Vec::new(), [Some(before), Some(after)], &mut found);
+    found
+}
+
+/// Adds the differences of two objects at the path `names`. The depth of documents limits the recursion.
+fn compare<'a>(
+    names: &mut Vec<String>,
+    objects: [Option<&'a Object>; 2],
+    found: &mut Vec<Difference<'a>>,
+) {
+    let all: BTreeSet<&str> = objects
+        .into_iter()
+        .flatten()
+        .flat_map(|object| object.iter().map(|(name, _)| name))
+        .collect();
+    for name in all {
+        let [before, after] = objects.map(|object| object?.get(name));
+        if before == after {
+            continue;
+        }
+        names.push(name.to_owned());
+        match (before, after) {
+            (Some(Value::Object(before)), Some(Value::Object(after))) => {
+                compare(names, [Some(before), Some(after)], found);
+            }
+            (Some(Value::Object(before)), None) if !before.is_empty() => {
+                compare(names, [Some(before), None], found);
+            }
+            (None, Some(Value::Object(after))) if !after.is_empty() => {
+                compare(names, [None, Some(after)], found);
+            }
+            _ => found.push((names.clone(), before, after)),
+        }
+        names.pop();
+    }
+}
