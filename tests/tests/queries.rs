@@ -13,6 +13,8 @@ mod groups;
 mod moments;
 #[path = "queries/names.rs"]
 mod names;
+#[path = "queries/provenance.rs"]
+mod provenance;
 #[path = "queries/upgrade.rs"]
 mod upgrade;
 

@@ -115,7 +115,7 @@ impl Aggregate {
         let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
         let fields = fields.into_iter().flatten().chain(&self.time);
         named.extend(fields.map(|field| (field.as_str(), Value::Null)));
-        let sentences = similar::unknown_fields(&collection, &named)?;
+        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
         sentences.iter().for_each(|sentence| note(output.format(), sentence));
         Ok(())
     }

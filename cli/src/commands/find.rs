@@ -76,7 +76,7 @@ impl Find {
         if count == 0 && self.limit != Some(0) && output.is_terminal() {
             output.flush()?;
             note(output.format(), "no record matches the filter");
-            let sentences = similar::unknown_fields(&collection, &filter)?;
+            let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }
         Ok(())
@@ -116,7 +116,7 @@ impl Count {
         }
         if let Some(filter) = filter.filter(|_| output.is_terminal()) {
             output.flush()?;
-            let sentences = similar::unknown_fields(&collection, &filter)?;
+            let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }
         Ok(())

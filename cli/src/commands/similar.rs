@@ -100,6 +100,15 @@ fn is_misspelt(name: &str, other: &str) -> bool {
 
 /// Returns a sentence for each field in `filter` that no record has.
 pub fn unknown_fields(collection: &Collection, filter: &Object) -> Result<Vec<String>> {
+    unknown_fields_in(collection, filter, false)
+}
+
+/// [`unknown_fields`] for a query that may search all revisions.
+pub fn unknown_fields_in(
+    collection: &Collection,
+    filter: &Object,
+    all_revisions: bool,
+) -> Result<Vec<String>> {
     let mut fields = BTreeSet::new();
     collect_fields(filter, &mut fields);
     if fields.is_empty() || !(1..=SEARCHED_KEYS_MAX).contains(&collection.count()?) {
@@ -110,7 +119,12 @@ pub fn unknown_fields(collection: &Collection, filter: &Object) -> Result<Vec<St
         let (mut exists, mut having) = (Object::new(), Object::new());
         exists.insert("$exists", true);
         having.insert(field, exists);
-        if collection.find(having)?.first()?.is_some() {
+        if collection.find(having)?.all_revisions(all_revisions).first()?.is_some() {
+            continue;
+        }
+        if field == "$actor" {
+            sentences
+                .push("no record has an actor; only a server with --auth records one".to_owned());
             continue;
         }
         let newest =
@@ -146,9 +160,9 @@ fn collect_fields<'a>(filter: &'a Object, fields: &mut BTreeSet<&'a str>) {
     }
 }
 
-/// The path in a name such as `size` or `$each($number(size))`; `None` for the record's own values.
+/// The path in a name such as `size` or `$each($number(size))`; `None` for the record's own values except `$actor`.
 fn stored_field(name: &str) -> Option<&str> {
-    match name.starts_with('$') && name != "$empty" {
+    match name.starts_with('$') && !["$empty", "$actor"].contains(&name) {
         true => stored_field(name.split_once('(')?.1.strip_suffix(')')?),
         false => Some(name),
     }

@@ -343,6 +343,14 @@ impl Db {
         Ok(Db { engine: Arc::new(Embedded::new(database)), trust: Arc::new(trust) })
     }
 
+    /// Returns a handle of this embedded database whose records have `actor`, for tests without a server.
+    #[cfg(feature = "simulated")]
+    #[doc(hidden)]
+    pub fn writing_as(&self, actor: Option<&str>) -> Db {
+        let engine = Embedded::by(self.database().clone(), actor.map(Arc::from));
+        Db { engine: Arc::new(engine), trust: self.trust.clone() }
+    }
+
     /// Returns a handle whose verified calls use `trust`, for tests whose client has a disk of its own.
     #[doc(hidden)]
     pub fn trusting(&self, trust: Arc<Trust>) -> Db {

@@ -16,6 +16,7 @@ use serde::{Serialize, Serializer};
 use self::comparison::Comparison;
 use self::revisions::Revisions;
 use crate::api::collection::Collection;
+use crate::api::info::SettingsInfo;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
@@ -166,12 +167,13 @@ impl Collection {
         for record in Revisions::new(self, between, LogBound::Open) {
             comparison.add(record?)?;
         }
-        let ended = self.ended_field()?;
+        let ended = ended_field(&self.describe()?.settings)?;
         comparison.finish(last, ended.as_ref())
     }
 
     fn diff_of(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
-        let ended = self.ended_field()?;
+        let settings = self.describe()?.settings;
+        let ended = ended_field(&settings)?;
         let asked =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
         // The first page is read now, because this call refuses places of another log.
@@ -185,7 +187,7 @@ impl Collection {
         let collection = self.clone();
         let mut next_key = move || -> Result<Option<Change>> {
             let Some(mut last) = revisions.next().transpose()? else { return Ok(None) };
-            let (from, earlier) = collection.before(&last, after)?;
+            let (from, earlier) = collection.before(&last, after, settings.personal_keys)?;
             let mut comparison = Comparison::new(from, earlier)?;
             // An error is taken too, so that no key is compared incompletely.
             while let Some(next) =
@@ -202,7 +204,12 @@ impl Collection {
 
     /// The state of a key at the moment `after`, given its `first` readable revision after it: the number of the revision
     /// (0 for none), and the record unless it is erased.
-    fn before(&self, first: &Record, after: LogBound) -> Result<(u64, Option<Record>)> {
+    fn before(
+        &self,
+        first: &Record,
+        after: LogBound,
+        has_personal_keys: bool,
+    ) -> Result<(u64, Option<Record>)> {
         let previous = first.revision - 1;
         if let Some(record) = self.readable(&first.key, previous)? {
             return Ok((previous, Some(record)));
@@ -213,6 +220,8 @@ impl Collection {
         // The previous revision is erased, and may have been written after the moment.
         match self.get_as_of(&first.key, after) {
             Ok(Some(record)) if record.revision < previous => Ok((record.revision, Some(record))),
+            // A personal key is also unknown if its revision of that moment is erased.
+            Ok(None) if !has_personal_keys => Ok((0, None)),
             Err(error) if error.code() != Code::Erased => Err(error),
             _ => Ok((previous, None)),
         }
@@ -228,10 +237,10 @@ impl Collection {
             found => found,
         }
     }
+}
 
-    fn ended_field(&self) -> Result<Option<FieldPath>> {
-        self.describe()?.settings.ended_field.as_deref().map(FieldPath::parse).transpose()
-    }
+fn ended_field(settings: &SettingsInfo) -> Result<Option<FieldPath>> {
+    settings.ended_field.as_deref().map(FieldPath::parse).transpose()
 }
 
 /// The filter for one key, or for all.
