@@ -52,14 +52,15 @@ enum Values {
 
 impl Column {
     pub fn new(kind: &Kind) -> Column {
+        // The builders reserve nothing, because a table can have thousands of columns and few rows.
         let values = match kind {
             Kind::Null => Values::Null,
             Kind::Boolean => Values::Boolean(BooleanBuilder::new()),
-            Kind::Integer { .. } => Values::Integer(Int64Builder::new()),
-            Kind::Float => Values::Float(Float64Builder::new()),
-            Kind::String => Values::String(StringBuilder::new()),
+            Kind::Integer { .. } => Values::Integer(Int64Builder::with_capacity(0)),
+            Kind::Float => Values::Float(Float64Builder::with_capacity(0)),
+            Kind::String => Values::String(StringBuilder::with_capacity(0, 0)),
             Kind::Binary => Values::Binary(BinaryBuilder::new()),
-            Kind::Timestamp => Values::Timestamp(TimestampMicrosecondBuilder::new()),
+            Kind::Timestamp => Values::Timestamp(TimestampMicrosecondBuilder::with_capacity(0)),
             Kind::Json => Values::Json { texts: StringBuilder::new(), text: Vec::new() },
             Kind::Array(items) => Values::Array {
                 offsets: vec![0],

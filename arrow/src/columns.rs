@@ -10,7 +10,8 @@ use crate::misfit::Misfit;
 use crate::named::Named;
 
 /// Columns for the attributes of a record. They come first.
-pub(crate) const ATTRIBUTES: [&str; 4] = ["$key", "$seq", "$time", "$revision"];
+pub(crate) const ATTRIBUTES: [&str; 6] =
+    ["$key", "$seq", "$time", "$revision", "$actor", "$transaction"];
 /// Maximum number of columns. Each one needs memory for every row, also if few records have the field.
 const COLUMNS_MAX: usize = 10_000;
 /// The types that a caller can choose.

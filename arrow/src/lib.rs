@@ -18,7 +18,7 @@
 //! events.insert(doc! { "user": "ada", "amount_cents": 1200 })?;
 //!
 //! let mut batches = stream(events.scan(..).iter()?, Columns::default())?;
-//! assert_eq!(batches.schema().field(4).name(), "user");
+//! assert_eq!(batches.schema().field(6).name(), "user");
 //! assert_eq!(batches.next().transpose()?.map(|batch| batch.num_rows()), Some(1));
 //! # Ok::<(), blockdb::Error>(())
 //! ```
@@ -43,8 +43,8 @@ pub use converter::Converter;
 pub use export::export;
 use rows::{Rows, schema};
 
-/// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, and the fields of the documents. It ends after
-/// the first error.
+/// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction`, and the fields of the
+/// documents. It ends after the first error.
 pub struct Batches {
     schema: SchemaRef,
     batches: Box<dyn Iterator<Item = Result<RecordBatch>> + Send>,

@@ -24,6 +24,8 @@ pub(crate) struct Rows {
     seqs: Vec<i64>,
     times_us: Vec<i64>,
     revisions: Vec<i64>,
+    actors: StringBuilder,
+    transactions: StringBuilder,
     documents: Vec<u8>,
     /// The end of each document in `documents`.
     ends: Vec<usize>,
@@ -51,6 +53,8 @@ impl Rows {
         self.revisions.push(number(record.revision)?);
         self.times_us.push(record.timestamp.micros());
         self.keys.append_value(&record.key);
+        self.actors.append_option(record.actor.as_deref());
+        self.transactions.append_option(record.transaction.as_deref());
         self.documents.extend_from_slice(record.document.as_bytes());
         self.ends.push(self.documents.len());
         Ok(())
@@ -74,6 +78,8 @@ impl Rows {
             Arc::new(Int64Array::from(self.seqs)),
             Arc::new(TimestampMicrosecondArray::from(self.times_us).with_timezone("UTC")),
             Arc::new(Int64Array::from(self.revisions)),
+            Arc::new(self.actors.finish()),
+            Arc::new(self.transactions.finish()),
         ];
         let (_, values) = finish_fields(fields, rows).map_err(internal)?;
         arrays.extend(values);
@@ -84,7 +90,8 @@ impl Rows {
 /// The schema of batches with these columns.
 pub(crate) fn schema(columns: &Columns) -> SchemaRef {
     let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
-    let types = [DataType::Utf8, DataType::Int64, time, DataType::Int64];
+    let types =
+        [DataType::Utf8, DataType::Int64, time, DataType::Int64, DataType::Utf8, DataType::Utf8];
     let attributes = ATTRIBUTES.into_iter().zip(types).map(|(name, kind)| field(name, kind));
     let values = columns.kinds().map(|(name, kind)| field(name, kind.data_type()));
     Arc::new(Schema::new(attributes.chain(values).collect::<Vec<_>>()))

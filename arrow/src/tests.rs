@@ -18,7 +18,7 @@ fn record(seq: u64, document: Document) -> Record {
         timestamp: Timestamp::from_micros(1_000_000 * seq as i64),
         schema: None,
         transaction: None,
-        actor: None,
+        actor: (seq == 1).then(|| "ada".to_owned()),
         document,
     }
 }
@@ -45,6 +45,8 @@ fn attributes_and_exact_values_are_columns() {
     assert_eq!(texts(&batch, "$key"), [Some("e-1"), Some("e-2")]);
     assert_eq!(batch["$seq"].as_primitive::<Int64Type>().values(), &[1_i64, 2]);
     assert_eq!(batch["$revision"].as_primitive::<Int64Type>().values(), &[1_i64, 1]);
+    assert_eq!(texts(&batch, "$actor"), [Some("ada"), None]);
+    assert_eq!(texts(&batch, "$transaction"), [None, None]);
     let times = batch["$time"].as_primitive::<TimestampMicrosecondType>();
     assert_eq!(times.values(), &[1_000_000_i64, 2_000_000]);
     assert_eq!(batch["n"].as_primitive::<Int64Type>().value(0), i64::MAX);
@@ -52,7 +54,7 @@ fn attributes_and_exact_values_are_columns() {
     assert_eq!(batch["at"].data_type(), times.data_type());
     assert_eq!(batch["photo"].as_binary::<i32>().value(0), [0, 255]);
     assert!(batch["paid"].as_boolean().value(0));
-    assert!(batch.columns()[4..].iter().all(|column| column.is_null(1)));
+    assert!(batch.columns()[6..].iter().all(|column| column.is_null(1)));
 }
 
 #[test]
@@ -154,7 +156,7 @@ fn a_stream_has_several_batches_and_refuses_what_does_not_fit() {
     assert!(new_field.detail().contains(r#"use schema={"late": "string"}"#), "{new_field}");
     // A table has the types of all records.
     let batches = table(many(doc! { "n": 0.5, "late": "x" }), Columns::default()).unwrap();
-    assert_eq!(batches.schema().field(4).data_type(), &DataType::Float64);
+    assert_eq!(batches.schema().field(6).data_type(), &DataType::Float64);
     assert_eq!(batches.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), 70_001);
 }
 

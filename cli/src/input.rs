@@ -29,7 +29,9 @@ use crate::output::progress_bar;
 
 pub use encoding::Encoding;
 pub use reader::{Documents, Place};
-pub use table::{EarlierTables, StoredTypes, Structure, TableOptions, Type, Types};
+pub use table::{
+    Cells, Column, EarlierTables, StoredTypes, Structure, TableOptions, Type, Types, type_option,
+};
 
 /// Maximum length of a document in JSON. A document of the maximum size of 16 MiB fits, including base64 and escapes.
 /// The server has the same limit per line.

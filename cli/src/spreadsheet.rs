@@ -1,16 +1,36 @@
-//! Keeps texts in CSV files from becoming formulas. A spreadsheet evaluates a cell that begins with `=`, `+`, `-` or `@`,
+//! The cells of the tables that `export` writes and `import` reads. Texts must not become formulas: a spreadsheet
+//! evaluates a cell that begins with `=`, `+`, `-` or `@`,
 //! also if the text came from a stranger (CWE-1236, OWASP ASVS 1.2.10).
 //!
 //! `export` writes an apostrophe before such a text, and `import` removes it. A text that already begins with apostrophes
 //! before such a character gets one more. So every text is restored exactly.
 
+pub mod headings;
+
 use std::borrow::Cow;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use blockdb::Value;
 
 const MARK: char = '\'';
 
 /// The characters that begin a formula, also in their wide forms, and control characters that a spreadsheet skips before
 /// a formula.
 const STARTS: [char; 12] = ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
+
+/// A value as text, without protection. Arrays and objects become JSON. Null is empty, like a missing field.
+pub fn text(value: &Value) -> Cow<'_, str> {
+    Cow::Owned(match value {
+        Value::Null => String::new(),
+        Value::String(text) => return Cow::Borrowed(text.as_str()),
+        Value::Binary(bytes) => BASE64_STANDARD.encode(bytes),
+        Value::Timestamp(time) => time.to_string(),
+        Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::Array(_) | Value::Object(_) => {
+            serde_json::to_string(value).expect("each value of a document has a JSON form")
+        }
+    })
+}
 
 /// The cell for a text. Do not use it for numbers, because `-5` is not a formula.
 pub fn protect(text: &str) -> Cow<'_, str> {
@@ -26,8 +46,10 @@ pub fn restore(cell: &str) -> Option<&str> {
     cell.strip_prefix(MARK).filter(|text| is_risky(text))
 }
 
+/// Whether a cell would be read as a formula, or as the missing value of PostgreSQL and MySQL.
 fn is_risky(text: &str) -> bool {
-    text.trim_start_matches(MARK).starts_with(STARTS)
+    let text = text.trim_start_matches(MARK);
+    text.starts_with(STARTS) || text == "\\N"
 }
 
 #[cfg(test)]
@@ -43,6 +65,7 @@ mod tests {
             ("@home", "'@home"),
             ("\t=1", "'\t=1"),
             ("＝1", "'＝1"),
+            ("\\N", "'\\N"),
             ("'=1", "''=1"),
             ("''=1", "'''=1"),
         ] {

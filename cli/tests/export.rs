@@ -1,6 +1,10 @@
 //! Tests exports: round trips into another collection, and tables for spreadsheets.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
+#[path = "export/round_trips.rs"]
+mod round_trips;
+#[path = "export/selections.rs"]
+mod selections;
 mod shell;
 
 use blockdb::host::simulated::Dice;
@@ -198,7 +202,7 @@ fn a_table_with_keys_can_be_changed_and_imported_again() {
     assert_eq!(stored("a"), expected);
     assert_eq!(stored("b"), expected);
 
-    shell.ok("sed 's/,1,$/,3,/' a.csv > changed.csv");
+    shell.ok("sed 's/,,1,$/,,3,/' a.csv > changed.csv");
     let summary = shell.ok("blockdb import a changed.csv --on-existing revise");
     assert!(summary.contains("inserted 0, revised 1, unchanged 1, rejected 0"), "{summary}");
     assert_eq!(stored("a")[0].1, json!({ "n": 3 }));

@@ -47,7 +47,7 @@ fn values_keep_their_types_and_a_field_with_several_types_becomes_json() {
     assert!(ran.status == 0 && ran.stdout.contains("exported 2 records"), "{ran:?}");
     assert!(ran.stderr.contains("of \"mixed\", so they are written as JSON text"), "{ran:?}");
     let rows = read(&shell, "a.parquet");
-    assert_eq!(names(&rows)[..4], ["$key", "$seq", "$time", "$revision"]);
+    assert_eq!(names(&rows)[..6], ["$key", "$seq", "$time", "$revision", "$actor", "$transaction"]);
     assert_eq!(texts(&rows, "$key"), [Some("=a"), Some("b")]);
     assert_eq!(texts(&rows, "mixed"), [Some("7"), Some("\"7\"")]);
     let integers: Vec<_> = rows["n"].as_primitive::<Int64Type>().iter().collect();
@@ -109,4 +109,21 @@ fn a_field_that_is_named_like_an_attribute_is_refused_before_the_file_is_written
     assert_eq!(shell.read("a.parquet"), b"earlier");
     shell.ok("blockdb export a a.parquet --format parquet --fields id");
     assert_eq!(texts(&read(&shell, "a.parquet"), "id"), [Some("a")]);
+}
+
+#[test]
+fn a_file_with_thousands_of_columns_has_all_values() {
+    let fields =
+        |row: i64| (0..3000).map(|n| format!("\"c{n}\":{}", n + row)).collect::<Vec<_>>().join(",");
+    let line = |row: i64| {
+        format!("{{\"id\":{row},\"home\":{{\"a\":[{row}],\"b\":\"x\"}},{}}}\n", fields(row))
+    };
+    let shell = imported(&(line(0) + &line(1)));
+    shell.ok("blockdb export a a.parquet --format parquet --newest");
+    let rows = read(&shell, "a.parquet");
+    assert_eq!(texts(&rows, "$key"), [Some("0"), Some("1")]);
+    assert_eq!(rows["home"].as_struct()["b"].as_string::<i32>().value(1), "x");
+    for n in 0..3000 {
+        assert_eq!(rows[&*format!("c{n}")].as_primitive::<Int64Type>().values(), &[n, n + 1_i64]);
+    }
 }

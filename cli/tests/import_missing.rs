@@ -72,3 +72,28 @@ fn nothing_is_marked_if_the_input_may_be_incomplete() {
     let ran = shell.run(&format!("blockdb import other rows {options}"));
     assert!(ran.status == 2 && ran.stderr.contains("\"a\" has it already"), "{ran:?}");
 }
+
+#[test]
+fn a_cut_input_or_an_empty_file_ends_no_record_unless_the_number_is_allowed() {
+    let shell = Shell::new();
+    let rows = |count: u64| (0..count).map(|id| format!("{{\"id\":{id}}}\n")).collect::<String>();
+    for (name, count) in [("all", 100), ("most", 98), ("cut", 3), ("empty", 0)] {
+        shell.write(name, rows(count));
+    }
+    let options = "--key-field id --on-existing revise --mark-missing";
+    shell.ok("blockdb import people all --key-field id --on-existing revise");
+    assert_eq!(shell.json(&format!("import people cut {options} --dry-run"), 0)[0]["ended"], 97);
+    for (inputs, cause) in [
+        ("cut", "more than half; if the input is complete, import it with --missing-max 97"),
+        ("most empty", "empty has no documents"),
+        ("most --missing-max 1", "2 of 100 records are missing"),
+    ] {
+        let ran = shell.run(&format!("blockdb import people {inputs} {options}"));
+        assert!(ran.status == 1 && ran.stderr.contains(cause), "{ran:?}");
+        assert_eq!(shell.ok("blockdb count people").trim(), "100");
+    }
+    assert_eq!(
+        shell.json(&format!("import people cut {options} --missing-max 97"), 0)[0]["ended"],
+        97
+    );
+}

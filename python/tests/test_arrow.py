@@ -16,7 +16,7 @@ from blockdb import aio
 
 pyarrow = pytest.importorskip("pyarrow")
 
-ATTRIBUTES = ["$key", "$seq", "$time", "$revision"]
+ATTRIBUTES = ["$key", "$seq", "$time", "$revision", "$actor", "$transaction"]
 FIRST_BATCH = 65_536
 """Number of records from which a stream infers types."""
 
@@ -43,14 +43,15 @@ def fill(events: blockdb.Collection) -> None:
 
 def check(table: Any, events: blockdb.Collection) -> None:
     """Compares all columns with the records."""
-    assert table.column_names[:4] == ATTRIBUTES
+    assert table.column_names[:6] == ATTRIBUTES
     types = {field.name: field.type for field in table.schema}
     assert types["at"] == types["$time"] == pyarrow.timestamp("us", "UTC")
     assert types["tags"] == pyarrow.list_(pyarrow.string())
     assert pyarrow.types.is_struct(types["address"])
     for row, record in zip(table.to_pylist(), events.scan(), strict=True):
         attributes = [row.pop(name) for name in ATTRIBUTES]
-        assert attributes == [record.key, record.seq, record.timestamp, record.revision]
+        assert attributes[:4] == [record.key, record.seq, record.timestamp, record.revision]
+        assert attributes[4:] == [record.actor, record.transaction]
         expected = {name: record.get(name) for name in row}
         if record.key == "a":
             expected["mixed"] = '[1,"x"]'

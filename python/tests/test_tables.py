@@ -70,7 +70,8 @@ def test_a_field_that_appears_late_is_a_column_of_all_rows(
     events.insert_many([("a", {"n": 1}), ("b", {}), ("c", {"n": 0.5, "late": "x"})])
     events.scan().to_parquet(folder / "file.parquet")
     table = pyarrow.read_table(folder / "file.parquet")
-    assert table.column_names == ["$key", "$seq", "$time", "$revision", "n", "late"]
+    attributes = ["$key", "$seq", "$time", "$revision", "$actor", "$transaction"]
+    assert table.column_names == [*attributes, "n", "late"]
     assert (table["n"].to_pylist(), table["late"].to_pylist()) == (
         [1, None, 0.5],
         [None, None, "x"],

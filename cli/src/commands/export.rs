@@ -1,4 +1,4 @@
-//! `export`: writes all records of a collection, including all revisions, in sequence order. The default format has one
+//! `export`: writes the records of a collection in sequence order, by default with all revisions. The default format has one
 //! JSON object per line, which `import` reads. Other programs can get the documents alone, or a table in CSV or Parquet.
 
 mod cell;
@@ -6,13 +6,15 @@ mod columns;
 mod format;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod selection;
 mod table;
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::{Code, Collection, Error, LogBound, Record, Result};
+use blockdb::collection::query::Filter;
+use blockdb::{Code, Error, LogBound, Record, Result};
 use clap::Args;
 use flate2::write::GzEncoder;
 use serde_json::json;
@@ -20,8 +22,9 @@ use serde_json::json;
 use super::extended_json;
 use super::salvage::Salvage;
 use super::setup::Setup;
+use super::similar;
 use super::subject::{self, SubjectScope};
-use crate::args::{Cli, parsed};
+use crate::args::{Cli, field_list};
 use crate::exit::{Failure, Outcome};
 use crate::files;
 use crate::output::{Output, note};
@@ -30,8 +33,9 @@ use crate::stopwatch::Stopwatch;
 #[cfg(feature = "parquet")]
 use self::parquet::Parquet;
 pub use cell::cell as text_of;
-use columns::Columns;
+use columns::{Columns, Fields};
 use format::FileFormat;
+use selection::{Selected, Selection, matching};
 pub use table::unwritten;
 
 const WRITE_BYTES: usize = 256 << 10;
@@ -42,18 +46,21 @@ Example:
   blockdb export packages packages.jsonl
   blockdb export events --after 2024-05-01T00:00:00Z | gzip > since-may.jsonl.gz
   blockdb export events --after 17@2024-05-01T09:30:00.000000Z
-  blockdb export events events.csv --format csv --fields '$key,user,home.city'
+  blockdb export events events.csv --format csv --fields '$key,$actor,user,home.city'
+  blockdb export people today.csv --format csv --newest --filter '{\"team\": \"sales\"}'
   blockdb export events events.parquet --format parquet
   blockdb export --subject ada@example.org > ada.jsonl
 
-Records are written in sequence order with all revisions; --output makes no difference. --after is
-exclusive, --until is inclusive. Each takes a sequence number, a time (RFC 3339), or both values of
+Records are written in sequence order with all revisions; --output makes no difference. --newest
+writes one record per key, like find, and --as-of does this for an earlier moment.
+
+--after is exclusive, --until is inclusive. Each takes a sequence number, a time, or both values of
 a record, joined by @. To export only newer records next time, take both values from the last line:
 \"seq\" and \"timestamp\". After a restore, another record may have the same sequence number; the time
 reveals this, and the export is refused. Files named *.gz or *.zst are compressed.
 
 `blockdb import NAME FILE` reads the export. The first record also contains the settings, schema and
-indexes of the collection, unless you use --after or --until. For other programs, use --documents.
+indexes of the collection, unless you choose a period. For other programs, use --documents.
 It still writes times as {\"$timestamp\": …} and binary values as {\"$binary\": …}. --extended-json
 writes them in the format of MongoDB, where times have a precision of milliseconds.
 
@@ -71,16 +78,12 @@ pub struct Export {
     /// File to write instead of standard output; an existing file is overwritten
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
-    /// Only records after this sequence number, time or SEQ@TIME
-    #[arg(long, value_name = "X", value_parser = parsed(LogBound::parse))]
-    after: Option<LogBound>,
-    /// Only records up to this sequence number, time or SEQ@TIME
-    #[arg(long, value_name = "X", value_parser = parsed(LogBound::parse))]
-    until: Option<LogBound>,
+    #[command(flatten)]
+    selection: Selection,
     /// File format
     #[arg(long, value_enum, default_value_t = FileFormat::Jsonl, value_name = "jsonl|csv|parquet")]
     format: FileFormat,
-    /// Columns of a CSV or Parquet file: fields of the documents, $key, $seq, $revision and $time
+    /// Columns of a CSV or Parquet file: fields of the documents, $key, $seq, $revision, $time, $actor and $transaction
     #[arg(long, value_name = "A,B.C", value_delimiter = ',')]
     fields: Vec<String>,
     /// Write only the documents, without key, revision and time
@@ -90,11 +93,12 @@ pub struct Export {
     #[arg(long, conflicts_with = "documents")]
     extended_json: bool,
     /// Leave out damaged records, report each of them, and end with status 3
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["as_of", "as_of_seq"])]
     skip_damaged: bool,
     /// Write the records about the person with this identifier, from all collections
     #[arg(long, value_name = "ID", conflicts_with_all = [
         "name", "after", "until", "format", "fields", "documents", "extended_json", "skip_damaged",
+        "since", "filter", "newest", "as_of", "as_of_seq",
     ])]
     subject: Option<String>,
     #[command(flatten)]
@@ -107,7 +111,11 @@ pub struct Export {
 /// The arrangement of the records in the file.
 enum Layout {
     /// A JSON object per line. The first one also contains the setup of the collection, if it is given.
-    Lines(Option<Setup>),
+    Lines {
+        setup: Option<Setup>,
+        /// Whether earlier revisions are left out, so that `import` must not expect them.
+        is_partial: bool,
+    },
     /// A CSV table.
     Table(Columns),
     /// A Parquet file.
@@ -138,30 +146,26 @@ impl Export {
         let clock = Stopwatch::start();
         self.check_format(output)?;
         let db = cli.open_to_read()?;
-        let collection = db.collection(self.name.as_deref().unwrap_or_default());
-        let after = self.after.unwrap_or_default();
-        let mut until = self.until.unwrap_or_default();
-        let layout = match self.format {
-            FileFormat::Csv if self.fields.is_empty() => {
-                let (columns, last) = self.find_columns(&collection, after, until)?;
-                // Later records can have other fields.
-                until = last.unwrap_or(until);
-                Layout::Table(columns)
+        let mut selected =
+            self.selection.of(db.collection(self.name.as_deref().unwrap_or_default()))?;
+        let fields = field_list(&self.fields);
+        let chosen = (!fields.is_empty()).then(|| Columns::chosen(&fields)).transpose()?;
+        let layout = match (self.format, chosen) {
+            (FileFormat::Csv, Some(chosen)) => Layout::Table(chosen),
+            (FileFormat::Csv, None) => Layout::Table(self.find_columns(&mut selected)?),
+            (FileFormat::Parquet, chosen) => self.find_types(&mut selected, chosen)?,
+            (FileFormat::Jsonl, _) => {
+                Layout::Lines { setup: self.setup(&selected)?, is_partial: selected.is_partial() }
             }
-            FileFormat::Csv => Layout::Table(Columns::chosen(&self.fields)?),
-            FileFormat::Parquet => {
-                let (layout, last) = self.find_types(&collection, after, until)?;
-                until = last.unwrap_or(until);
-                layout
-            }
-            FileFormat::Jsonl => Layout::Lines(self.setup(&collection)?),
         };
         if self.skip_damaged {
-            let mut records = Salvage::new(&collection, after, until, output.format())?;
-            self.write(after, &mut records, layout, clock, output)?;
-            return Ok(records.finish()?);
+            let Selected { collection, after, until, filter, .. } = &selected;
+            let mut salvage = Salvage::new(collection, *after, *until, output.format())?;
+            let filter = Filter::parse(filter)?;
+            self.write(&selected, &mut matching(&mut salvage, filter), layout, clock, output)?;
+            return Ok(salvage.finish()?);
         }
-        self.write(after, &mut collection.changes(after, until)?, layout, clock, output)
+        self.write(&selected, &mut selected.records()?, layout, clock, output)
     }
 
     /// The file to write. `None` for standard output.
@@ -191,58 +195,38 @@ impl Export {
         }))
     }
 
-    /// Reads all records to find the columns of a Parquet file. Also returns the position of the last record.
+    /// Reads all records to find the columns of a Parquet file.
     #[cfg(feature = "parquet")]
-    fn find_types(
-        &self,
-        collection: &Collection,
-        after: LogBound,
-        until: LogBound,
-    ) -> Result<(Layout, Option<LogBound>)> {
-        let chosen =
-            (!self.fields.is_empty()).then(|| Columns::chosen(&self.fields)).transpose()?;
-        let mut read = Written::default();
-        let records = collection.changes(after, until)?;
-        let records = records.inspect(|record| record.iter().for_each(|record| read.add(record)));
-        let file = Parquet::of(records, chosen, !self.documents)?;
-        Ok((Layout::Parquet(Box::new(file)), read.last))
+    fn find_types(&self, selected: &mut Selected, chosen: Option<Columns>) -> Result<Layout> {
+        let file = selected.survey(|records| Parquet::of(records, chosen, !self.documents))?;
+        Ok(Layout::Parquet(Box::new(file)))
     }
 
     #[cfg(not(feature = "parquet"))]
-    fn find_types(
-        &self,
-        _: &Collection,
-        _: LogBound,
-        _: LogBound,
-    ) -> Result<(Layout, Option<LogBound>)> {
+    fn find_types(&self, _: &mut Selected, _: Option<Columns>) -> Result<Layout> {
         let detail = "cannot write Parquet: this program was built without the feature `parquet`";
         Err(Error::new(Code::Unsupported, detail))
     }
 
-    /// Reads all records to find the fields of their documents. Returns the columns and the position of the last record.
-    fn find_columns(
-        &self,
-        collection: &Collection,
-        after: LogBound,
-        until: LogBound,
-    ) -> Result<(Columns, Option<LogBound>)> {
-        let mut columns = if self.documents { Columns::default() } else { Columns::of_records() };
-        let mut last = None;
-        for record in collection.changes(after, until)? {
-            let record = record?;
-            columns.add_fields(&record)?;
-            last = Some(LogBound::from(&record));
-        }
-        Ok((columns, last))
+    /// Reads all records to find the fields of their documents.
+    fn find_columns(&self, selected: &mut Selected) -> Result<Columns> {
+        selected.survey(|records| {
+            let mut fields = Fields::default();
+            for record in records {
+                fields.add(&record?)?;
+            }
+            Ok(fields.columns(!self.documents))
+        })
     }
 
-    /// The setup of the collection, if all records are exported. Earlier records alone can violate the schema.
-    fn setup(&self, collection: &Collection) -> Result<Option<Setup>> {
-        let is_part = self.after.is_some() || self.until.is_some();
+    /// The setup of the collection, if the newest records are exported. Earlier records alone can violate the schema.
+    fn setup(&self, selected: &Selected) -> Result<Option<Setup>> {
+        let is_part = (selected.after, selected.until) != (LogBound::Open, LogBound::Open)
+            || (selected.is_partial() && !selected.is_state());
         if self.documents || self.extended_json || is_part {
             return Ok(None);
         }
-        match collection.describe() {
+        match selected.collection.describe() {
             Ok(info) => Ok(Setup::of(&info)),
             // The records are more important.
             Err(error) if self.skip_damaged || error.code() == Code::PermissionDenied => Ok(None),
@@ -252,7 +236,7 @@ impl Export {
 
     fn write(
         &self,
-        after: LogBound,
+        selected: &Selected,
         records: &mut impl Iterator<Item = Result<Record>>,
         mut layout: Layout,
         clock: Stopwatch,
@@ -261,17 +245,18 @@ impl Export {
         let Some(path) = self.path() else {
             let written = self.write_all(records, &mut layout, output.writer())?;
             note_columns(&layout, &written, output);
-            return Ok(());
+            return Ok(note_filter(selected, &written, output)?);
         };
-        if let (Layout::Lines(_), Some(sentence)) = (&layout, format::misleading(path)) {
+        if let (Layout::Lines { .. }, Some(sentence)) = (&layout, format::misleading(path)) {
             note(output.format(), &sentence);
         }
         let written = self.write_file(path, records, &mut layout)?;
         note_columns(&layout, &written, output);
+        note_filter(selected, &written, output)?;
         let exported = written.count;
         // If there are no new records, the next export starts at the same position.
-        let next = written.last.unwrap_or(after).to_string();
-        let next = Some(next).filter(|next| !next.is_empty());
+        let next = written.last.unwrap_or(selected.after).to_string();
+        let next = Some(next).filter(|next| !next.is_empty() && !selected.is_state());
         let seconds = clock.seconds();
         if output.is_json() {
             output.object(&json!({ "exported": exported, "next": next, "seconds": seconds }))?;
@@ -293,11 +278,11 @@ impl Export {
         layout: &mut Layout,
         out: &mut dyn Write,
     ) -> Outcome<Written> {
-        let setup = match layout {
+        let (setup, is_partial) = match layout {
             Layout::Table(columns) => return table::write(columns, records, out),
             #[cfg(feature = "parquet")]
             Layout::Parquet(file) => return file.write(records, out),
-            Layout::Lines(setup) => setup,
+            Layout::Lines { setup, is_partial } => (setup, *is_partial),
         };
         let mut written = Written::default();
         for record in records {
@@ -305,6 +290,11 @@ impl Export {
             let line = match () {
                 () if self.extended_json => extended_json::write(&record.document),
                 () if self.documents => record.document.to_json(),
+                () if is_partial && record.revision > 1 => {
+                    let mut line = record.to_json();
+                    line.insert_str(line.len() - 1, ",\"partial\":true");
+                    line
+                }
                 () => record.to_json(),
             };
             match setup.take() {
@@ -340,7 +330,7 @@ impl Export {
 /// Reports columns with JSON text, and chosen columns whose field no document has. Such a name is often mistyped.
 fn note_columns(layout: &Layout, written: &Written, output: &Output) {
     let columns = match layout {
-        Layout::Lines(_) => None,
+        Layout::Lines { .. } => None,
         Layout::Table(columns) => Some(columns),
         #[cfg(feature = "parquet")]
         Layout::Parquet(file) => {
@@ -353,6 +343,17 @@ fn note_columns(layout: &Layout, written: &Written, output: &Output) {
     for name in columns.filter(|_| written.count > 0).into_iter().flat_map(Columns::missing) {
         note(output.format(), &format!("no document has the field {name:?}"));
     }
+}
+
+/// Reports a filter that matches nothing, and its fields that no record has.
+fn note_filter(selected: &Selected, written: &Written, output: &Output) -> Result<()> {
+    if written.count == 0 && !selected.filter.is_empty() {
+        note(output.format(), "no record matches the filter");
+        for sentence in similar::unknown_fields(&selected.collection, &selected.filter)? {
+            note(output.format(), &sentence);
+        }
+    }
+    Ok(())
 }
 
 /// An output file, compressed according to its extension.

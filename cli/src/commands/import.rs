@@ -29,7 +29,9 @@ mod pass;
 mod position;
 mod preview;
 mod question;
+mod repeats;
 mod resume;
+mod row;
 mod seen;
 mod sources;
 mod state;
@@ -47,7 +49,7 @@ use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Error, OnError, Resul
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::rejected::Rejected;
+use crate::commands::rejected::{Rejected, is_about_item};
 use crate::commands::setup::Setup;
 use crate::commands::similar;
 use crate::exit::{Failure, Outcome};
@@ -92,8 +94,8 @@ stop, the first one ends the import, and nothing of its batch is stored.
 
 With a key field, an import can be repeated safely: documents that already exist are rejected as
 duplicate_key, and nothing changes. With --on-existing revise, changed documents become the next
-revision, and equal ones change nothing. Without a key field, every document gets a new key, so
-repeating the import doubles the records.
+revision, and equal ones change nothing. A row of a table changes only the fields whose cells differ.
+Without a key field, every document gets a new key, so repeating the import doubles the records.
 
 If the input is a complete export of the source, --mark-missing marks records as ended that are not
 in it any more. find, count and scan leave them out, and history shows them.
@@ -130,6 +132,9 @@ pub struct Import {
     /// Mark records as ended whose keys are not in the input. Needs --on-existing revise and all of the source
     #[arg(long, conflicts_with = "state")]
     mark_missing: bool,
+    /// Number of records that --mark-missing may end. By default half of them, and none if a file is empty
+    #[arg(long, value_name = "N", requires = "mark_missing")]
+    missing_max: Option<u64>,
     /// Show format, fields, keys and the first records, and store nothing
     #[arg(long, conflicts_with_all = ["acks", "state"])]
     dry_run: bool,
@@ -190,6 +195,8 @@ pub enum Refused {
 struct Begun {
     first: Option<Batch>,
     rest: Batches,
+    /// The names of the inputs.
+    files: Vec<String>,
 }
 
 impl Import {
@@ -315,6 +322,8 @@ impl Import {
             repeats: self.on_existing != OnExisting::Reject,
         };
         let skips_inputs = parse.skips_inputs;
+        let name = |file: usize| inputs.source(file).path.display().to_string();
+        let files = (0..inputs.len()).map(name).collect();
         let mut rest = thread::spawn(inputs, parse, Arc::clone(stop))?;
         let mut first = rest.next().transpose().map_err(|error| match error.code() {
             Code::Unavailable => error.note("nothing was stored"),
@@ -340,14 +349,14 @@ impl Import {
             rejected.note("nothing was stored");
             return Err(Failure::Rejected);
         }
-        Ok(Begun { first, rest })
+        Ok(Begun { first, rest, files })
     }
 
     fn import(
         &self,
         db: &Db,
         info: Option<&CollectionInfo>,
-        begun: Begun,
+        mut begun: Begun,
         mut rejected: Rejected,
         mut state: Option<State>,
         output: &mut Output,
@@ -374,18 +383,24 @@ impl Import {
             Refused::Skip => OnError::Skip,
             Refused::Stop => OnError::Stop,
         };
-        let existing =
-            (self.on_existing != OnExisting::Reject).then(|| Existing::new(self.on_existing, info));
-        let existing = existing.transpose()?;
+        let existing = self.existing(db, info)?;
         let mut store = Store::new(db, &self.name, on_error, existing, rejected);
         store.turns_on_revisions = info.is_none() && self.on_existing != OnExisting::Revise;
+        store.begin_seq = info.map_or(0, |info| info.size);
+        let ended_field =
+            self.mark_missing.then(|| missing::prepare(&store.collection)).transpose()?;
         let mut missing = match self.mark_missing {
-            true => Some(Missing::new(&store.collection)?),
+            true => Some(Missing::new(&store.collection, begun.files, self.missing_max)?),
             false => None,
         };
         let setup = first.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
+        begun.rest.reports_pauses =
+            store.existing.as_ref().is_some_and(|existing| existing.may_wait);
         for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
             let written = batch.and_then(|mut batch| {
+                if batch.is_empty() {
+                    store.settle()?;
+                }
                 if let Some(missing) = &mut missing {
                     missing.add(&batch);
                 }
@@ -395,6 +410,11 @@ impl Import {
                 let last_line = batch.last_line;
                 store.write(batch).map(|()| last_line)
             });
+            // The batches before a rejected document are stored completely.
+            let written = match written {
+                Err(error) if is_about_item(error.code()) => store.settle().and(Err(error)),
+                written => written,
+            };
             let last_line = written.map_err(|error| match setup {
                 None => store.ended(error),
                 Some(_) => store.ended(error).note(SETUP_LEFT_OUT),
@@ -403,8 +423,9 @@ impl Import {
                 acknowledge(output, last_line)?;
             }
         }
-        if let Some(missing) = missing {
-            let marked = missing.mark(db, &store.collection, &mut store.rejected);
+        store.settle().map_err(|error| store.ended(error))?;
+        if let Some((missing, field)) = missing.zip(ended_field) {
+            let marked = missing.mark(db, &store.collection, &field, &mut store.rejected);
             store.marked = Some(marked.map_err(|error| store.ended(error))?);
         }
         if let Some(state) = &mut state {
@@ -414,6 +435,20 @@ impl Import {
             self.apply(&setup, &mut store)?;
         }
         Ok(store)
+    }
+
+    /// The treatment of existing keys. `None` if their documents are rejected.
+    fn existing(&self, db: &Db, info: Option<&CollectionInfo>) -> Result<Option<Existing>> {
+        if self.on_existing == OnExisting::Reject {
+            return Ok(None);
+        }
+        let mut existing = Existing::new(self.on_existing, db.collection(&self.name), info)?;
+        existing.equality.continues = self.mark_missing;
+        // With a chosen batch size, the pauses of a pipe are not noticed.
+        let is_paced = self.batch as usize != blockdb::InsertMany::default().batch
+            && self.files.iter().any(|file| file == Path::new("-"));
+        existing.may_wait = !self.acks && self.state.is_none() && !is_paced;
+        Ok(Some(existing))
     }
 
     /// Applies the setup of the exported collection to the new one.

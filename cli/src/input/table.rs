@@ -8,6 +8,7 @@
 //!
 //! The beginning of the table decides once. A later row that does not fit is rejected alone.
 
+mod cells;
 pub mod copy;
 mod earlier;
 mod header;
@@ -25,28 +26,25 @@ pub mod values;
 use blockdb::text::without_mark;
 use blockdb::{Error, Result};
 
+pub use cells::Cells;
 pub use earlier::EarlierTables;
 pub use header::not_utf8;
 pub use known::{StoredTypes, Types};
 pub use options::{Format, TableOptions};
 pub use rows::{Dialect, Extent, Mistake, Sample};
 pub use structure::Structure;
-pub use types::Type;
+pub use types::{Column, Type, type_option};
 
 use crate::input::FENCE;
+use crate::spreadsheet::headings::{ATTRIBUTES, KEY};
 use crate::spreadsheet::restore;
 
 use copy::Statement;
 use heading::{Heading, Likeness};
 use rows::{NULL, Notation, Splitter};
-use types::Column;
 
 /// Maximum number of columns that the note about a table lists.
 const COLUMNS_LISTED: usize = 12;
-/// The column with the key in a table that `export` has written.
-const KEY: &str = "$key";
-/// The columns of such a table that are not part of the documents.
-const ATTRIBUTES: [&str; 4] = [KEY, "$seq", "$revision", "$time"];
 
 /// A table whose columns are known.
 pub struct Table {
@@ -60,6 +58,10 @@ pub struct Table {
     heading: Option<Heading>,
     /// Whether the apostrophe before a formula is removed.
     restores: bool,
+    /// Whether the splitter has the cells of a row that fits the table.
+    has_cells: bool,
+    /// The columns, once cells were taken.
+    shared_columns: Option<std::sync::Arc<[Column]>>,
     /// The document of the current row.
     document: Vec<u8>,
     /// Sentences for the user about the table.
@@ -89,8 +91,16 @@ impl Table {
         is_certain: bool,
     ) -> Result<Option<Table>> {
         let mut notes = Vec::new();
+        let of_export = cells::options_of_export(sample, options).filter(|_| statement.is_none());
+        let known = of_export.as_ref().map(|options| options.known.types());
+        let options = of_export.as_ref().unwrap_or(options);
         let determined = Structure::determine(sample, options, statement, is_certain, &mut notes)?;
         let Some(mut structure) = determined else { return Ok(None) };
+        if let Some(known) = &known {
+            cells::find_exported_types(&mut structure, sample, known);
+            // The notes about columns of text do not apply to the types of an export.
+            notes.retain(|note| !note.contains("is stored as text"));
+        }
         let is_key = |column: &Column| column.name.as_deref() == Some(KEY);
         let is_export = !options.is_plain && statement.is_none();
         let key = structure.columns.iter().position(is_key).filter(|_| is_export);
@@ -98,7 +108,7 @@ impl Table {
             // A key such as 12.50 must keep its digits.
             structure.columns[key].kind = Type::Text;
             notes.push(
-                "the table is an export of BlockDB: its rows get the keys in $key, and $seq, $revision and $time are \
+                "the table is an export of BlockDB: its rows get the keys in $key, and $seq, $time and the like are \
                  left out; --as-is stores them as fields"
                     .to_owned(),
             );
@@ -118,7 +128,18 @@ impl Table {
         let heading = structure.heading.as_deref().map(Heading::new);
         let restores = !options.is_plain && structure.dialect.notation != Notation::Escaped;
         let document = Vec::new();
-        Ok(Some(Table { splitter, structure, names, key, heading, restores, document, notes }))
+        Ok(Some(Table {
+            splitter,
+            structure,
+            names,
+            key,
+            heading,
+            restores,
+            has_cells: false,
+            shared_columns: None,
+            document,
+            notes,
+        }))
     }
 
     /// Whether [`Table::document`] returns an object with `key` and `document`.
@@ -158,6 +179,7 @@ impl Table {
             }
             return Err(wrong_count(fields.len(), columns.len()));
         }
+        self.has_cells = true;
         let out = &mut self.document;
         out.clear();
         if let Some(place) = self.key {

@@ -76,9 +76,10 @@ class Records(Generic[D]):
     def to_arrow(self, schema: Mapping[str, str] | None = None) -> pyarrow.Table:
         """Returns all records as a table.
 
-        The columns are `$key`, `$seq`, `$time`, `$revision` and the fields of the documents. Their
-        types suit all values, unless `schema` names the type of a field: `boolean`, `integer`,
-        `float`, `string`, `binary`, `timestamp`, `json`, or one of these with `[]` for arrays.
+        The columns are `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction` and the
+        fields of the documents. Their types suit all values, unless `schema` names the type of a
+        field: `boolean`, `integer`, `float`, `string`, `binary`, `timestamp`, `json`, or one of
+        these with `[]` for arrays.
 
             payments.scan().to_arrow(schema={"payload": "json"})
         """

@@ -18,7 +18,7 @@ from blockdb.errors import InvalidArgument
 Row: TypeAlias = tuple[str | None, dict[str, Any]]
 """A key and a document, as `insert_many` takes them. `None` lets the collection choose the key."""
 
-_ATTRIBUTES = ("$seq", "$revision", "$time")
+_ATTRIBUTES = ("$seq", "$revision", "$time", "$actor", "$transaction")
 """Columns that exports of BlockDB have next to `$key`. Each log has its own values for them."""
 
 

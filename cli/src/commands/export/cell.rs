@@ -1,22 +1,15 @@
 //! The text of a value in a cell of a table.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use blockdb::Value;
 
-use crate::spreadsheet::protect;
+use crate::spreadsheet::{protect, text};
 
 /// Arrays and objects become JSON. Null becomes an empty cell, like a missing field.
 pub fn cell(value: &Value) -> String {
     match value {
-        Value::Null => String::new(),
-        Value::String(text) => protect(text).into_owned(),
         // The digits of base64 contain `+`.
-        Value::Binary(bytes) => protect(&BASE64_STANDARD.encode(bytes)).into_owned(),
-        Value::Timestamp(time) => time.to_string(),
-        Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::Array(_) | Value::Object(_) => {
-            serde_json::to_string(value).expect("each value of a document has a JSON form")
-        }
+        Value::String(_) | Value::Binary(_) => protect(&text(value)).into_owned(),
+        _ => text(value).into_owned(),
     }
 }
 

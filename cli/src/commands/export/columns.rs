@@ -1,93 +1,132 @@
-//! The columns of a table: attributes of the record, and fields of the documents by their dotted names. The user chooses
-//! them, or all documents are read once to find their fields. The memory for this depends only on the number of fields.
+//! The columns of a table: attributes of the record, and fields of the documents. The user chooses them, or all documents
+//! are read once to find their fields. The memory for this depends only on the number of fields.
 
 use std::collections::HashMap;
 
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
 use super::cell::cell;
+use crate::spreadsheet::headings::{self, ATTRIBUTES, Headings, KEY, Names, REVISION};
+use crate::spreadsheet::protect;
 
 /// The largest number of columns in Excel and LibreOffice.
 const COLUMNS_MAX: usize = 16_384;
 
-/// An attribute of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Attribute {
-    Key,
-    Seq,
-    Revision,
-    Time,
+/// The fields that documents have.
+#[derive(Debug, Default)]
+pub struct Fields {
+    root: Node,
+    /// The fields that have a column, in the order of their first occurrence.
+    leaves: Vec<Names>,
 }
 
-impl Attribute {
-    const ALL: [Attribute; 4] =
-        [Attribute::Key, Attribute::Seq, Attribute::Revision, Attribute::Time];
+/// A field, and the fields of the objects that it has contained.
+#[derive(Debug, Default)]
+struct Node {
+    has_column: bool,
+    inner: HashMap<String, Node>,
+}
 
-    /// The heading of its column. Queries use the same names.
-    fn name(self) -> &'static str {
-        match self {
-            Attribute::Key => "$key",
-            Attribute::Seq => "$seq",
-            Attribute::Revision => "$revision",
-            Attribute::Time => "$time",
+impl Fields {
+    /// Adds the new fields of a document.
+    pub fn add(&mut self, record: &Record) -> Result<()> {
+        self.root.add(&record.document.try_to_object()?, &mut Vec::new(), &mut self.leaves);
+        match self.leaves.len() + ATTRIBUTES.len() > COLUMNS_MAX {
+            true => Err(Error::invalid(format!(
+                "the documents have more fields than a spreadsheet has columns ({COLUMNS_MAX}); choose \
+                 some with --fields"
+            ))),
+            false => Ok(()),
         }
     }
 
-    fn cell(self, record: &Record) -> String {
-        match self {
-            Attribute::Key => cell(&Value::String(record.key.clone())),
-            Attribute::Seq => record.seq.to_string(),
-            Attribute::Revision => record.revision.to_string(),
-            Attribute::Time => record.timestamp.to_string(),
+    /// A column for each field. A table with the attributes has exact headings, because `import` builds objects from
+    /// them. A table without them is for other programs, and has plain headings where these are unambiguous.
+    pub fn columns(self, has_attributes: bool) -> Columns {
+        let mut counts = HashMap::new();
+        self.root.count("", &mut counts);
+        let heading = |names: &Names| {
+            let plain = headings::plain(names).filter(|_| !has_attributes);
+            let plain = plain.filter(|plain| counts.get(plain) == Some(&1));
+            plain.unwrap_or_else(|| headings::exact(names))
+        };
+        let attributes = ATTRIBUTES.into_iter().filter(|_| has_attributes).map(str::to_owned);
+        Columns::new(attributes.chain(self.leaves.iter().map(heading)).collect(), false)
+    }
+}
+
+impl Node {
+    /// Adds the fields of the object to which `names` lead.
+    fn add<'d>(&mut self, object: &'d Object, names: &mut Vec<&'d str>, leaves: &mut Vec<Names>) {
+        for (name, value) in object.iter() {
+            names.push(name);
+            match self.inner.get_mut(name) {
+                Some(node) => node.add_value(value, names, leaves),
+                None => {
+                    self.inner.entry(name.to_owned()).or_default().add_value(value, names, leaves)
+                }
+            }
+            names.pop();
+        }
+    }
+
+    fn add_value<'d>(
+        &mut self,
+        value: &'d Value,
+        names: &mut Vec<&'d str>,
+        leaves: &mut Vec<Names>,
+    ) {
+        if let Some(inner) = with_columns(value) {
+            self.add(inner, names, leaves);
+        } else if !std::mem::replace(&mut self.has_column, true) {
+            leaves.push(names.iter().map(|name| (*name).to_owned()).collect());
+        }
+    }
+
+    /// Counts the fields that have each plain spelling.
+    fn count(&self, before: &str, counts: &mut HashMap<String, usize>) {
+        for (name, node) in &self.inner {
+            node.count(&format!("{before}{name}."), counts);
+            *counts.entry(format!("{before}{name}")).or_default() += 1;
         }
     }
 }
 
 /// The columns of a table.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Columns {
     headings: Vec<String>,
-    attributes: Vec<(usize, Attribute)>,
-    /// The column of each field, by its dotted name.
-    fields: HashMap<String, usize>,
+    /// The column and the name of each attribute.
+    attributes: Vec<(usize, &'static str)>,
+    fields: Headings,
+    /// For each field, its column and whether a document had it.
+    places: Vec<(usize, bool)>,
     /// Whether the user has chosen the columns. Only then, a column can contain an object.
     is_chosen: bool,
-    /// For each column, whether a document had its field.
-    is_found: Vec<bool>,
 }
 
 impl Columns {
-    /// The columns that the user has chosen.
-    pub fn chosen(names: &[String]) -> Result<Columns> {
-        let mut columns = Columns { is_chosen: true, ..Columns::default() };
-        for name in names {
-            if columns.headings.contains(name) {
-                return Err(Error::invalid(format!("--fields contains {name:?} twice")));
-            }
-            match Attribute::ALL.into_iter().find(|attribute| attribute.name() == name) {
-                Some(attribute) => columns.push_attribute(attribute),
-                None => columns.push_field(name)?,
+    fn new(headings: Vec<String>, is_chosen: bool) -> Columns {
+        let (mut attributes, mut fields, mut places) = (Vec::new(), Vec::new(), Vec::new());
+        for (column, heading) in headings.iter().enumerate() {
+            match ATTRIBUTES.into_iter().find(|name| *name == heading.as_str()) {
+                Some(name) => attributes.push((column, name)),
+                None => {
+                    fields.push(heading.clone());
+                    places.push((column, false));
+                }
             }
         }
-        Ok(columns)
+        Columns { headings, attributes, fields: Headings::new(fields), places, is_chosen }
     }
 
-    /// The columns for all attributes. [`Columns::add_fields`] adds those of the documents.
-    pub fn of_records() -> Columns {
-        let mut columns = Columns::default();
-        Attribute::ALL.into_iter().for_each(|attribute| columns.push_attribute(attribute));
-        columns
-    }
-
-    /// Adds a column for each new field of a document.
-    pub fn add_fields(&mut self, record: &Record) -> Result<()> {
-        let document = record.document.try_to_object()?;
-        visit(&document, &mut String::new(), &mut |name, value| match is_leaf(value)
-            && !self.fields.contains_key(name)
-        {
-            true => self.push_field(name),
-            false => Ok(()),
-        })
+    /// The columns that the user has chosen.
+    pub fn chosen(names: &[String]) -> Result<Columns> {
+        let mut seen = std::collections::HashSet::new();
+        match names.iter().find(|name| !seen.insert(name.as_str())) {
+            Some(name) => Err(Error::invalid(format!("--fields contains {name:?} twice"))),
+            None => Ok(Columns::new(names.to_vec(), true)),
+        }
     }
 
     /// The names of the columns.
@@ -97,111 +136,68 @@ impl Columns {
 
     /// The chosen fields that no document had.
     pub fn missing(&self) -> impl Iterator<Item = &str> {
-        let columns = self.headings.iter().zip(&self.is_found);
-        columns.filter(|(_, is_found)| !**is_found).map(|(heading, _)| heading.as_str())
+        let missing = self.places.iter().filter(|(_, is_found)| !is_found);
+        missing.map(|(column, _)| self.headings[*column].as_str())
     }
 
     /// Replaces `cells` by those of a record.
     pub fn fill(&mut self, record: &Record, cells: &mut Vec<String>) -> Result<()> {
         cells.clear();
         cells.resize(self.headings.len(), String::new());
-        for (column, attribute) in &self.attributes {
-            cells[*column] = attribute.cell(record);
+        for (column, name) in &self.attributes {
+            cells[*column] = attribute(name, record);
         }
         let document = record.document.try_to_object()?;
-        visit(&document, &mut String::new(), &mut |name, value| {
-            if !self.is_chosen && !is_leaf(value) {
-                return Ok(());
+        let mut written = 0;
+        for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
+            let Some((_, value)) = self.fields.locate(field, &document) else { continue };
+            if self.is_chosen || with_columns(value).is_none() {
+                *is_found = true;
+                cells[*column] = cell(value);
+                written += 1;
             }
-            let Some(column) = self.fields.get(name).copied() else {
-                return if self.is_chosen { Ok(()) } else { Err(grown()) };
-            };
-            self.is_found[column] = true;
-            let text = cell(value);
-            if !text.is_empty() && !std::mem::replace(&mut cells[column], text).is_empty() {
-                return Err(ambiguous(&record.key, name));
-            }
-            Ok(())
-        })
+        }
+        if !self.is_chosen && written != count_leaves(&document) {
+            let detail = "records with new fields were written meanwhile; run the export again";
+            return Err(Error::new(Code::Conflict, detail));
+        }
+        Ok(())
     }
 
     /// The chosen fields of a record, as a document whose names are those of the columns.
     #[cfg(feature = "parquet")]
     pub fn select(&mut self, record: &Record) -> Result<blockdb::Document> {
-        let mut selected = Object::new();
-        visit(&record.document.try_to_object()?, &mut String::new(), &mut |name, value| {
-            let Some(column) = self.fields.get(name) else { return Ok(()) };
-            self.is_found[*column] = true;
-            match !value.is_null() && selected.insert(name, value.clone()).is_some() {
-                true => Err(ambiguous(&record.key, name)),
-                false => Ok(()),
+        let (document, mut selected) = (record.document.try_to_object()?, Object::new());
+        for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
+            if let Some((_, value)) = self.fields.locate(field, &document) {
+                *is_found = true;
+                selected.insert(self.headings[*column].as_str(), value.clone());
             }
-        })?;
+        }
         selected.try_into()
     }
+}
 
-    fn push_attribute(&mut self, attribute: Attribute) {
-        self.attributes.push((self.headings.len(), attribute));
-        self.headings.push(attribute.name().to_owned());
-        self.is_found.push(true);
-    }
-
-    fn push_field(&mut self, name: &str) -> Result<()> {
-        if self.headings.len() == COLUMNS_MAX {
-            return Err(Error::invalid(format!(
-                "the documents have more fields than a spreadsheet has columns ({COLUMNS_MAX}); choose \
-                 some with --fields"
-            )));
-        }
-        // Of the headings, only those of attributes are missing in `fields`.
-        if self.attributes.iter().any(|(_, attribute)| attribute.name() == name) {
-            return Err(Error::invalid(format!(
-                "a document has the field {name:?}, which is also the column of an attribute; write only \
-                 the documents with --documents"
-            )));
-        }
-        self.fields.insert(name.to_owned(), self.headings.len());
-        self.headings.push(name.to_owned());
-        self.is_found.push(false);
-        Ok(())
+/// The cell in the column `name`, which is one of [`ATTRIBUTES`].
+fn attribute(name: &str, record: &Record) -> String {
+    let text = |text: Option<&str>| protect(text.unwrap_or_default()).into_owned();
+    match name {
+        KEY => text(Some(&record.key)),
+        "$seq" => record.seq.to_string(),
+        REVISION => record.revision.to_string(),
+        "$time" => record.timestamp.to_string(),
+        "$actor" => text(record.actor.as_deref()),
+        _ => text(record.transaction.as_deref()),
     }
 }
 
-/// Calls `see` with each value of an object and its dotted name. After a nested object follow the values in it.
-fn visit(
-    object: &Object,
-    name: &mut String,
-    see: &mut impl FnMut(&str, &Value) -> Result<()>,
-) -> Result<()> {
-    let outer = name.len();
-    for (field, value) in object.iter() {
-        name.push_str(field);
-        see(name.as_str(), value)?;
-        if let Value::Object(inner) = value {
-            name.push('.');
-            visit(inner, name, see)?;
-        }
-        name.truncate(outer);
-    }
-    Ok(())
+/// The object, if its fields have a column each. Any other value has a column of its own.
+fn with_columns(value: &Value) -> Option<&Object> {
+    value.as_object().filter(|object| !object.is_empty())
 }
 
-/// Whether a value has a column of its own. The fields of other objects have one each.
-fn is_leaf(value: &Value) -> bool {
-    !matches!(value, Value::Object(object) if !object.is_empty())
-}
-
-/// The error if an empty collection gets records between the search for fields and the export.
-fn grown() -> Error {
-    Error::new(Code::Conflict, "the first records were written meanwhile; run the export again")
-}
-
-/// The error for a document with two values for one column, such as `{"a.b": 1, "a": {"b": 2}}`.
-fn ambiguous(key: &str, name: &str) -> Error {
-    Error::invalid(format!(
-        "the document of key {key:?} has two fields {name:?}, because the name of one contains a dot; a \
-         table cannot contain both, but --format jsonl can"
-    ))
+fn count_leaves(object: &Object) -> usize {
+    object.iter().map(|(_, value)| with_columns(value).map_or(1, count_leaves)).sum()
 }
 
 #[cfg(test)]
@@ -218,10 +214,16 @@ mod tests {
             revision: 2,
             timestamp: Timestamp::from_micros(0),
             schema: None,
-            transaction: None,
-            actor: None,
+            transaction: Some("t".to_owned()),
+            actor: Some("ada".to_owned()),
             document,
         }
+    }
+
+    fn found(documents: &[Document], has_attributes: bool) -> Columns {
+        let mut fields = Fields::default();
+        documents.iter().for_each(|document| fields.add(&record(document.clone())).unwrap());
+        fields.columns(has_attributes)
     }
 
     fn row(columns: &mut Columns, document: Document) -> Result<Vec<String>> {
@@ -231,14 +233,11 @@ mod tests {
 
     #[test]
     fn each_field_of_a_nested_object_has_a_column() {
-        let mut columns = Columns::of_records();
-        for document in [doc! { "a": 1 }, doc! { "a": { "b": 2 }, "c": {} }] {
-            columns.add_fields(&record(document)).unwrap();
-        }
-        let headings = ["$key", "$seq", "$revision", "$time", "a", "a.b", "c"];
-        assert_eq!(columns.headings(), headings);
+        let mut columns = found(&[doc! { "a": 1 }, doc! { "a": { "b": 2 }, "c": {} }], true);
+        assert_eq!(columns.headings()[ATTRIBUTES.len()..], ["a", "a.b", "c"]);
         let cells = row(&mut columns, doc! { "a": { "b": 2 }, "c": {} }).unwrap();
-        assert_eq!(cells, ["k", "7", "2", "1970-01-01T00:00:00.000000Z", "", "2", "{}"]);
+        let time = "1970-01-01T00:00:00.000000Z";
+        assert_eq!(cells, ["k", "7", "2", time, "ada", "t", "", "2", "{}"]);
         assert_eq!(row(&mut columns, doc! { "d": 1 }).unwrap_err().code(), Code::Conflict);
     }
 
@@ -253,13 +252,10 @@ mod tests {
     }
 
     #[test]
-    fn a_table_never_drops_one_of_two_values_with_the_same_name() {
-        let mut columns = Columns::default();
-        let both = doc! { "a.b": 1, "a": { "b": 2 } };
-        columns.add_fields(&record(both.clone())).unwrap();
-        let error = row(&mut columns, both).unwrap_err();
-        assert!(error.detail().contains("\"a.b\""), "{error}");
-        let error = Columns::of_records().add_fields(&record(doc! { "$key": 1 })).unwrap_err();
-        assert!(error.detail().contains("--documents"), "{error}");
+    fn fields_with_the_same_plain_spelling_get_different_headings() {
+        let document = doc! { "a.b": 1, "a": { "b": 2 }, "c.d": 3, "$key": 4 };
+        let mut columns = found(std::slice::from_ref(&document), false);
+        assert_eq!(columns.headings(), ["a.b", r"a\.b", "c.d", r"\$key"]);
+        assert_eq!(row(&mut columns, document).unwrap(), ["2", "1", "3", "4"]);
     }
 }

@@ -5,7 +5,8 @@ use std::io::Write;
 
 use blockdb::{Code, Error, Record, Result};
 use blockdb_arrow::Converter;
-use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_writer::compute_leaves;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
@@ -13,11 +14,17 @@ use super::Written;
 use super::columns::Columns;
 use crate::commands::similar::listed;
 use crate::exit::Outcome;
+use crate::spreadsheet::headings::ATTRIBUTES;
 
 /// Size of an encoded row group, which is kept in memory until it is complete. Readers are slow with many small ones.
 const GROUP_BYTES_MAX: usize = 64 << 20;
-/// Each batch begins with columns for `$key`, `$seq`, `$time` and `$revision`.
-const ATTRIBUTES: usize = 4;
+/// The writer of a column needs about 100 KB, however few values it has. A file with more columns than this is written
+/// one field after the other. Each value within an object counts as a column.
+const WRITERS_MAX: usize = 256;
+/// Maximum number of columns within one field, whose writers exist at the same time.
+const FIELD_COLUMNS_MAX: usize = 2000;
+/// Number of cells in a batch. A missing value needs as much memory as a number.
+const BATCH_CELLS_MAX: usize = 16 << 20;
 
 /// The columns of a Parquet file.
 pub struct Parquet {
@@ -26,6 +33,8 @@ pub struct Parquet {
     chosen: Option<Columns>,
     /// For each column of the file, its place in a batch.
     places: Vec<usize>,
+    /// Number of columns in a batch, including those within objects.
+    width: usize,
 }
 
 impl Parquet {
@@ -50,14 +59,25 @@ impl Parquet {
                 chosen.headings().iter().map(place).collect::<Result<_>>()?
             }
             None if has_attributes => (0..schema.fields().len()).collect(),
-            None => (ATTRIBUTES..schema.fields().len()).collect(),
+            None => (ATTRIBUTES.len()..schema.fields().len()).collect(),
         };
         if places.is_empty() {
             return Err(Error::invalid(
                 "a Parquet file needs a column, but no document has a field; leave --documents out",
             ));
         }
-        Ok(Parquet { converter, chosen, places })
+        let stored = ArrowSchemaConverter::new().convert(&schema).map_err(internal)?;
+        let (width, mut widths) = (stored.num_columns(), vec![0; schema.fields().len()]);
+        (0..width).for_each(|column| widths[stored.get_column_root_idx(column)] += 1);
+        if let Some(place) = widths.iter().position(|width| *width > FIELD_COLUMNS_MAX) {
+            return Err(Error::invalid(format!(
+                "the field {:?} needs {} columns, but the limit is {FIELD_COLUMNS_MAX}; choose other fields \
+                 with --fields",
+                schema.field(place).name(),
+                widths[place]
+            )));
+        }
+        Ok(Parquet { converter, chosen, places, width })
     }
 
     /// The columns that the user has chosen.
@@ -87,19 +107,49 @@ impl Parquet {
             .set_max_row_group_bytes(Some(GROUP_BYTES_MAX))
             .build();
         // The writer fills a buffer, so that errors of `out` keep their kind, such as a full disk or a closed pipe.
-        let mut writer =
-            ArrowWriter::try_new(Vec::new(), schema.into(), Some(properties)).map_err(internal)?;
+        let mut writer = ArrowWriter::try_new(Vec::new(), schema.into(), Some(properties.clone()))
+            .map_err(internal)?;
         let mut written = Written::default();
         let mut records = records.fuse().map(|record| {
             let record = record?;
             written.add(&record);
             selected(self.chosen.as_mut(), record)
         });
-        while let Some(batch) = self.converter.batch(&mut records)? {
-            writer.write(&batch.project(&self.places).map_err(internal)?).map_err(internal)?;
-            out.write_all(&std::mem::take(writer.inner_mut()))?;
+        let rows_max = (BATCH_CELLS_MAX / self.width).max(1);
+        let mut next = || self.converter.batch(&mut records.by_ref().take(rows_max));
+        if self.width <= WRITERS_MAX {
+            while let Some(batch) = next()? {
+                writer.write(&batch.project(&self.places).map_err(internal)?).map_err(internal)?;
+                out.write_all(&std::mem::take(writer.inner_mut()))?;
+            }
+            out.write_all(&writer.into_inner().map_err(internal)?)?;
+            return Ok(written);
         }
-        out.write_all(&writer.into_inner().map_err(internal)?)?;
+        // Each batch is a row group. A writer for a file with only one field supplies the writers of its columns.
+        let (mut file, _) = writer.into_serialized_writer().map_err(internal)?;
+        while let Some(batch) = next()? {
+            let mut group = file.next_row_group().map_err(internal)?;
+            for place in &self.places {
+                let schema = batch.schema_ref().project(&[*place]).map_err(internal)?;
+                let values =
+                    compute_leaves(schema.field(0), batch.column(*place)).map_err(internal)?;
+                let alone =
+                    ArrowWriter::try_new(Vec::new(), schema.into(), Some(properties.clone()));
+                let (_, factory) =
+                    alone.and_then(ArrowWriter::into_serialized_writer).map_err(internal)?;
+                let columns = factory.create_column_writers(0).map_err(internal)?;
+                for (mut column, values) in columns.into_iter().zip(values) {
+                    column.write(&values).map_err(internal)?;
+                    column
+                        .close()
+                        .and_then(|chunk| chunk.append_to_row_group(&mut group))
+                        .map_err(internal)?;
+                }
+            }
+            group.close().map_err(internal)?;
+            out.write_all(&std::mem::take(file.inner_mut()))?;
+        }
+        out.write_all(&file.into_inner().map_err(internal)?)?;
         Ok(written)
     }
 }

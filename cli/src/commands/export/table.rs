@@ -47,6 +47,7 @@ mod tests {
     use blockdb::{Document, Object, Timestamp, Value, doc};
 
     use super::*;
+    use crate::commands::export::columns::Fields;
     use crate::spreadsheet::restore;
 
     /// Parts of texts that spreadsheets, CSV or encodings treat specially.
@@ -93,9 +94,9 @@ mod tests {
             let document = Document::try_from(fields.into_iter().collect::<Object>()).unwrap();
             records.push(record(seq, document));
         }
-        let mut columns = Columns::default();
-        records.iter().for_each(|record| columns.add_fields(record).unwrap());
-        let table = table(columns, &records);
+        let mut fields = Fields::default();
+        records.iter().for_each(|record| fields.add(record).unwrap());
+        let table = table(fields.columns(false), &records);
         let mut reader = csv::Reader::from_reader(table.as_bytes());
         assert_eq!(reader.headers().unwrap(), vec!["a", "b", "c"]);
         let mut rows = 0;

@@ -65,6 +65,10 @@ pub struct Batches {
     open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
     /// Number of intervals without a full batch.
     polls: u32,
+    /// Whether a batch was returned since the last pause.
+    is_flowing: bool,
+    /// Whether a pause of the input is returned as an empty batch.
+    pub reports_pauses: bool,
 }
 
 impl Batches {
@@ -74,7 +78,15 @@ impl Batches {
         stop: Arc<AtomicBool>,
         open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
     ) -> Self {
-        Batches { receiver, thread: Some(thread), stop, open, polls: 0 }
+        Batches {
+            receiver,
+            thread: Some(thread),
+            stop,
+            open,
+            polls: 0,
+            is_flowing: true,
+            reports_pauses: false,
+        }
     }
 
     /// Takes the open batch if the input delivers nothing at the moment.
@@ -82,9 +94,14 @@ impl Batches {
         let (open, is_waiting) = self.open.as_ref()?;
         let mut open = locked(open);
         let documents = open.batch.len();
-        if !is_waiting.load(Ordering::Acquire) || open.is_held || documents == 0 {
+        if !is_waiting.load(Ordering::Acquire) || open.is_held {
             return None;
         }
+        if documents == 0 {
+            let is_pause = self.reports_pauses && std::mem::take(&mut self.is_flowing);
+            return is_pause.then(|| Ok(Batch::default()));
+        }
+        self.is_flowing = true;
         // The thread waits for input, so it has sent all earlier batches. It cannot add documents before the lock is
         // released.
         Some(self.receiver.try_recv().unwrap_or_else(|_| Ok(open.take())))
@@ -98,11 +115,12 @@ impl Iterator for Batches {
         loop {
             if self.stop.load(Ordering::Relaxed) {
                 let interrupted = Error::new(Code::Unavailable, "the import was interrupted");
+                self.reports_pauses = false;
                 return self.take_open().or(Some(Err(interrupted)));
             }
             match self.receiver.recv_timeout(POLL) {
                 Ok(batch) => {
-                    self.polls = 0;
+                    (self.polls, self.is_flowing) = (0, true);
                     return Some(batch);
                 }
                 Err(RecvTimeoutError::Timeout) => self.polls += 1,

@@ -4,15 +4,18 @@
 use std::collections::HashSet;
 
 use blockdb::document::validate_key;
-use blockdb::{Code, CollectionInfo, Error, OnError, Record, Result};
+use blockdb::{Code, Collection, CollectionInfo, Document, Error, OnError, Record, Result};
 
 use super::equality::Equality;
 use super::parse::Item;
+use super::repeats::{self, Repeats, Verdict};
 use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped};
-use crate::commands::rejected::{Rejection, is_about_item};
+use crate::commands::rejected::{InputLine, Rejection, is_about_item};
 
 /// Number of keys that are looked up together.
 const LOOKUP_KEYS: usize = 1000;
+/// Size of the documents that are written together after they have waited.
+const SETTLED_BYTES: usize = 8 << 20;
 
 /// What to do with a document whose key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -28,22 +31,96 @@ pub enum OnExisting {
 /// The treatment of existing keys in an import.
 pub struct Existing {
     on_existing: OnExisting,
-    equality: Equality,
+    pub equality: Equality,
+    repeats: Repeats,
+    /// Whether documents may wait for the end of the input. They may not if each batch is acknowledged or remembered.
+    pub may_wait: bool,
+    /// Whether the documents that have waited are being written.
+    is_settling: bool,
     /// Number of documents that became a later revision.
     pub revised: u64,
     /// Number of documents that changed nothing.
     pub unchanged: u64,
 }
 
+/// What happens to an item.
+enum Step {
+    Unchanged,
+    /// This document is appended to this revision, or is the first one.
+    Write(Document, Option<u64>),
+    /// The item waits, see `repeats.rs`.
+    Wait,
+}
+
 impl Existing {
     /// `info` describes the collection, unless it was just created.
-    pub fn new(on_existing: OnExisting, info: Option<&CollectionInfo>) -> Result<Self> {
-        let equality = Equality::new(info)?;
-        Ok(Existing { on_existing, equality, revised: 0, unchanged: 0 })
+    pub fn new(
+        on_existing: OnExisting,
+        collection: Collection,
+        info: Option<&CollectionInfo>,
+    ) -> Result<Self> {
+        Ok(Existing {
+            on_existing,
+            equality: Equality::new(collection, info)?,
+            repeats: Repeats::default(),
+            may_wait: false,
+            is_settling: false,
+            revised: 0,
+            unchanged: 0,
+        })
     }
 
     /// Writes items whose keys may exist.
     pub fn merge(
+        &mut self,
+        store: &mut Store,
+        items: Vec<Item>,
+        left_out: &mut LeftOut,
+    ) -> Result<()> {
+        self.merge_all(store, items, left_out)?;
+        if self.repeats.is_full() {
+            store.rejected.note(
+                "too many documents equal earlier revisions to keep them in memory, so some can become revisions \
+                 again; an export with --newest avoids this",
+            );
+        } else if self.may_wait {
+            return Ok(());
+        }
+        self.settle(store, left_out)
+    }
+
+    /// Decides about the items that wait, and writes those that are new.
+    pub fn settle(&mut self, store: &mut Store, left_out: &mut LeftOut) -> Result<()> {
+        let mut new = Vec::new();
+        for (key, items) in self.repeats.take() {
+            let history = store.collection.history(&key)?;
+            let verdicts = repeats::decide(&self.equality, &history, &items);
+            for (item, verdict) in items.into_iter().zip(verdicts) {
+                match verdict {
+                    Verdict::Stored => self.unchanged += 1,
+                    Verdict::New => new.push(item),
+                    Verdict::Rejected(error) => reject(store, item.line, error, left_out)?,
+                }
+            }
+        }
+        // The sort is stable, because a line can have several documents.
+        new.sort_by(|one, next| one.line.cmp(&next.line));
+        self.is_settling = true;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for item in new {
+            bytes += item.document.len_bytes();
+            batch.push(item);
+            if batch.len() == LOOKUP_KEYS || bytes >= SETTLED_BYTES {
+                self.merge_all(store, std::mem::take(&mut batch), left_out)?;
+                bytes = 0;
+            }
+        }
+        self.merge_all(store, batch, left_out)?;
+        self.is_settling = false;
+        Ok(())
+    }
+
+    fn merge_all(
         &mut self,
         store: &mut Store,
         mut items: Vec<Item>,
@@ -76,20 +153,14 @@ impl Existing {
         let mut stored = store.collection.get_many(&keys)?.into_iter();
         let mut writes: Vec<Write> = Vec::new();
         for item in items {
-            let Some(newest) = valid_key(&item).and_then(|_| stored.next().flatten()) else {
-                // An export can have later revisions without the first one.
-                let before = item.revision.checked_sub(1).filter(|before| *before > 0);
-                writes.push((item, before));
-                continue;
-            };
-            match self.revision_before(store, &item, &newest) {
-                Ok(None) => self.unchanged += 1,
-                Ok(before) => writes.push((item, before)),
-                Err(error) if !is_about_item(error.code()) => return Err(error),
-                Err(error) if store.on_error == OnError::Stop => {
-                    return Err(stopped(&item.line, error.code(), error.detail()));
+            let newest = valid_key(&item).and_then(|_| stored.next().flatten());
+            match self.step(store, &item, newest.as_ref()) {
+                Ok(Step::Unchanged) => self.unchanged += 1,
+                Ok(Step::Write(document, before)) => {
+                    writes.push((Item { document, ..item }, before))
                 }
-                Err(error) => left_out.add(Rejection::new(item.line, &error)),
+                Ok(Step::Wait) => self.repeats.add(item.key.clone().unwrap_or_default(), item),
+                Err(error) => reject(store, item.line, error, left_out)?,
             }
         }
         match store.on_error {
@@ -98,30 +169,127 @@ impl Existing {
         }
     }
 
-    /// The revision after which `item` is appended, given the newest record of its key. `None` if nothing changes.
-    fn revision_before(&self, store: &Store, item: &Item, newest: &Record) -> Result<Option<u64>> {
-        if item.is_numbered && item.revision > newest.revision {
-            return Ok(Some(item.revision - 1));
-        }
-        if self.on_existing == OnExisting::Skip {
-            return Ok(None);
-        }
-        if !item.is_numbered {
-            let is_equal = self.equality.is_equal(&newest.document, &item.document);
-            return Ok((!is_equal).then_some(newest.revision));
-        }
-        let stored = match item.revision == newest.revision {
-            true => Some(newest.clone()),
-            false => store.collection.get_revision(&newest.key, item.revision)?,
+    /// Decides about an item, given the newest record of its key.
+    fn step(&mut self, store: &mut Store, item: &Item, newest: Option<&Record>) -> Result<Step> {
+        let is_watched =
+            self.on_existing == OnExisting::Revise && !item.is_numbered && !self.is_settling;
+        let key = item.key.as_deref().filter(|_| is_watched);
+        let is_repeated = key.is_some_and(|key| self.repeats.see(key, item, &mut store.rejected));
+        let is_whole = item.is_numbered && !item.is_partial;
+        let Some(newest) = newest else {
+            // An export can have later revisions without the first one.
+            let before = item.revision.checked_sub(1).filter(|before| is_whole && *before > 0);
+            return Ok(Step::Write(self.equality.first(item)?, before));
         };
-        match stored.is_some_and(|stored| self.equality.is_equal(&stored.document, &item.document))
-        {
-            true => Ok(None),
-            false => Err(Error::new(
-                Code::DuplicateKey,
-                format!("key {:?} has another document as revision {}", newest.key, item.revision),
-            )),
+        // The revisions of a key in an export follow each other, also if this import has stored the first one.
+        let is_own = newest.seq >= store.begin_seq;
+        if item.is_numbered && item.revision > newest.revision {
+            if is_whole {
+                return Ok(Step::Write(item.document.clone(), Some(item.revision - 1)));
+            }
+            if is_own {
+                return Ok(Step::Write(self.appended(item, newest)?, Some(newest.revision)));
+            }
         }
+        match self.on_existing {
+            OnExisting::Skip => Ok(Step::Unchanged),
+            OnExisting::Reject => Err(Error::new(
+                Code::DuplicateKey,
+                format!(
+                    "key {:?} already exists; to change records, add --on-existing revise",
+                    newest.key
+                ),
+            )),
+            OnExisting::Revise
+                if is_whole || (item.is_numbered && item.revision < newest.revision) =>
+            {
+                self.check_stored(store, item, newest).map(|()| Step::Unchanged)
+            }
+            OnExisting::Revise => {
+                if is_watched && self.repeats.has(&newest.key) {
+                    return Ok(Step::Wait);
+                }
+                self.note_limits(store, item, newest);
+                let change = self.equality.change(&newest.document, item).transpose();
+                let Some(change) = change else { return Ok(Step::Unchanged) };
+                if is_watched && !is_own && self.must_wait(store, item, newest, is_repeated)? {
+                    return Ok(Step::Wait);
+                }
+                Ok(Step::Write(change?, Some(newest.revision)))
+            }
+        }
+    }
+
+    /// The next revision after `newest`, even if it is equal.
+    fn appended(&self, item: &Item, newest: &Record) -> Result<Document> {
+        let change = self.equality.change(&newest.document, item)?;
+        Ok(change.unwrap_or_else(|| newest.document.clone()))
+    }
+
+    /// Whether an item that differs from the newest record may be an earlier revision.
+    fn must_wait(
+        &self,
+        store: &Store,
+        item: &Item,
+        newest: &Record,
+        is_repeated: bool,
+    ) -> Result<bool> {
+        Ok(match () {
+            () if newest.revision == 1 => false,
+            () if item.is_exported_row() => true,
+            () if !self.may_wait => false,
+            () => {
+                is_repeated || repeats::is_earlier(&store.collection, &self.equality, newest, item)?
+            }
+        })
+    }
+
+    /// Reports what the columns of a table cannot express.
+    fn note_limits(&self, store: &mut Store, item: &Item, newest: &Record) {
+        if item.is_exported_row() && !item.is_numbered && newest.revision > 1 {
+            store.rejected.note(
+                "rows without $revision are compared with the newest revisions, so an edited row can take back \
+                 changes that were made after the export",
+            );
+        }
+        if !self.equality.continues
+            && let Some(field) = self.equality.kept_mark(&newest.document, item)
+        {
+            store.rejected.note(&format!(
+                "some rows belong to ended records, which stay ended; to continue them, add an empty column \
+                 {field}, or --mark-missing if the input is complete"
+            ));
+        }
+    }
+
+    /// Returns an error unless the item equals the revision that it names, or its edits are stored already.
+    fn check_stored(&self, store: &Store, item: &Item, newest: &Record) -> Result<()> {
+        let is_revision = |number: u64| -> Result<bool> {
+            let record = match number == newest.revision {
+                true => Some(newest.clone()),
+                false => repeats::revision(&store.collection, &newest.key, number)?,
+            };
+            Ok(record.is_some_and(|record| self.equality.is_equal(&record.document, item)))
+        };
+        let (key, named) = (&newest.key, item.revision);
+        if is_revision(named)? {
+            return Ok(());
+        }
+        if !item.is_partial {
+            let detail = format!("key {key:?} has another document as revision {named}");
+            return Err(Error::new(Code::DuplicateKey, detail));
+        }
+        if is_revision(newest.revision)? || is_revision(named + 1)? {
+            return Ok(());
+        }
+        Err(Error::new(
+            Code::PreconditionFailed,
+            format!(
+                "this is an edit of revision {named} of key {key:?}, but the newest revision is {}; export \
+                 the record again with --newest, and repeat the edit",
+                newest.revision
+            ),
+        ))
     }
 
     /// Writes all documents or none.
@@ -170,4 +338,16 @@ impl Existing {
         store.inserted += writes.len() as u64 - revised;
         Ok(())
     }
+}
+
+/// Leaves out the item in `line`. Returns an error if the import ends.
+fn reject(store: &Store, line: InputLine, error: Error, left_out: &mut LeftOut) -> Result<()> {
+    if !is_about_item(error.code()) {
+        return Err(error);
+    }
+    if store.on_error == OnError::Stop {
+        return Err(stopped(&line, error.code(), error.detail()));
+    }
+    left_out.add(Rejection::new(line, &error));
+    Ok(())
 }

@@ -2,6 +2,8 @@
 //! revision of the record, which the setting `ended_field` of the collection names.
 
 use blockdb::collection::query::FieldPath;
+use std::collections::BTreeMap;
+
 use blockdb::host::Host;
 use blockdb::{
     Code, Collection, Db, Document, Error, IndexOptions, Object, OperationList, Record, Result,
@@ -19,58 +21,70 @@ const ENDED_INDEX: &str = "ended";
 /// Maximum number of records, and of their bytes, that are marked together.
 const BATCH_RECORDS: usize = 1000;
 const BATCH_BYTES: usize = 8 << 20;
+/// So many records can always end, even if they are more than half of a small collection.
+const ENDED_FEW: u64 = 10;
 
 /// Finds the records that are missing in an import.
 pub struct Missing {
-    /// The field that marks ended records.
-    field: String,
     /// Records from this sequence number on were written by this import, or by others at the same time.
     begin_seq: u64,
+    /// Number of records before the import.
+    records: u64,
+    /// The number of records that may end, if the user has named it.
+    ended_max: Option<u64>,
     keys: SeenKeys,
     documents: u64,
     /// Number of rejected documents whose keys are unknown.
     unknown: u64,
+    /// The names of the files that had no document so far, by their position.
+    empty: BTreeMap<usize, String>,
+}
+
+/// Prepares the collection: it needs a field that marks ended records. Returns its name.
+pub fn prepare(collection: &Collection) -> Result<String> {
+    match collection.describe()?.settings.ended_field {
+        Some(field) if field.contains('.') => Err(Error::invalid(format!(
+            "--mark-missing cannot set the field {field:?} within an object; name another \
+             one with blockdb configure {} ended_field=FIELD",
+            collection.name()
+        ))),
+        Some(field) => Ok(field),
+        None => begin_marking(collection),
+    }
 }
 
 impl Missing {
-    /// Prepares the collection: it needs a field that marks ended records.
-    pub fn new(collection: &Collection) -> Result<Self> {
-        let info = collection.describe()?;
-        let field = match info.settings.ended_field {
-            Some(field) => match FieldPath::parse(&field)?.likely_names()[..] {
-                [name] => name.to_owned(),
-                _ => {
-                    return Err(Error::invalid(format!(
-                        "--mark-missing cannot set the field {field:?} within an object; name another \
-                         one with blockdb configure {} ended_field=FIELD",
-                        collection.name()
-                    )));
-                }
-            },
-            None => begin_marking(collection)?,
-        };
-        let keys = SeenKeys::new();
-        Ok(Missing { field, begin_seq: info.size, keys, documents: 0, unknown: 0 })
+    /// Begins an import of these files. It changes nothing.
+    pub fn new(
+        collection: &Collection,
+        files: Vec<String>,
+        ended_max: Option<u64>,
+    ) -> Result<Self> {
+        Ok(Missing {
+            begin_seq: collection.describe()?.size,
+            records: collection.count()?,
+            ended_max,
+            keys: SeenKeys::new(),
+            documents: 0,
+            unknown: 0,
+            empty: files.into_iter().enumerate().collect(),
+        })
     }
 
     /// Notes the keys of a batch.
     pub fn add(&mut self, batch: &Batch) {
         self.unknown += batch.rejected.len() as u64;
         self.documents += batch.items.len() as u64;
-        batch
-            .items
-            .iter()
-            .filter_map(|item| item.key.as_deref())
-            .for_each(|key| self.keys.add(key));
+        for item in &batch.items {
+            self.empty.remove(&item.line.file);
+            if let Some(key) = &item.key {
+                self.keys.add(key);
+            }
+        }
     }
 
-    /// Marks the missing records after all documents were read. Returns their number.
-    pub fn mark(
-        mut self,
-        db: &Db,
-        collection: &Collection,
-        rejected: &mut Rejected,
-    ) -> Result<u64> {
+    /// Counts the records that end, after all documents were read.
+    pub fn count(&mut self, collection: &Collection, rejected: &mut Rejected) -> Result<u64> {
         if self.documents == 0 || self.unknown > 0 {
             let cause = match self.documents {
                 0 => "the input has no documents".to_owned(),
@@ -80,16 +94,60 @@ impl Missing {
             return Ok(0);
         }
         self.keys.sort();
+        let mut count = 0;
+        for record in collection.scan(..).iter()? {
+            count += u64::from(self.is_missing(&record?));
+        }
+        Ok(count)
+    }
+
+    fn is_missing(&self, record: &Record) -> bool {
+        record.seq < self.begin_seq && !self.keys.contains(&record.key)
+    }
+
+    /// Returns `precondition_failed` if the end of `count` records suggests an incomplete input.
+    pub fn check(&self, count: u64) -> Result<()> {
+        let cause = match (self.ended_max, self.empty.values().next()) {
+            (Some(max), _) if count > max => format!("--missing-max is {max}"),
+            (None, Some(file)) if count > 0 => format!("{file} has no documents"),
+            (None, None) if count > ENDED_FEW.max(self.records / 2) => {
+                "this is more than half".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::new(
+            Code::PreconditionFailed,
+            format!(
+                "{count} of {} records are missing in the input, but none is marked as ended, because {cause}; \
+                 if the input is complete, import it with --missing-max {count}",
+                self.records
+            ),
+        ))
+    }
+
+    /// Sets `field` in the missing records after all documents were read. Returns their number.
+    pub fn mark(
+        mut self,
+        db: &Db,
+        collection: &Collection,
+        field: &str,
+        rejected: &mut Rejected,
+    ) -> Result<u64> {
+        let count = self.count(collection, rejected)?;
+        self.check(count)?;
+        if count == 0 {
+            return Ok(0);
+        }
         let now = Value::Timestamp(Timestamp::from_micros(Host::real().clock.wall_us()));
         let (mut ended, mut records, mut bytes) = (0, Vec::new(), 0);
         for record in collection.scan(..).iter()? {
             let record = record?;
-            if record.seq >= self.begin_seq || self.keys.contains(&record.key) {
+            if !self.is_missing(&record) {
                 continue;
             }
             bytes += record.document.len_bytes();
             let mut document = record.document.try_to_object()?;
-            document.insert(self.field.as_str(), now.clone());
+            document.insert(field, now.clone());
             records.push((record, Document::from_value(&document)?));
             if records.len() >= BATCH_RECORDS || bytes >= BATCH_BYTES {
                 ended += put_all(db, collection, &std::mem::take(&mut records))?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::document::mistake::explain;
-use blockdb::{Document, Error, Result};
+use blockdb::{Document, Error, Object, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -11,11 +11,12 @@ use super::batches::Open;
 use super::exports::{self, Kind};
 use super::keys::KeyField;
 use super::position::{Position, Reached};
+use super::row::{Row, Sheet};
 use super::times::Times;
 use super::{dots, dynamodb, journald, mongodb};
 use crate::commands::rejected::{InputLine, Rejection};
 use crate::commands::setup::Setup;
-use crate::input::Structure;
+use crate::input::{Cells, Structure};
 
 /// Options for reading the input.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +56,18 @@ pub struct Item {
     pub revision: u64,
     /// Whether the input numbers its revisions, as an export does.
     pub is_numbered: bool,
+    /// Whether the export may have left out earlier revisions.
+    pub is_partial: bool,
     pub document: Document,
+    /// The cells, if the input is a table that is compared with stored records.
+    pub row: Option<Box<Row>>,
+}
+
+impl Item {
+    /// Whether the item is a row of a table with the column `$key`.
+    pub fn is_exported_row(&self) -> bool {
+        self.row.as_ref().is_some_and(|row| row.is_export())
+    }
 }
 
 /// Documents to be committed together.
@@ -165,12 +177,15 @@ pub struct Reading {
     action: Option<Option<String>>,
     /// Whether the input is a table whose rows have a key besides their document.
     has_keys: bool,
+    /// The table, after its first row.
+    sheet: Option<Arc<Sheet>>,
 }
 
 /// The result of parsing one text of the input.
 pub struct Parsed {
     kind: Kind,
     content: Content,
+    row: Option<Box<Row>>,
 }
 
 enum Content {
@@ -182,6 +197,7 @@ enum Content {
     Record {
         key: String,
         revision: u64,
+        is_partial: bool,
         document: Document,
         rounded: u64,
         setup: Option<Box<Setup>>,
@@ -200,7 +216,15 @@ impl Reading {
             (false, true) => Some(Kind::Documents),
             (false, false) => None,
         };
-        Reading { parse: parse.clone(), keys, kind, number: 0, action: None, has_keys: false }
+        Reading {
+            parse: parse.clone(),
+            keys,
+            kind,
+            number: 0,
+            action: None,
+            has_keys: false,
+            sheet: None,
+        }
     }
 
     /// Notes that the input is a table. The names of its columns do not make it an export of another program.
@@ -214,9 +238,45 @@ impl Reading {
             self.kind = Some(Kind::Table);
         }
         self.has_keys = has_keys;
-        // `export` writes the fields of an object as columns such as `address.city`.
-        self.parse.expands_dots |= has_keys;
         Ok(())
+    }
+
+    /// Whether [`Reading::with_cells`] needs the cells of each row.
+    pub fn needs_cells(&self) -> bool {
+        self.kind == Some(Kind::Table) && (self.has_keys || self.parse.repeats)
+    }
+
+    /// Adds the cells of a row to its parsed document. The document of an exported row is built from them.
+    pub fn with_cells(&mut self, parsed: Result<Parsed>, cells: Cells) -> Result<Parsed> {
+        let new = || Arc::new(Sheet::new(&cells, self.has_keys, &self.parse));
+        let sheet = self.sheet.clone().unwrap_or_else(new);
+        self.sheet = Some(sheet.clone());
+        let mut row = Box::new(Row::new(sheet, cells));
+        let empty = || Document::from_value(&Object::new());
+        let rounded = match &parsed {
+            Ok(Parsed { content: Content::Document { rounded, .. }, .. }) => *rounded,
+            _ => 0,
+        };
+        let document = match parsed {
+            _ if self.has_keys => row.apply(&empty()?, &[]),
+            Ok(parsed) => return Ok(Parsed { row: Some(row), ..parsed }),
+            Err(error) => Err(error),
+        };
+        let key = row.key();
+        let document = match document {
+            Err(error) if self.parse.repeats && key.is_some() => {
+                row.fault = Some(error);
+                empty()?
+            }
+            document => document?,
+        };
+        let content = match (key, row.revision()?) {
+            (Some(key), Some(revision)) => {
+                Content::Record { key, revision, is_partial: true, document, rounded, setup: None }
+            }
+            (key, _) => Content::Document { key, document, rounded },
+        };
+        Ok(Parsed { kind: Kind::Table, content, row: Some(row) })
     }
 
     /// Adds the parsed text that begins at `line`. An error ends the input.
@@ -255,6 +315,8 @@ impl Reading {
             }
         }
         batch.add_format(parsed.kind.name());
+        let is_numbered = matches!(parsed.content, Content::Record { .. });
+        let is_partial = matches!(parsed.content, Content::Record { is_partial: true, .. });
         let (key, revision, document, rounded) = match parsed.content {
             Content::Journal => return Err(exports::journal()),
             Content::Nothing => return Ok(()),
@@ -262,7 +324,7 @@ impl Reading {
                 self.action = Some(key);
                 return Ok(());
             }
-            Content::Record { key, revision, document, rounded, setup } => {
+            Content::Record { key, revision, document, rounded, setup, .. } => {
                 batch.setup = batch.setup.take().or(setup);
                 (Some(key), revision, document, rounded)
             }
@@ -292,8 +354,19 @@ impl Reading {
         self.keys.found();
         batch.rounded += rounded;
         batch.bytes += document.as_bytes().len();
-        let (number, is_numbered) = (self.number, self.kind == Some(Kind::Records));
-        batch.items.push(Item { line, number, key, revision, is_numbered, document });
+        let (number, row) = (self.number, parsed.row);
+        batch.bytes +=
+            row.as_ref().filter(|row| row.fault.is_some()).map_or(0, |row| row.len_bytes());
+        batch.items.push(Item {
+            line,
+            number,
+            key,
+            revision,
+            is_numbered,
+            is_partial,
+            document,
+            row,
+        });
         Ok(())
     }
 
@@ -333,7 +406,7 @@ impl Reading {
                 Content::Document { key: None, document, rounded }
             }
         };
-        Ok(Parsed { kind, content })
+        Ok(Parsed { kind, content, row: None })
     }
 
     /// Reads a document, and converts values of MongoDB in it.
@@ -352,7 +425,14 @@ impl Reading {
         let (document, rounded) = self.document(record.document.get().as_bytes())?;
         let revision = record.revision.unwrap_or(1);
         let setup = record.setup.map(Box::new);
-        Ok(Content::Record { key: record.key, revision, document, rounded, setup })
+        Ok(Content::Record {
+            key: record.key,
+            revision,
+            is_partial: record.partial,
+            document,
+            rounded,
+            setup,
+        })
     }
 
     fn document(&self, text: &[u8]) -> Result<(Document, u64)> {
@@ -394,6 +474,8 @@ struct RowWithKey<'a> {
 struct RecordLine<'a> {
     key: String,
     revision: Option<u64>,
+    #[serde(default)]
+    partial: bool,
     #[serde(borrow)]
     document: &'a RawValue,
     setup: Option<Setup>,

@@ -50,7 +50,11 @@ impl Pass {
                 self.head.push(hash);
             }
         }
-        Ok(next)
+        let cells = self.reading.needs_cells().then(|| self.documents.take_cells()).flatten();
+        Ok(next.map(|(number, parsed)| match cells {
+            Some(cells) => (number, self.reading.with_cells(parsed, cells)),
+            None => (number, parsed),
+        }))
     }
 
     /// Leaves out a text that is stored already. The meaning of later ones can depend on it.

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::{Document, Object, Value};
+use blockdb::{Collection, Document, Object, Result, Value};
 use serde_json::json;
 
 use super::Import;
 use super::inputs::Inputs;
+use super::missing::Missing;
 use super::parse::Batch;
 use super::seen::SeenKeys;
 use crate::args::Cli;
-use crate::commands::rejected::Rejected;
+use crate::commands::rejected::{Rejected, Rejection};
 use crate::exit::{Failure, Outcome};
 use crate::output::Output;
 
@@ -41,9 +42,20 @@ impl Import {
         let _types = db.as_ref().filter(|_| info.is_some()).map(|db| self.use_stored_types(db));
         let begun = self.begin(inputs, info.as_ref(), stop, &mut rejected)?;
         let mut preview = Preview::new();
+        let collection = db.as_ref().filter(|_| info.is_some()).map(|db| db.collection(&self.name));
+        let mut missing = match &collection {
+            Some(collection) if self.mark_missing => {
+                Some(Missing::new(collection, begun.files, self.missing_max)?)
+            }
+            _ => None,
+        };
         for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
             let mut batch = batch?;
             batch.notes.iter().for_each(|each| rejected.note(each));
+            if let Some(missing) = &mut missing {
+                missing.add(&batch);
+            }
+            reject_faulty_rows(&mut batch, collection.as_ref())?;
             let refused = std::mem::take(&mut batch.rejected);
             let count = refused.len() as u64;
             rejected.tell(refused, count);
@@ -51,11 +63,35 @@ impl Import {
         }
         progress.finish_and_clear();
         rejected.finish();
+        preview.ended = self.mark_missing.then_some(0);
+        if let Some((mut missing, collection)) = missing.zip(collection) {
+            let count = missing.count(&collection, &mut rejected)?;
+            preview.ended = Some(count);
+            if let Err(error) = missing.check(count) {
+                rejected.note(error.detail());
+            }
+        }
         preview.print(output, rejected.count())?;
         output.flush()?;
         rejected.note("nothing was stored");
         if rejected.count() == 0 { Ok(()) } else { Err(Failure::Rejected) }
     }
+}
+
+/// Rejects the rows that cannot become documents, unless their keys exist: then only their edited cells count.
+fn reject_faulty_rows(batch: &mut Batch, collection: Option<&Collection>) -> Result<()> {
+    for item in std::mem::take(&mut batch.items) {
+        if let Some(fault) = item.row.as_ref().and_then(|row| row.fault.as_ref()) {
+            let stored =
+                collection.zip(item.key.as_deref()).map(|(collection, key)| collection.get(key));
+            if stored.transpose()?.flatten().is_none() {
+                batch.rejected.push(Rejection::new(item.line.clone(), fault));
+                continue;
+            }
+        }
+        batch.items.push(item);
+    }
+    Ok(())
 }
 
 /// What is known about a field.
@@ -77,6 +113,8 @@ pub struct Preview {
     /// Whether there are more than `FIELDS_MAX` fields.
     has_more_fields: bool,
     first: Vec<(Option<String>, Document)>,
+    /// Number of records that are missing in the input, with `--mark-missing`.
+    ended: Option<u64>,
 }
 
 impl Preview {
@@ -89,6 +127,7 @@ impl Preview {
             fields: BTreeMap::new(),
             has_more_fields: false,
             first: Vec::new(),
+            ended: None,
         }
     }
 
@@ -142,6 +181,9 @@ impl Preview {
             "has_keys": has_keys,
             "repeated_keys": repeated,
         });
+        if let Some(ended) = self.ended {
+            summary["ended"] = ended.into();
+        }
         if output.is_json() {
             let fields = self.fields.iter().map(|(name, field)| {
                 json!({ "name": name, "documents": field.documents, "types": field.types })
@@ -162,13 +204,14 @@ impl Preview {
             (None, false) => "created by the database".to_owned(),
         };
         let pair = |name: &str, value: String| vec![name.to_owned(), value];
-        let rows = vec![
+        let mut rows = vec![
             pair("documents", self.documents.to_string()),
             pair("rejected", rejected.to_string()),
             pair("format", self.formats.join(", ")),
             pair("keys", keys),
             pair("repeated keys", repeated.to_string()),
         ];
+        rows.extend(self.ended.map(|ended| pair("would end", ended.to_string())));
         output.rows(&[], rows)?;
         output.line("")?;
         let fields = self.fields.iter().map(|(name, field)| {

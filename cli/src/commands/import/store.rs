@@ -6,7 +6,7 @@ use blockdb::{
     TransactionOptions, Value,
 };
 
-use super::existing::Existing;
+use super::existing::{Existing, OnExisting};
 use super::parse::{Batch, Item};
 use crate::commands::rejected::{InputLine, Rejected, Rejection, is_about_item};
 use crate::exit;
@@ -45,6 +45,8 @@ pub struct Store {
     pub marked: Option<u64>,
     /// Whether the first revision above 1 may turn revisions on. True if this import created the collection.
     pub turns_on_revisions: bool,
+    /// Records from this sequence number on were written by this import, or by others at the same time.
+    pub begin_seq: u64,
 }
 
 impl Store {
@@ -65,6 +67,7 @@ impl Store {
             rounded: 0,
             marked: None,
             turns_on_revisions: false,
+            begin_seq: 0,
         }
     }
 
@@ -81,6 +84,16 @@ impl Store {
         written
     }
 
+    /// Writes the documents that have waited for the end of the input, or for a pause in it.
+    pub fn settle(&mut self) -> Result<()> {
+        let Some(mut existing) = self.existing.take() else { return Ok(()) };
+        let mut left_out = LeftOut { count: 0, known: Vec::new() };
+        let settled = existing.settle(self, &mut left_out);
+        self.existing = Some(existing);
+        self.rejected.tell(left_out.known, left_out.count);
+        settled
+    }
+
     fn write_items(&mut self, items: Vec<Item>, left_out: &mut LeftOut) -> Result<()> {
         if let Some(mut existing) = self.existing.take() {
             let merged = existing.merge(self, items, left_out);
@@ -89,6 +102,13 @@ impl Store {
         }
         if items.iter().all(|item| item.revision <= 1) {
             return self.insert(items, left_out);
+        }
+        if items.iter().any(|item| item.is_partial && item.revision > 1) {
+            // Earlier revisions may be left out, so the stored records determine the numbers.
+            let mut existing = Existing::new(OnExisting::Reject, self.collection.clone(), None)?;
+            let merged = existing.merge(self, items, left_out);
+            self.inserted += existing.revised;
+            return merged;
         }
         // Later revisions of an export share one transaction, because each single write needs a sync.
         let before = |item: &Item| item.revision.checked_sub(1).filter(|before| *before > 0);
@@ -189,7 +209,11 @@ impl Store {
                 Err(stopped(&item.line, error.code(), error.detail()))
             }
             Err(error) if is_about_item(error.code()) => {
-                let error = if item.revision > 1 { without_earlier(error) } else { error };
+                let error = if item.revision > 1 && !item.is_partial {
+                    without_earlier(error)
+                } else {
+                    error
+                };
                 left_out.add(Rejection::new(item.line, &error));
                 Ok(false)
             }
@@ -233,7 +257,7 @@ pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &I
 fn without_earlier(error: Error) -> Error {
     match error.code() {
         Code::PreconditionFailed => error.note(
-            "the export lacks earlier revisions: if it was made with --after, import the part before it first; erased \
+            "the export lacks earlier revisions: if it was made with --after or --since, import the part before it first; erased \
              revisions are in no export",
         ),
         _ => error,

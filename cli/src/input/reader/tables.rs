@@ -80,6 +80,11 @@ impl Documents {
         self.waiting_row
     }
 
+    /// Takes the cells of the row that was read last. Returns `None` if the row is malformed.
+    pub fn take_cells(&mut self) -> Option<crate::input::Cells> {
+        self.table.as_mut()?.take_cells()
+    }
+
     /// Takes the structure of the table that was begun.
     pub fn take_structure(&mut self) -> Option<Structure> {
         self.structure.take()
