@@ -254,7 +254,7 @@ fn split_json_and_attempts_to_delete_are_answered_with_advice() {
 #[test]
 fn an_invalid_value_of_an_option_is_named_with_the_valid_ones() {
     for (line, advice) in [
-        ("aggregate events --per fortnight", "use hour, day, week, month or year"),
+        ("aggregate events --per fortnight", "use minute, hour, day, week, month or year"),
         ("export events --after yesterday", "a time such as 2026-01-31T12:00:00Z"),
         ("collections --reads soon", "linearizable"),
         ("import events - --encoding cp850", "windows-1252"),

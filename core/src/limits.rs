@@ -170,6 +170,8 @@ pub const AGGREGATE_PASSES_MAX: u64 = 64;
 pub const AGGREGATE_RESULT_BYTES_MAX: u64 = 256 << 20;
 /// Paths of one projection.
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
+/// Length of a text that counts as a number. With at most three digits of an exponent, it bounds the size of a sum.
+pub const DECIMAL_TEXT_BYTES_MAX: usize = 1000;
 /// Newest records from which notes about types are derived. Reading them takes a few milliseconds.
 pub const SAMPLE_RECORDS_MAX: u64 = 10_000;
 /// Size of the documents of these records, because a client receives them.

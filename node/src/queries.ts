@@ -98,7 +98,7 @@ export interface AggregateOptions<D extends object = Document> extends SearchOpt
   /** Records with equal values in these fields form a group. */
   by?: Field<D> | Field<D>[]
   /** Also form a group for each period of time. */
-  per?: 'hour' | 'day' | 'week' | 'month' | 'year'
+  per?: 'minute' | 'hour' | 'day' | 'week' | 'month' | 'year'
   /** The field with the time for `per`. By default it is `$time`, the commit time. */
   time?: Field<D>
   /** The time zone in which periods begin, such as `Europe/Zurich`. By default it is `UTC`. */

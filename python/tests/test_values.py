@@ -8,6 +8,7 @@ import pickle
 import uuid
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from enum import Enum, IntEnum
@@ -90,7 +91,8 @@ class Point:
 @pytest.mark.parametrize(
     ("value", "advice"),
     [
-        (Decimal("12.50"), "amount_cents"),
+        (Decimal("NaN"), "must be finite"),
+        (Decimal("1E+999999999"), "1,000 characters"),
         (datetime(2026, 1, 1), "time zone"),
         (date(2026, 1, 1), "isoformat"),
         ({1, 2}, "sorted(value)"),
@@ -121,13 +123,50 @@ def test_an_unsupported_value_is_refused_with_path_and_advice(
 
 def test_the_place_of_a_refused_value_can_be_read_by_programs(events: blockdb.Collection) -> None:
     with pytest.raises(blockdb.InvalidArgument) as raised:
-        events.insert({"a": {"b": Decimal(1)}})
-    assert raised.value.errors == (blockdb.Violation("a.b", "type", "Decimal"),)
+        events.insert({"a": {"b": 1j}})
+    assert raised.value.errors == (blockdb.Violation("a.b", "type", "complex"),)
 
 
 def test_filters_are_read_like_documents(events: blockdb.Collection) -> None:
     with pytest.raises(blockdb.InvalidArgument, match=r"field amount_cents\.\$gt: a Decimal"):
-        events.find({"amount_cents": {"$gt": Decimal(1)}})
+        events.find({"amount_cents": {"$gt": Decimal("Infinity")}})
+
+
+def test_a_decimal_is_stored_as_text_and_compared_as_a_number(db: blockdb.Database) -> None:
+    bills = db.create_collection("bills")
+    amounts = [Decimal("12.50"), Decimal("1E+2"), 12.5, Decimal("12345678901234567.89"), 9]
+    for key, amount in enumerate(amounts):
+        bills.insert({"amount": amount, "parts": [amount, 1]}, key=str(key))
+    stored = [record["amount"] for record in bills.scan()]
+    assert stored == ["12.50", "100", 12.5, "12345678901234567.89", 9]
+
+    def keys(filter: dict[str, Any]) -> str:
+        return "".join(record.key for record in bills.find(filter, sort="$key"))
+
+    assert keys({"amount": Decimal("12.500")}) == "02"
+    assert keys({"amount": {"$in": [Decimal(9), Decimal(100)]}}) == "14"
+    assert keys({"amount": {"$gt": Decimal("12.5")}}) == "13"
+    assert keys({"amount": {"$gt": Decimal("12345678901234567.88")}}) == "3"
+    assert keys({"amount": {"$gt": Decimal("12345678901234567.89")}}) == ""
+    assert keys({"parts": [Decimal("12.50"), 1]}) == "0"
+    [group] = bills.aggregate({"amount": {"$gt": Decimal(10)}}, sum="amount")
+    assert Decimal(group["sum"]["amount"]) == Decimal("12345678901234692.89")
+    bills.hold("case-7", filter={"amount": {"$gte": Decimal("9.99")}})
+    assert [hold.records for hold in bills.holds()] == [4]
+
+
+@dataclass
+class Bill:
+    amount: Decimal
+    tip: Decimal | None = None
+
+
+def test_a_dataclass_gets_its_decimals_back(db: blockdb.Database) -> None:
+    db.create_collection("bills")
+    bills = db.collection("bills", Bill)
+    bill = Bill(Decimal("12.50"), Decimal("0.10"))
+    bills.insert(bill, key="b")
+    assert [repr(record.document) for record in bills.scan()] == [repr(bill)]
 
 
 def endless() -> Any:

@@ -111,6 +111,13 @@ pub fn mapping<'py>(name: &str, given: Bound<'py, PyAny>) -> PyResult<Bound<'py,
     Ok(given)
 }
 
+/// Returns a filter with its operands in the form that the engine takes in a document.
+#[pyfunction]
+pub fn operands(given: &Bound<'_, PyAny>) -> PyResult<value::Dict> {
+    let filter = value::filter("filter", given).and_then(|object| Document::from_value(&object));
+    filter.map(value::Dict).or_raise(given.py())
+}
+
 /// Creates the exception for an invalid argument. If `name` is `None`, PyO3 adds the name.
 fn wrong(given: &Bound<'_, PyAny>, name: Option<&str>, expected: &str, is_beyond: bool) -> PyErr {
     static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();

@@ -79,7 +79,7 @@ pub fn query(
     limit: Option<u64>,
 ) -> blockdb::Result<FindQuery> {
     let filter =
-        filter.map(|filter| value::object("filter", filter)).transpose()?.unwrap_or_default();
+        filter.map(|filter| value::filter("filter", filter)).transpose()?.unwrap_or_default();
     let mut query = FindQuery::new(filter)?.sort_by(sort)?.fields(fields)?;
     if let Some(limit) = limit {
         query = query.limit(limit);
@@ -89,7 +89,7 @@ pub fn query(
 
 /// Reads the description of groups. Its names are those of the engine.
 pub fn aggregate(query: &Bound<'_, PyAny>) -> blockdb::Result<Aggregate> {
-    Document::from_value(&value::object("query", query)?)?.deserialize()
+    Document::from_value(&value::filter("query", query)?)?.deserialize()
 }
 
 #[pymethods]
@@ -323,7 +323,7 @@ impl Collection {
         let style = self.0.get().or_raise(py)?.home.style;
         let after = place("after", after)?;
         let filter =
-            filter.map(|filter| value::object("filter", filter)).transpose().or_raise(py)?;
+            filter.map(|filter| value::filter("filter", filter)).transpose().or_raise(py)?;
         self.call(py, None, move |collection| {
             let watch = match &filter {
                 Some(filter) => collection.watch_matching(after, filter.clone())?,

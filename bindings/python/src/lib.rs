@@ -49,7 +49,7 @@ mod native {
     use pyo3::prelude::*;
 
     #[pymodule_export]
-    use crate::argument::{flag, mapping, text, texts, whole};
+    use crate::argument::{flag, mapping, operands, text, texts, whole};
     #[pymodule_export]
     use crate::arrow::arrow_of;
     #[pymodule_export]

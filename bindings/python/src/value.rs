@@ -5,13 +5,14 @@
 //! | `None`, `bool`, `str`, `int` of 64 bits signed, `float` | the same |
 //! | `bytes`, `bytearray`, `memoryview` | binary |
 //! | `datetime` with a time zone | timestamp |
+//! | `Decimal` | decimal text; in a filter `{"$decimal": text}` |
 //! | `list`, `tuple` | array |
 //! | `dict` and other mappings with names of `str`, dataclasses, pydantic models | object |
 //!
 //! Any other value is rejected with the path of its field and a suggested replacement, because an implicit conversion
 //! could change its meaning.
 
-use blockdb::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
+use blockdb::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use blockdb::{Code, Document, Error, Object, Timestamp, Value, Violation};
 use pyo3::PyTypeInfo;
 use pyo3::exceptions::PyOverflowError;
@@ -31,7 +32,17 @@ pub fn document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
 
 /// Converts a Python `dict` to an object. `name` describes the argument in error messages.
 pub fn object(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
-    match read(value)? {
+    as_object(name, value, read(value)?)
+}
+
+/// Converts a Python `dict` that is a filter, or contains one.
+pub fn filter(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
+    let mut reader = Reader { bytes_left: DOCUMENT_BYTES_MAX, is_filter: true };
+    as_object(name, value, reader.value(value, 0).map_err(Refusal::into_error)?)
+}
+
+fn as_object(name: &str, value: &Bound<'_, PyAny>, read: Value) -> blockdb::Result<Object> {
+    match read {
         Value::Object(object) => Ok(object),
         _ => Err(Error::invalid(format!("{name} must be a dict, got {}", type_name(value)))),
     }
@@ -40,7 +51,7 @@ pub fn object(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
 /// Converts any supported Python value.
 pub fn read(value: &Bound<'_, PyAny>) -> blockdb::Result<Value> {
     // A list can contain itself, or occur many times. Therefore the limit applies to the amount of data read.
-    let mut reader = Reader { bytes_left: DOCUMENT_BYTES_MAX };
+    let mut reader = Reader { bytes_left: DOCUMENT_BYTES_MAX, is_filter: false };
     reader.value(value, 0).map_err(Refusal::into_error)
 }
 
@@ -84,6 +95,8 @@ fn type_name(value: &Bound<'_, PyAny>) -> String {
 
 struct Reader {
     bytes_left: usize,
+    /// Whether values are the operands of a filter.
+    is_filter: bool,
 }
 
 impl Reader {
@@ -133,6 +146,15 @@ impl Reader {
         }
         if let Ok(time) = value.cast::<PyDateTime>() {
             return timestamp(time).map(Value::Timestamp).map_err(|what| Refusal::new(value, what));
+        }
+        if let Some(text) =
+            decimal(value).map_err(|error| Refusal::new(value, error.to_string()))?
+        {
+            self.spend(text.len())?;
+            return Ok(match self.is_filter {
+                true => Value::Object(Object::from_iter([("$decimal", text)])),
+                false => Value::String(text),
+            });
         }
         // Integers of other libraries, such as numpy.
         if value.hasattr("__index__").unwrap_or(false) && value.extract::<i128>().is_ok() {
@@ -202,6 +224,22 @@ impl Reader {
     }
 }
 
+/// Returns the decimal text of a `Decimal`, without an exponent. `None` for other values, and if there is no such text.
+fn decimal(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+    static DECIMAL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    if !value.is_instance(DECIMAL.import(value.py(), "decimal", "Decimal")?)? {
+        return Ok(None);
+    }
+    // The exponent is checked first, because the text of 1E+999999999 would fill the memory.
+    let exponent: isize = value.call_method0("adjusted")?.extract()?;
+    let is_finite = value.call_method0("is_finite")?.is_truthy()?;
+    if !is_finite || exponent.unsigned_abs() > DECIMAL_TEXT_BYTES_MAX {
+        return Ok(None);
+    }
+    let text: String = value.call_method1("__format__", ("f",))?.extract()?;
+    Ok(Some(text).filter(|text| text.len() <= DECIMAL_TEXT_BYTES_MAX))
+}
+
 /// Returns the fields of a dataclass or of a pydantic model. `None` for other values.
 fn fields_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
     static FIELDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
@@ -228,10 +266,7 @@ fn integer(value: &Bound<'_, PyAny>) -> Result<Value, Refusal> {
 fn advice(value: &Bound<'_, PyAny>) -> String {
     let name = type_name(value);
     let (why, instead) = match &*name {
-        "Decimal" => (
-            "cannot be stored, and a float would be rounded",
-            "an int in the smallest unit (amount_cents), or a str",
-        ),
+        "Decimal" => ("must be finite, with at most 1,000 characters", "None, or a str"),
         "set" | "frozenset" => ("is unordered, but an array has an order", "sorted(value)"),
         "date" | "time" => {
             ("is not a timestamp", "value.isoformat(), or a datetime with a time zone")

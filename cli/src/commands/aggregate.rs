@@ -30,9 +30,9 @@ pub struct Aggregate {
     /// Form a group for each value of these fields
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     by: Vec<String>,
-    /// Form a group for each hour, day, week, month or year
-    #[arg(long, value_name = "PERIOD", value_parser = parsed(str::parse::<Period>))]
-    per: Option<Period>,
+    /// Form a group for each minute, hour, day, week, month or year
+    #[arg(long, value_name = "PERIOD", value_parser = parsed(Per::parse))]
+    per: Option<Per>,
     /// Field with the time for --per [default: the commit time]
     #[arg(long, value_name = "FIELD", requires = "per")]
     time: Option<String>,
@@ -69,6 +69,29 @@ pub struct Aggregate {
     moment: Moment,
 }
 
+/// The value of `--per`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Per {
+    Minute,
+    Longer(Period),
+}
+
+impl Per {
+    fn parse(text: &str) -> Result<Self> {
+        match text.parse() {
+            Ok(period) => Ok(Per::Longer(period)),
+            Err(_) if text == "minute" => Ok(Per::Minute),
+            Err(_) => Err(blockdb::Error::invalid(format!(
+                "invalid period {text:?}; use minute, hour, day, week, month or year"
+            ))),
+        }
+    }
+
+    fn period(self) -> Option<Period> {
+        if let Per::Longer(period) = self { Some(period) } else { None }
+    }
+}
+
 impl Aggregate {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
@@ -77,7 +100,8 @@ impl Aggregate {
         let query = Query {
             filter: self.period.narrow_object(filter.clone())?,
             by: field_list(&self.by),
-            per: self.per,
+            per: self.per.and_then(Per::period),
+            per_minute: self.per == Some(Per::Minute),
             time: self.time.clone(),
             time_zone: self.period.time_zone.clone().filter(|_| is_zone_of_groups),
             sum: field_list(&self.sum),
@@ -170,7 +194,7 @@ mod tests {
         let command = Aggregate {
             name: "parts".to_owned(),
             by: names(&["count", "maker.city"]),
-            per: Some(Period::Year),
+            per: Some(Per::Longer(Period::Year)),
             time: None,
             sum: names(&["size"]),
             min: Vec::new(),

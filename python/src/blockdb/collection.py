@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, overload
 from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import then
-from blockdb._native import Record, flag, mapping, text, texts, whole
+from blockdb._native import Record, flag, mapping, operands, text, texts, whole
 from blockdb._types import D
 from blockdb.errors import DuplicateKey, Erased, NotFound
 from blockdb.groups import Groups, described
@@ -558,7 +558,7 @@ class Collection(Generic[D]):
             "hold",
             name=text("name", name),
             keys=texts("keys", names(keys)),
-            filter=None if filter is None else mapping("filter", filter),
+            filter=None if filter is None else operands(filter),
         )
         return discard(answer)
 

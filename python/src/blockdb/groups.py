@@ -12,7 +12,7 @@ class Groups(TypedDict, total=False):
 
     by: str | Sequence[str]
     """Fields. Records with equal values in all of them form a group."""
-    per: Literal["hour", "day", "week", "month", "year"] | None
+    per: Literal["minute", "hour", "day", "week", "month", "year"] | None
     """Also form a group for each period of time."""
     time: str | None
     """The field with the time for `per` (default: `$time`, the commit time)."""

@@ -11,6 +11,7 @@ import functools
 from collections import deque
 from collections.abc import Callable, Mapping, MutableMapping, MutableSequence, Sequence
 from datetime import datetime
+from decimal import Decimal
 from enum import Enum
 from types import UnionType
 from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -96,6 +97,9 @@ def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) 
             return _validate(origin, value)
         if issubclass(origin, Enum):
             return origin(value)
+        if issubclass(origin, Decimal):
+            # By its text, the float 0.1 stays 0.1.
+            return origin(str(value))
     return value if leaf is None else leaf(kind, value)
 
 

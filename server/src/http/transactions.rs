@@ -161,7 +161,7 @@ fn searches() -> Vec<Value> {
     let aggregate = json!({
         "filter?": named_or_null("Filter"),
         "by?": fields(),
-        "per?": { "enum": ["hour", "day", "week", "month", "year", null] },
+        "per?": { "enum": ["minute", "hour", "day", "week", "month", "year", null] },
         "time?": optional_text(),
         "time_zone?": optional_text(),
         "sum?": fields(),

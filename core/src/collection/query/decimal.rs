@@ -4,9 +4,7 @@
 use std::cmp::Ordering;
 
 use crate::document::Value;
-
-/// The longest decimal text. With at most three digits of an exponent, it bounds the size of a sum.
-const TEXT_BYTES_MAX: usize = 1000;
+use crate::limits::DECIMAL_TEXT_BYTES_MAX;
 
 /// Every decimal text and every time as text is at least the first of these texts, and below the second.
 pub(super) const TEXTS: (&str, &str) = ("+", ":");
@@ -30,7 +28,7 @@ impl<'a> Decimal<'a> {
     /// Parses an optional sign, digits with an optional point, and an optional exponent. The exponent needs a sign, so that
     /// a hexadecimal name such as `12e345` is not a number.
     pub fn parse(text: &'a str) -> Option<Self> {
-        (text.len() <= TEXT_BYTES_MAX).then(|| Decimal::read(text.as_bytes(), false))?
+        (text.len() <= DECIMAL_TEXT_BYTES_MAX).then(|| Decimal::read(text.as_bytes(), false))?
     }
 
     /// Parses the digits and the exponent of a sum, which may be longer than any decimal text.

@@ -47,6 +47,9 @@ private struct Reading: Decoder {
             case (is Data.Type, .binary(let bytes)): bytes
             case (is Double.Type, .double(let number)): number
             case (is Double.Type, .int(let number)): Double(exactly: number)
+            case (is Decimal.Type, .string(let text)): Double(text).flatMap { _ in Decimal(string: text) }
+            case (is Decimal.Type, .double(let number)): Decimal(string: number.description)
+            case (is Decimal.Type, .int(let number)): Decimal(number)
             case (is Float.Type, .double(let number)): Float(number)
             case (is Float.Type, .int(let number)): Float(exactly: number)
             case (let integer as any FixedWidthInteger.Type, .int(let number)): integer.init(exactly: number)

@@ -1,6 +1,7 @@
 import Foundation
 
-// Converts Codable types to documents. `Date` and `Timestamp` are stored as timestamps, `Data` as binary.
+// Converts Codable types to documents. `Date` and `Timestamp` are stored as timestamps, `Data` as binary, and
+// `Decimal` as decimal text.
 
 extension Value {
     /// Converts any Encodable to a value. Throws `invalid_argument` with the name of a field that cannot be stored.
@@ -77,7 +78,9 @@ private final class Place {
         case let time as Timestamp: set(.timestamp(time))
         case let bytes as Data: set(.binary(bytes))
         case let url as URL: set(.string(url.absoluteString))
-        case is Decimal: throw refuse("use an integer in minor units, or a string")
+        case let number as Decimal:
+            guard number.isFinite else { throw refuse("a document cannot contain \(number)") }
+            set(.string(number.description))
         case let number as any BinaryInteger:
             guard let number = Int64(exactly: number) else { throw refuse("the integer exceeds 64 bits") }
             set(.int(number))

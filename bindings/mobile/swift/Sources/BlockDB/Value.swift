@@ -12,6 +12,9 @@ public enum Value: Hashable, Sendable {
     case array([Value])
     case object([String: Value])
 
+    /// The operand of a filter that compares numbers and decimal text with `number`.
+    public static func decimal(_ number: Decimal) -> Value { .object(["$decimal": .string(number.description)]) }
+
     /// Returns the value of a field, or nil if this is not an object or lacks the field.
     public subscript(field: String) -> Value? {
         if case .object(let fields) = self { fields[field] } else { nil }

@@ -73,8 +73,13 @@ final class DatabaseTests: XCTestCase {
                 let refusal = await code { try await photos.insert(refused) }
                 XCTAssertEqual(refusal, "invalid_argument")
             }
-            let price = await code { try await photos.insert(["price": Decimal(1)]) }
+            let price = await code { try await photos.insert(["price": Decimal.nan]) }
             XCTAssertEqual(price, "invalid_argument")
+            let bill = ["price": Decimal(string: "9.99")!]
+            _ = try await photos.insert(bill)
+            let cheap = try await photos.findOne(["price": ["$lt": .decimal(20)]])
+            XCTAssertEqual(try cheap?.document["price"], .string("9.99"))
+            XCTAssertEqual(try cheap?.decode([String: Decimal].self), bill)
             let negative = await code { _ = try await photos.scan(limit: -1).all() }
             XCTAssertEqual(negative, "invalid_argument")
         }

@@ -19,13 +19,13 @@ mod sort;
 #[cfg(not(explored))]
 mod tests;
 mod total;
+mod written;
 
 use std::cmp::Ordering;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use self::period::Calendar;
+use self::period::{Calendar, Unit};
 use self::sort::Order;
 use super::path::argument;
 use super::{Filter, IndexFields, Target};
@@ -54,7 +54,7 @@ pub use period::Period;
 /// assert_eq!(groups, [doc! { "by": { "user": "u1" }, "count": 2, "sum": { "cents": 1500 } }]);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Aggregate {
     /// Only records that match this filter.
@@ -62,7 +62,11 @@ pub struct Aggregate {
     /// Fields. Records with equal values in all of them form a group.
     pub by: Vec<String>,
     /// Also form a group for each period of time.
+    #[schemars(with = "Option<Unit>")]
     pub per: Option<Period>,
+    /// Form a group for each minute instead of each period of `per`. In JSON, this is `"per": "minute"`.
+    #[schemars(skip)]
+    pub per_minute: bool,
     /// The field with the time for `per`. The default is `$time`, the commit time.
     pub time: Option<String>,
     /// The time zone in which periods begin, such as `Europe/Zurich`. The default is `UTC`.
@@ -117,7 +121,16 @@ impl Aggregate {
 
     /// Forms a group for each period of the commit time, in UTC.
     pub fn per(self, period: Period) -> Self {
-        Aggregate { per: Some(period), ..self }
+        Aggregate { per: Some(period), per_minute: false, ..self }
+    }
+
+    /// Forms a group for each minute of the commit time.
+    pub fn per_minute(self) -> Self {
+        Aggregate { per: None, per_minute: true, ..self }
+    }
+
+    fn unit(&self) -> Option<Unit> {
+        if self.per_minute { Some(Unit::Minute) } else { self.per.map(Unit::from) }
     }
 
     /// Takes the time from `field` instead of the commit time.
@@ -255,7 +268,7 @@ impl Aggregation {
             let targets = targets(function.as_str(), fields)?;
             measures.extend(targets.into_iter().map(|target| Measure { function, target }));
         }
-        let times = match given.per {
+        let times = match given.unit() {
             Some(period) => Some(Times {
                 calendar: Calendar::new(period, given.time_zone.as_deref().unwrap_or("UTC"))?,
                 target: Target::parse(given.time.as_deref().unwrap_or("$time"))
@@ -263,7 +276,7 @@ impl Aggregation {
             }),
             None if given.time.is_some() || given.time_zone.is_some() => {
                 return Err(Error::invalid(
-                    "`time` and `time_zone` need `per`: hour, day, week, month or year",
+                    "`time` and `time_zone` need `per`: minute, hour, day, week, month or year",
                 ));
             }
             None => None,

@@ -15,6 +15,7 @@ use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const MINUTE_SECONDS: i64 = 60;
 const HOUR_SECONDS: i64 = 3600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 
@@ -66,12 +67,58 @@ impl FromStr for Period {
     }
 }
 
+/// A [`Period`], or a minute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Unit {
+    Minute,
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+impl Unit {
+    /// The same period. `None` for a minute.
+    pub fn period(self) -> Option<Period> {
+        let all = [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
+        all.into_iter().find(|period| Unit::from(*period) == self)
+    }
+}
+
+impl From<Period> for Unit {
+    fn from(period: Period) -> Self {
+        match period {
+            Period::Hour => Unit::Hour,
+            Period::Day => Unit::Day,
+            Period::Week => Unit::Week,
+            Period::Month => Unit::Month,
+            Period::Year => Unit::Year,
+        }
+    }
+}
+
+impl JsonSchema for Unit {
+    fn schema_name() -> Cow<'static, str> {
+        "Unit".into()
+    }
+
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "enum": ["minute", "hour", "day", "week", "month", "year"] })
+    }
+}
+
 /// The beginning of a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Start {
-    /// Seconds since 1970-01-01T00:00:00: for hours in UTC, for longer periods in local time.
+    /// Seconds since 1970-01-01T00:00:00: for minutes and hours in UTC, for longer periods in local time.
     pub seconds: i64,
-    /// For hours, the offset of local time from UTC in seconds; otherwise 0. It distinguishes the two equal hours at the
+    /// For minutes and hours, the offset of local time from UTC in seconds; otherwise 0. It distinguishes the two equal hours at the
     /// end of summer time.
     pub offset: i64,
 }
@@ -79,18 +126,18 @@ pub(super) struct Start {
 /// Divides time into periods.
 #[derive(Clone, Debug)]
 pub(super) struct Calendar {
-    period: Period,
+    period: Unit,
     zone: TimeZone,
 }
 
 impl Calendar {
     /// The periods of the time zone `name`.
-    pub fn new(period: Period, name: &str) -> Result<Self> {
+    pub fn new(period: impl Into<Unit>, name: &str) -> Result<Self> {
         let zone = TimeZoneDatabase::bundled().get(name).map_err(|_| {
             let advice = "use a name of the IANA time zone database, such as Europe/Zurich or UTC";
             Error::invalid(format!("unknown time zone {name:?}; {advice}"))
         })?;
-        Ok(Calendar { period, zone })
+        Ok(Calendar { period: period.into(), zone })
     }
 
     /// The period that contains the time `value`: a timestamp, a text in ISO 8601 format, or another value of
@@ -126,14 +173,15 @@ impl Calendar {
         let local = seconds + offset;
         let days = local.div_euclid(DAY_SECONDS);
         let seconds = match self.period {
-            Period::Hour => {
-                return Start { seconds: local - local.rem_euclid(HOUR_SECONDS) - offset, offset };
+            Unit::Minute | Unit::Hour => {
+                let length = if self.period == Unit::Hour { HOUR_SECONDS } else { MINUTE_SECONDS };
+                return Start { seconds: local - local.rem_euclid(length) - offset, offset };
             }
-            Period::Day => days * DAY_SECONDS,
+            Unit::Day => days * DAY_SECONDS,
             // 1970-01-01 was a Thursday.
-            Period::Week => (days - (days + 3).rem_euclid(7)) * DAY_SECONDS,
-            Period::Month => civil(local).first_of_month().duration_since(EPOCH).as_secs(),
-            Period::Year => civil(local).first_of_year().duration_since(EPOCH).as_secs(),
+            Unit::Week => (days - (days + 3).rem_euclid(7)) * DAY_SECONDS,
+            Unit::Month => civil(local).first_of_month().duration_since(EPOCH).as_secs(),
+            Unit::Year => civil(local).first_of_year().duration_since(EPOCH).as_secs(),
         };
         Start { seconds: seconds.div_euclid(DAY_SECONDS) * DAY_SECONDS, offset: 0 }
     }
@@ -143,10 +191,10 @@ impl Calendar {
         let from = civil(start.seconds + start.offset);
         let (year, month, day) = (from.year(), from.month(), from.day());
         match self.period {
-            Period::Year => format!("{year:04}"),
-            Period::Month => format!("{year:04}-{month:02}"),
-            Period::Week | Period::Day => format!("{year:04}-{month:02}-{day:02}"),
-            Period::Hour => {
+            Unit::Year => format!("{year:04}"),
+            Unit::Month => format!("{year:04}-{month:02}"),
+            Unit::Week | Unit::Day => format!("{year:04}-{month:02}-{day:02}"),
+            Unit::Minute | Unit::Hour => {
                 let (hour, minute) = (from.hour(), from.minute());
                 let sign = if start.offset < 0 { '-' } else { '+' };
                 let minutes = start.offset.abs() / 60;

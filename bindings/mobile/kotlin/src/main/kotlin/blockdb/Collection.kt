@@ -139,7 +139,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
     /**
      * Groups the records that match [filter]. Returns one map per group, with the number of records and other values.
      *
-     * Records with equal values in the fields [by] form a group. [per] also forms a group for each `hour`, `day`, `week`,
+     * Records with equal values in the fields [by] form a group. [per] also forms a group for each `minute`, `hour`, `day`, `week`,
      * `month` or `year` of the field [time], by default the commit time, in [timeZone]. [sort] names values of the result,
      * such as `-count` or `sum.cents`.
      *

@@ -4,6 +4,8 @@ import kotlinx.serialization.KSerializer
 import kotlinx.serialization.SerialName
 import kotlinx.serialization.Serializable
 import kotlinx.serialization.SerializationException
+import kotlinx.serialization.descriptors.PrimitiveKind
+import kotlinx.serialization.descriptors.PrimitiveSerialDescriptor
 import kotlinx.serialization.descriptors.SerialDescriptor
 import kotlinx.serialization.encoding.Decoder
 import kotlinx.serialization.encoding.Encoder
@@ -14,6 +16,7 @@ import kotlinx.serialization.json.JsonNull
 import kotlinx.serialization.json.JsonObject
 import kotlinx.serialization.json.JsonPrimitive
 import kotlinx.serialization.serializerOrNull
+import java.math.BigDecimal
 import java.time.Instant
 import java.time.temporal.ChronoUnit
 import java.util.Base64
@@ -22,7 +25,7 @@ import java.util.Base64
  * Documents are passed to the engine as JSON text. In Kotlin they are maps of native values, or classes marked
  * `@Serializable`. Supported values:
  *
- *   String, Long (and smaller), Double, Boolean, null, List, Map, ByteArray, Instant
+ *   String, Long (and smaller), Double, Boolean, null, List, Map, ByteArray, Instant, BigDecimal
  */
 
 /** A timestamp in a serializable class. A plain `Instant` has no serializer. */
@@ -31,6 +34,9 @@ typealias Timestamp = @Serializable(with = TimestampSerializer::class) Instant
 /** Binary data in a serializable class. A plain `ByteArray` would be stored as a list of numbers. */
 typealias Binary = @Serializable(with = BinarySerializer::class) ByteArray
 
+/** An exact amount in a serializable class. A plain `BigDecimal` has no serializer. */
+typealias Decimal = @Serializable(with = DecimalSerializer::class) BigDecimal
+
 /** Format for classes: fields with default values are written, and unknown fields are ignored when reading. */
 internal val format = Json {
     encodeDefaults = true
@@ -38,6 +44,7 @@ internal val format = Json {
 }
 
 private const val BINARY = "\$binary"
+private const val DECIMAL = "\$decimal"
 private const val TIMESTAMP = "\$timestamp"
 
 /** Serializes an [Instant] as a timestamp with microseconds. */
@@ -70,6 +77,29 @@ object BinarySerializer : KSerializer<ByteArray> {
         Base64.getDecoder().decode(decoder.decodeSerializableValue(Form.serializer()).text)
 }
 
+/** Serializes a [BigDecimal] as decimal text. */
+object DecimalSerializer : KSerializer<BigDecimal> {
+    override val descriptor: SerialDescriptor = PrimitiveSerialDescriptor("blockdb.Decimal", PrimitiveKind.STRING)
+
+    override fun serialize(encoder: Encoder, value: BigDecimal) = encoder.encodeString(value.toPlainString())
+
+    override fun deserialize(decoder: Decoder): BigDecimal {
+        val text = decoder.decodeString()
+        return text.toBigDecimalOrNull() ?: throw SerializationException("$text is not decimal text")
+    }
+}
+
+/** Marks each [BigDecimal] in a filter, so that it is compared as a number and not as text. */
+internal fun operands(filter: Map<*, *>): Map<*, *> = filter.mapValues { (_, value) -> operand(value) }
+
+private fun operand(value: Any?): Any? = when (value) {
+    is JsonElement -> value
+    is BigDecimal -> mapOf(DECIMAL to value.toPlainString())
+    is List<*> -> value.map(::operand)
+    is Map<*, *> -> operands(value)
+    else -> value
+}
+
 /** Formats a time with the engine's precision of microseconds. */
 internal fun wordOf(time: Instant): String = time.truncatedTo(ChronoUnit.MICROS).toString()
 
@@ -86,6 +116,7 @@ private fun element(value: Any?, path: String): JsonElement = when (value) {
     is Boolean -> JsonPrimitive(value)
     is Long, is Int, is Short, is Byte -> JsonPrimitive(value as Number)
     is Double, is Float -> finite(value as Number, path)
+    is BigDecimal -> JsonPrimitive(value.toPlainString())
     is Instant -> JsonObject(mapOf(TIMESTAMP to JsonPrimitive(wordOf(value))))
     is ByteArray -> JsonObject(mapOf(BINARY to JsonPrimitive(Base64.getEncoder().encodeToString(value))))
     is List<*> -> JsonArray(value.mapIndexed { index, item -> element(item, "$path.$index") })
@@ -113,7 +144,7 @@ private fun serialized(value: Any, path: String): JsonElement {
 }
 
 private fun advice(value: Any): String = "a document cannot contain a ${typeOf(value)}; " + when (value) {
-    is Number -> "use a Long in minor units, or a String"
+    is Number -> "use a Long, a Double or a BigDecimal"
     is java.time.temporal.Temporal, is java.util.Date -> "use an Instant"
     is Iterable<*>, is Array<*> -> "use a List"
     else -> "use a Map, or mark the class @Serializable"

@@ -47,10 +47,23 @@ class DocumentsTest {
         assertTrue("p-1" in error.detail, error.detail)
     }
 
+    @Serializable
+    data class Bill(val price: Decimal)
+
+    @Test
+    fun `a BigDecimal is stored as text and compared as a number`() = withPhotos { photos ->
+        photos.insert(mapOf("price" to BigDecimal("9.99")), key = "p-1")
+        photos.insert(Bill(BigDecimal("100.00")), key = "p-2")
+        assertEquals("9.99", photos.get("p-1")!!.document["price"])
+        assertEquals(Bill(BigDecimal("100.00")), photos.get("p-2")!!.decode<Bill>())
+        assertEquals(1, photos.count(mapOf("price" to BigDecimal("100"))))
+        assertEquals("p-2", photos.findOne(mapOf("price" to mapOf("\$gt" to BigDecimal("20"))))?.key)
+    }
+
     @Test
     fun `an unsupported value is refused with its path and advice`() = withPhotos { photos ->
         val refused = mapOf(
-            BigDecimal("1.5") to "minor units",
+            java.math.BigInteger.ONE to "BigDecimal",
             LocalDate.of(2026, 1, 31) to "Instant",
             setOf(1) to "List",
             Double.NaN to "NaN",

@@ -25,6 +25,7 @@ import blockdb.ffi.NativeRange
 import blockdb.ffi.StopSign
 import blockdb.fieldsOf
 import blockdb.itemOf
+import blockdb.operands
 import blockdb.report
 import blockdb.snakeCase
 import blockdb.textOf
@@ -145,7 +146,7 @@ class Collection internal constructor(private val native: NativeDatabase, val na
     /** See [blockdb.Collection.count]. */
     @JvmOverloads
     fun count(filter: Map<String, Any?>? = null, asOf: Place? = null, allRevisions: Boolean = false): Long {
-        val text = filter?.let(::textOf)
+        val text = filter?.let { textOf(operands(it)) }
         return crossing { native.count(name, text, asOf?.word, allRevisions) }
     }
 
@@ -178,7 +179,7 @@ class Collection internal constructor(private val native: NativeDatabase, val na
 
     /** See [blockdb.Collection.watch]. */
     fun watch(after: Place? = null, filter: Map<String, Any?>? = null): Watch {
-        val text = filter?.let(::textOf)
+        val text = filter?.let { textOf(operands(it)) }
         return Watch(crossing { native.watchOf(name, after?.word, text) })
     }
 
@@ -277,7 +278,7 @@ class Collection internal constructor(private val native: NativeDatabase, val na
 
     /** See [blockdb.Collection.hold]. */
     fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null) {
-        perform("hold", "name" to name, "keys" to keys, "filter" to filter)
+        perform("hold", "name" to name, "keys" to keys, "filter" to filter?.let(::operands))
     }
 
     /** See [blockdb.Collection.release]. */

@@ -1,6 +1,7 @@
 package blockdb.sync
 
 import blockdb.Place
+import blockdb.operands
 import blockdb.textOf
 
 /** Describes the groups of `aggregate` as JSON, with the names of the engine. */
@@ -21,7 +22,7 @@ internal fun groups(
     allRevisions: Boolean = false,
 ): String = textOf(
     mapOf(
-        "filter" to filter,
+        "filter" to operands(filter),
         "by" to by,
         "per" to per,
         "time" to time,

@@ -6,6 +6,7 @@ import blockdb.crossing
 import blockdb.ffi.NativePage
 import blockdb.ffi.NativeQuery
 import blockdb.ffi.NativeWatch
+import blockdb.operands
 import blockdb.textOf
 
 /** Records that are read on demand, in pages. Each iteration starts from the beginning and sees the newest state. */
@@ -30,7 +31,7 @@ internal fun query(
     limit: Long?,
     asOf: Place? = null,
     allRevisions: Boolean = false,
-) = NativeQuery(textOf(filter), sort, fields, limit, asOf?.word, allRevisions)
+) = NativeQuery(textOf(operands(filter)), sort, fields, limit, asOf?.word, allRevisions)
 
 /**
  * Records as they are committed. `hasNext` blocks until there is one. [close] can be called from any thread and also

@@ -8,6 +8,7 @@ import blockdb.ffi.NativeItem
 import blockdb.ffi.NativeRange
 import blockdb.ffi.NativeTransaction
 import blockdb.fieldsOf
+import blockdb.operands
 import blockdb.report
 import blockdb.textOf
 
@@ -98,7 +99,7 @@ class TransactionCollection internal constructor(private val native: NativeTrans
 
     /** See [blockdb.TransactionCollection.count]. */
     fun count(filter: Map<String, Any?>? = null): Long {
-        val text = filter?.let(::textOf)
+        val text = filter?.let { textOf(operands(it)) }
         return crossing { native.count(name, text) }
     }
 
