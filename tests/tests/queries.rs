@@ -5,6 +5,8 @@
 
 #![allow(clippy::disallowed_methods)] // SQLite and the input are outside the engine.
 
+#[path = "queries/amounts.rs"]
+mod amounts;
 #[path = "queries/arrays.rs"]
 mod arrays;
 #[path = "queries/groups.rs"]

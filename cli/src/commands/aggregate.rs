@@ -1,5 +1,6 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
+use blockdb::collection::query::Reading;
 use blockdb::{Aggregate as Query, Document, Period, Result, Value};
 use clap::Args;
 
@@ -118,6 +119,11 @@ impl Aggregate {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         let groups = collection.aggregate(&query)?;
+        // Without `by` and `per`, there is a group even without records.
+        let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
+        let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
+        let find = collection.find(query.filter.clone())?.all_revisions(self.all_revisions);
+        similar::note_types(&find.as_of(self.moment.read()?), has_matches, output.format());
         if output.is_json() {
             groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
             return Ok(());
@@ -178,7 +184,12 @@ fn shown(columns: &[(String, String)], group: &Document) -> Result<Vec<String>> 
 
 /// The values of a group as cells of a CSV file. Null becomes an empty cell.
 fn cells(columns: &[(String, String)], group: &Document) -> Result<Vec<String>> {
-    let value = |path: &str| Ok(text_of(&group.get(path)?.unwrap_or_default()));
+    let value = |path: &str| {
+        let value = group.get(path)?.unwrap_or_default();
+        // A negative amount is not a formula. With an apostrophe, a spreadsheet could not compute with it.
+        let is_amount = !path.starts_with("by.") && !Reading::Number.read(&value).is_null();
+        Ok(value.as_str().filter(|_| is_amount).map_or_else(|| text_of(&value), str::to_owned))
+    };
     columns.iter().map(|(_, path)| value(path)).collect()
 }
 

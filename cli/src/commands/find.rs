@@ -72,13 +72,14 @@ impl Find {
             return Ok(output.object(&find.explain()?)?);
         }
         let columns = if self.all_revisions { Columns::WithActor } else { Columns::Usual };
-        let count = output.records_with(columns, find.into_iter())?;
+        let count = output.records_with(columns, find.clone().into_iter())?;
+        output.flush()?;
         if count == 0 && self.limit != Some(0) && output.is_terminal() {
-            output.flush()?;
             note(output.format(), "no record matches the filter");
             let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }
+        similar::note_types(&find, count > 0 || self.limit == Some(0), output.format());
         Ok(())
     }
 }
@@ -109,13 +110,15 @@ impl Count {
         let collection = db.collection(&self.name);
         let narrowed = self.period.narrow_object(filter.clone().unwrap_or_default())?;
         let find = collection.find(narrowed)?.all_revisions(self.all_revisions);
-        let count = find.as_of(self.moment.read()?).count()?;
+        let find = find.as_of(self.moment.read()?);
+        let count = find.count()?;
         match output.is_json() {
             true => output.object(&json!({ "count": count }))?,
             false => output.line(&count.to_string())?,
         }
+        output.flush()?;
+        similar::note_types(&find, count > 0, output.format());
         if let Some(filter) = filter.filter(|_| output.is_terminal()) {
-            output.flush()?;
             let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::args::Cli;
 use crate::commands::find::parse_filter;
+use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -82,11 +83,19 @@ impl Hold {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                let holds = cli.write(|db| {
+                let records = cli.write(|db| {
                     db.collection(name).hold(hold, &keys, filter.as_ref())?;
-                    Ok(db.collection(name).holds()?)
+                    let holds = db.collection(name).holds()?;
+                    let records =
+                        holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
+                    if let Some((filter, records)) = filter.clone().zip(records) {
+                        let find = db.collection(name).find(filter)?.all_revisions(true);
+                        // Records may be protected by their keys alone.
+                        let has_matches = records > 0 && keys.is_empty();
+                        similar::note_types(&find, has_matches, output.format());
+                    }
+                    Ok(records)
                 })?;
-                let records = holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
                 match records {
                     Some(0) => note(output.format(), PROTECTS_NOTHING),
                     Some(_) => {}

@@ -1,9 +1,12 @@
-//! Finds the name that the user may have meant, if a collection or a field does not exist.
+//! Finds the name that the user may have meant, if a collection or a field does not exist. Also prints the notes
+//! about the types in a query.
 
 use std::collections::BTreeSet;
 
 use blockdb::collection::query::FieldPath;
-use blockdb::{Collection, Db, Object, Result, Value};
+use blockdb::{Collection, Db, Find, Object, Result, Value};
+
+use crate::output::{Format, note};
 
 /// Maximum number of names in a message.
 const NAMES_SHOWN: usize = 8;
@@ -142,6 +145,13 @@ pub fn unknown_fields_in(
         });
     }
     Ok(sentences)
+}
+
+/// Prints the notes about the types in a query. The query itself has succeeded, so an error is a note, too.
+pub fn note_types(find: &Find, has_matches: bool, format: Format) {
+    let failed = |error| vec![format!("the types in the query could not be checked: {error}")];
+    let sentences = find.notes(has_matches).unwrap_or_else(failed);
+    sentences.iter().for_each(|sentence| note(format, sentence));
 }
 
 /// Collects the fields that a filter names.

@@ -43,7 +43,10 @@ pub fn translate(condition: &Expr, columns: &[Column]) -> Option<Object> {
                 Operator::GtEq => "$gte",
                 _ => return None,
             };
-            compare(column, name, value(operand, column)?)
+            let operand = value(operand, column)?;
+            // SQL compares such a text by its characters, but the range of a filter compares moments.
+            let is_time = operand.as_str().and_then(Timestamp::parse_loosely).is_some();
+            compare(column, name, operand).filter(|_| !is_time || matches!(name, "$eq" | "$ne"))
         }
         Expr::InList(list) => {
             let column = column(&list.expr)?;

@@ -1,0 +1,312 @@
+//! Amounts and times in all their types must give the results of exact arithmetic, with and without indexes.
+
+use blockdb::{Aggregate, Period, Timestamp, doc};
+
+use super::*;
+
+/// 2026-03-04T12:00:00Z.
+const NOON: i64 = 1_772_625_600;
+
+fn json(text: &str) -> Document {
+    Document::from_json(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// A collection whose field `v` has these values. The keys are their positions.
+fn of_values(db: &Db, values: impl IntoIterator<Item = impl Into<Value>>) -> Collection {
+    let name = format!("c{}", db.collections("").expect("a list").len());
+    let collection = db.create_collection(&name, Default::default()).expect("a collection");
+    for (at, value) in values.into_iter().enumerate() {
+        let value: Value = value.into();
+        let document = doc! { "v": value, "shop": at as i64 % 2 };
+        collection.insert((format!("{at:03}"), document)).expect("inserted");
+    }
+    collection
+}
+
+fn of_json(db: &Db, values: &str) -> Collection {
+    let values = json(&format!("{{\"v\":{values}}}")).get("v").expect("whole").expect("there");
+    of_values(db, values.as_array().expect("an array"))
+}
+
+/// The result of one function of `v` over all records.
+fn total(collection: &Collection, function: &str) -> Value {
+    let wanted: Aggregate =
+        json(&format!("{{\"{function}\":[\"v\"]}}")).deserialize().expect("a description");
+    let groups = collection.aggregate(&wanted).expect("groups");
+    groups[0].get(&format!("{function}.v")).expect("whole").expect("a result")
+}
+
+fn positions(collection: &Collection, filter: Document) -> Vec<usize> {
+    let found = collection.find(filter).expect("a filter");
+    let records = found.all().expect("records");
+    assert_eq!(found.count().expect("a count"), records.len() as u64);
+    let mut positions: Vec<usize> =
+        records.iter().map(|record| record.key.parse().expect("a position")).collect();
+    positions.sort_unstable();
+    positions
+}
+
+fn cents_as_text(cents: i64) -> String {
+    let sign = if cents < 0 { "-" } else { "" };
+    format!("{sign}{}.{:02}", cents.abs() / 100, cents.abs() % 100)
+}
+
+fn cents_as_float(cents: i64) -> f64 {
+    cents_as_text(cents).parse().expect("a float")
+}
+
+/// A moment in one of the types and notations that programs write.
+fn some_time(chance: &mut Chance, seconds: i64) -> Value {
+    let time = |seconds: i64| Timestamp::from_micros(seconds * 1_000_000);
+    let hours = chance.below(27) as i64 - 12;
+    let local = time(seconds + hours * 3600).to_string()[..19].to_owned();
+    match chance.below(7) {
+        0 => time(seconds).into(),
+        1 => seconds.into(),
+        2 => (seconds * 1000).into(),
+        3 => (seconds * 1_000_000_000).into(),
+        4 => format!("{local}{hours:+03}:00").into(),
+        5 => format!("{} {hours:+03}00", local.replace('T', " ")).into(),
+        _ => time(seconds).to_string().into(),
+    }
+}
+
+/// Checks generated conditions against `numbers`, for which the values of the collection stand: first without an index,
+/// then with one index after the other.
+fn compare_conditions(
+    collection: &Collection,
+    numbers: &[i64],
+    chance: &mut Chance,
+    operand: impl Fn(&str, i64, &mut Chance) -> Value,
+) {
+    for index in [&[][..], &["v"], &["shop", "-v"]] {
+        if !index.is_empty() {
+            let name = format!("i{}", index.len());
+            collection.create_index(&name, index, IndexOptions::default()).expect("it is built");
+        }
+        for _ in 0..40 {
+            let name = *chance.pick(&["$gt", "$gte", "$lt", "$lte", "$eq", "$ne"]);
+            let bound = *chance.pick(numbers) + chance.below(3) as i64 / 2;
+            let shop = (index.len() == 2).then(|| chance.below(2));
+            let passes = |number: i64| match name {
+                "$gt" => number > bound,
+                "$gte" => number >= bound,
+                "$lt" => number < bound,
+                "$lte" => number <= bound,
+                "$eq" => number == bound,
+                _ => number != bound,
+            };
+            let mut filter = Object::from_iter([("v", object(name, operand(name, bound, chance)))]);
+            filter.extend(shop.map(|shop| ("shop", Value::Int(shop as i64))));
+            let filter = Document::from_value(&filter).expect("a document");
+            let expected = (0..numbers.len())
+                .filter(|at| passes(numbers[*at]) && shop.is_none_or(|shop| at % 2 == shop));
+            let expected: Vec<usize> = expected.collect();
+            assert_eq!(positions(collection, filter.clone()), expected, "{filter:?}, {index:?}");
+        }
+    }
+    let indexes = collection.stats().expect("statistics").indexes;
+    assert!(indexes.iter().all(|index| index.uses > 0), "both indexes are used");
+}
+
+#[test]
+fn conditions_compare_amounts_of_all_types_as_numbers() {
+    let mut chance = Chance(variable("BLOCKDB_SEED", 1));
+    let cents: Vec<i64> = (0..120).map(|_| (chance.below(1200) as i64 - 300) * 25).collect();
+    let values = cents.iter().map(|cents| match chance.below(3) {
+        0 => Value::from(cents_as_text(*cents)),
+        1 if cents % 100 == 0 => Value::Int(cents / 100),
+        _ => Value::Float(cents_as_float(*cents)),
+    });
+    let db = Db::open(":memory:").expect("it opens");
+    let bills = of_values(&db, values);
+    compare_conditions(&bills, &cents, &mut chance, |name, cents, chance| {
+        match matches!(name, "$eq" | "$ne") || chance.below(2) == 0 {
+            true => object("$decimal", cents_as_text(cents)),
+            false => cents_as_float(cents).into(),
+        }
+    });
+    let as_text = |cents: Option<&i64>| cents_as_text(*cents.expect("amounts"));
+    for (function, expected) in [("min", cents.iter().min()), ("max", cents.iter().max())] {
+        let equal = doc! { "v": { "$decimal": as_text(expected) } };
+        let found = doc! { "v": total(&bills, function) };
+        let (equal, found) = (positions(&bills, equal), positions(&bills, found));
+        assert!(!found.is_empty() && found.iter().all(|at| equal.contains(at)), "{function}");
+    }
+    assert_eq!(total(&bills, "sum"), cents_as_text(cents.iter().sum()).into());
+}
+
+#[test]
+fn conditions_compare_times_of_all_types_as_moments() {
+    let mut chance = Chance(variable("BLOCKDB_SEED", 1));
+    let seconds: Vec<i64> = (0..120).map(|_| NOON + chance.below(300) as i64 * 1800).collect();
+    let db = Db::open(":memory:").expect("it opens");
+    let events = of_values(&db, seconds.iter().map(|seconds| some_time(&mut chance, *seconds)));
+    compare_conditions(&events, &seconds, &mut chance, |name, seconds, chance| {
+        match some_time(chance, seconds) {
+            text @ Value::String(_) if !matches!(name, "$eq" | "$ne") => text,
+            _ => Timestamp::from_micros(seconds * 1_000_000).into(),
+        }
+    });
+    let days = events.aggregate(&Aggregate::new().per(Period::Day).time("v")).expect("groups");
+    let mut expected = BTreeMap::<String, i64>::new();
+    for seconds in &seconds {
+        let day = Timestamp::from_micros(seconds * 1_000_000).to_string()[..10].to_owned();
+        *expected.entry(day).or_default() += 1;
+    }
+    let expected = expected.into_iter().map(|(day, count)| doc! { "time": day, "count": count });
+    assert_eq!(days, expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn sums_of_floats_are_right_to_the_cent() {
+    let mut chance = Chance(variable("BLOCKDB_SEED", 1));
+    let db = Db::open(":memory:").expect("it opens");
+    for size in [1000, 1_000_000_000, 1_000_000_000_000] {
+        let cents: Vec<i64> = (0..100).map(|_| (chance.next() % size) as i64 - 400).collect();
+        let bills = of_values(&db, cents.iter().map(|cents| cents_as_float(*cents)));
+        let sum: i64 = cents.iter().sum();
+        assert_eq!(total(&bills, "sum"), Value::Float(cents_as_float(sum)));
+        assert_eq!(total(&bills, "avg"), Value::Float(sum as f64 / 10_000.0));
+    }
+}
+
+#[test]
+fn functions_of_amounts_and_times_give_the_same_with_and_without_an_index() {
+    let db = Db::open(":memory:").expect("it opens");
+    let times =
+        r#"["2026-03-04T23:00:00-05:00", "2026-03-05T03:00:00+02:00", "2026-03-05T02:00Z"]"#;
+    for (values, function, expected) in [
+        ("[100.10, 200.20, -300.30]", "sum", Value::Float(0.0)),
+        ("[1.10, 2.20]", "sum", 3.3.into()),
+        ("[1.10, 2.20]", "avg", 1.65.into()),
+        (r#"["12.50", "100.00", -200]"#, "sum", "-87.50".into()),
+        (r#"["0.1", "1E+2", "-.25", 0.5]"#, "sum", "100.35".into()),
+        (r#"["99999999999999999999999999999999999999.99", "0.01"]"#, "avg", 5e37.into()),
+        (r#"["999999999999999999.99", "0.01"]"#, "sum", "1000000000000000000.00".into()),
+        // No float prints as this sum.
+        ("[9007199254740992, 0.01]", "sum", "9007199254740992.01".into()),
+        // A third is rounded already.
+        ("[0.3333333333333333, 1000]", "sum", 1_000.333_333_333_333_4.into()),
+        (r#"["12.50", "100.00", "9.99"]"#, "max", "100.00".into()),
+        (r#"["12.50", "100.00", "9.99"]"#, "min", "9.99".into()),
+        (r#"[12.5, "-1.50", 100]"#, "min", "-1.50".into()),
+        (r#"[12.5, "-1.50", 100]"#, "max", 100.into()),
+        (times, "min", "2026-03-05T03:00:00+02:00".into()),
+        (times, "max", "2026-03-04T23:00:00-05:00".into()),
+        (r#"["2026-03-04T10:00:00Z", "2026-03-05"]"#, "max", "2026-03-05".into()),
+        (r#"["0099", "00a1", "0100"]"#, "max", "0100".into()),
+    ] {
+        let collection = of_json(&db, values);
+        assert_eq!(total(&collection, function), expected, "{function} of {values}");
+        collection.create_index("i", &["v"], IndexOptions::default()).expect("it is built");
+        assert_eq!(total(&collection, function), expected, "{function} of {values}, indexed");
+    }
+    let bills = of_json(&db, r#"["9.99", "100.00"]"#);
+    let largest = Aggregate::new().by("shop").sum("v").sort("-sum.v").limit(1);
+    let groups = bills.aggregate(&largest).expect("groups");
+    assert_eq!(groups[0].text("sum.v").expect("whole"), Some("100.00"));
+}
+
+#[test]
+fn values_that_are_only_similar_to_amounts_or_times_do_not_match() {
+    let db = Db::open(":memory:").expect("it opens");
+    let texts = of_json(&db, r#"["12e3", "1,5", "7 ", "5.", "0x10", "", "-", "1.2.3", "007"]"#);
+    assert_eq!(positions(&texts, doc! { "v": { "$gt": -1 } }), [8]);
+    assert_eq!(positions(&texts, doc! { "v": 7 }), [0; 0]);
+    let times = of_json(
+        &db,
+        r#"["2026-03-04", "2026-03-04 10:00:00", "2026-03-04 10:00:00 EST", "2026-02-30T10:00:00Z", 20260304,
+            "2026-03-04 10:00:00,5 +01", "2026-03-04 10:00:00.123456789 -0500 EST",
+            "2026-03-04T10:00+01:00[Europe/Zurich]", 1772625600.25]"#,
+    );
+    assert_eq!(positions(&times, doc! { "v": { "$gte": Timestamp::MIN } }), [5, 6, 7, 8]);
+    let after = doc! { "v": { "$gt": "2026-03-04T15:00:00.123456788Z" } };
+    assert_eq!(positions(&times, after), [6]);
+    let error = texts.find(doc! { "v": { "$decimal": "1,5" } }).expect_err("it is refused");
+    assert!(error.detail().contains("$decimal takes decimal text"), "{error}");
+}
+
+#[test]
+fn an_index_without_other_types_decides_a_range_by_itself() {
+    let db = Db::open(":memory:").expect("it opens");
+    let time = |second: i64| Value::from(Timestamp::from_micros((NOON + second) * 1_000_000));
+    let times: Vec<Value> = (0..50).map(time).collect();
+    let numbers: Vec<Value> = (0..50).map(Value::Int).collect();
+    for (values, other) in [(numbers, "48.5"), (times, "2026-03-04T13:00:49+01:00")] {
+        let collection = of_values(&db, &values);
+        collection.create_index("i", &["v"], IndexOptions::default()).expect("it is built");
+        let found = collection.find(doc! { "v": { "$gt": &values[46] } }).expect("a filter");
+        let clean = found.explain().expect("a plan");
+        assert_eq!((clean.entries_read, clean.plan.get("residual")), (3, None));
+        assert_eq!(clean.plan["range_count"], 1);
+        collection.insert(doc! { "v": other }).expect("inserted");
+        let mixed = found.explain().expect("a plan");
+        assert_eq!((mixed.entries_read, mixed.records_found), (4, 4));
+    }
+}
+
+#[test]
+fn a_condition_that_misses_values_because_of_their_type_gets_advice_that_finds_them() {
+    let db = Db::open(":memory:").expect("it opens");
+    let noon = r#"{"$timestamp":"2026-03-04T12:00:00.000000Z"}"#;
+    for (value, operator, operand, advised) in [
+        ("404", "$eq", r#""404""#, "404"),
+        ("404", "$gt", r#""99""#, "99"),
+        (r#""12.50""#, "$eq", "12.5", r#"{"$decimal":"12.5"}"#),
+        (r#""12.50""#, "$eq", r#""12.5""#, r#"{"$decimal":"12.5"}"#),
+        (r#""100.00""#, "$gt", r#""9.99""#, "9.99"),
+        (r#""true""#, "$eq", "true", r#""true""#),
+        ("true", "$eq", r#""true""#, "true"),
+        (noon, "$gte", r#""2026-03-04""#, r#"{"$timestamp":"2026-03-04T00:00:00.000000Z"}"#),
+        (noon, "$eq", r#""2026-03-04T13:00:00+01:00""#, noon),
+        (noon, "$gte", "1772625600", noon),
+        (r#""2026-03-04 13:00:00""#, "$gte", noon, r#""2026-03-04 12:00:00""#),
+        (r#""2026-03-05""#, "$gte", noon, r#""2026-03-04""#),
+    ] {
+        let collection = of_json(&db, &format!("[{value}]"));
+        let find = |operand: &str| {
+            let filter = json(&format!("{{\"v\":{{\"{operator}\":{operand}}}}}"));
+            collection.find(filter).expect("a filter")
+        };
+        let explained = find(operand).explain().expect("a plan");
+        let note = explained.plan["notes"][0].as_str().unwrap_or_default();
+        assert_eq!(explained.records_found, 0);
+        assert!(note.contains(value) && note.ends_with(advised), "{value} {operand}: {note}");
+        let followed = find(advised).explain().expect("a plan");
+        assert_eq!((followed.records_found, followed.plan.get("notes")), (1, None), "{note}");
+    }
+}
+
+#[test]
+fn notes_name_readings_and_are_missing_if_the_types_fit() {
+    let db = Db::open(":memory:").expect("it opens");
+    let notes = |values: &str, filter: &str, sort: &str| {
+        let found = of_json(&db, values).find(json(filter)).expect("a filter");
+        let found = found.sort(sort).expect("a sort");
+        found.notes(found.count().expect("a count") > 0).expect("notes").join("\n")
+    };
+    let since = r#"{"v":{"$gte":{"$timestamp":"2026-01-01T00:00:00Z"}}}"#;
+    let offsets = r#"["2026-03-04T10:00:00Z", "2026-03-05T10:00:00+01:00"]"#;
+    for (values, filter, sort, end) in [
+        (r#"["1772625600"]"#, since, "$seq", "name the field as \"$time(v)\""),
+        (r#"[[{"n": "7"}]]"#, r#"{"v":{"$elemMatch":{"n":7}}}"#, "$seq", r#"{"$decimal":"7"}"#),
+        ("[12]", r#"{"v":{"$prefix":"1"}}"#, "$seq", "with $gte and $lt instead"),
+        (r#"["9", "10"]"#, "{}", "-v", "sort by '-$number(v)'"),
+        (offsets, "{}", "v", "sort by '$time(v)'"),
+    ] {
+        let found = notes(values, filter, sort);
+        assert!(found.ends_with(end), "{values} {filter}: {found}");
+    }
+    for (values, filter, sort) in [
+        ("[1, 2]", r#"{"v":3}"#, "v"),
+        (r#"["a", "12"]"#, r#"{"v":"b"}"#, "v"),
+        (r#"["1.50"]"#, r#"{"v":{"$gt":2}}"#, "v"),
+        (r#"["2025-03-04T10:00:00Z"]"#, since, "v"),
+        (r#"["8001", "3011"]"#, r#"{"v":{"$gte":"3000"}}"#, "v"),
+        (r#"["2026-03-04T10:00:00Z", "2026-03-05T10:00:00Z"]"#, "{}", "v"),
+        (r#"["9", "10"]"#, "{}", "$number(v)"),
+    ] {
+        assert_eq!(notes(values, filter, sort), "", "{values} {filter}");
+    }
+}
