@@ -6,7 +6,8 @@ import pickle
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import date, datetime, timezone
+from enum import Enum
 from typing import Any
 
 import pydantic
@@ -163,3 +164,22 @@ def test_an_object_with_a_time_meets_the_schema_of_its_model(db: blockdb.Databas
     visits = db.create_collection("visits", Visit, schema=Visit.model_json_schema())
     visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=timezone.utc))
     assert visits.insert(visit).document == visit
+
+
+class Level(Enum):
+    LOW = 1
+    HIGH = 2
+
+
+class Alarm(pydantic.BaseModel):
+    id: uuid.UUID
+    day: date
+    level: Level
+
+
+def test_a_filter_takes_the_values_of_an_object(db: blockdb.Database) -> None:
+    alarms = db.create_collection("alarms", Alarm)
+    both = [Alarm(id=uuid.UUID(int=n), day=date(2026, 1, n), level=Level(n)) for n in (1, 2)]
+    alarms.insert_many(both)
+    for name, value in both[1]:
+        assert [record.document for record in alarms.find({name: {"$in": [value]}})] == both[1:]

@@ -165,9 +165,12 @@ impl Reader {
             let dict = dict.map_err(|error| Refusal::new(value, error.to_string()))?;
             return self.value(&dict, depth);
         }
-        let fields = fields_of_model(value).map_err(|error| Refusal::new(value, error.to_string()));
-        match fields? {
-            Some(fields) => self.value(&fields, depth),
+        let plain = match self.is_filter {
+            true => operand_of_model(value),
+            false => fields_of_model(value),
+        };
+        match plain.map_err(|error| Refusal::new(value, error.to_string()))? {
+            Some(plain) => self.value(&plain, depth),
             None => Err(Refusal::new(value, advice(value))),
         }
     }
@@ -245,6 +248,13 @@ fn fields_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py,
     static FIELDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let fields = FIELDS.import(value.py(), "blockdb.models", "fields")?.call1((value,))?;
     Ok((!fields.is_none()).then_some(fields))
+}
+
+/// Returns what a model stores for a value that documents do not have, such as a UUID. `None` for other values.
+fn operand_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
+    static OPERAND: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let operand = OPERAND.import(value.py(), "blockdb.models", "operand")?.call1((value,))?;
+    Ok((!operand.is_none()).then_some(operand))
 }
 
 fn check_depth(depth: usize) -> Result<(), Refusal> {

@@ -10,11 +10,14 @@ import dataclasses
 import functools
 from collections import deque
 from collections.abc import Callable, Mapping, MutableMapping, MutableSequence, Sequence
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import PurePath
 from types import UnionType
 from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from uuid import UUID
 
 from blockdb.errors import InvalidArgument, NotFound
 
@@ -52,6 +55,13 @@ def fields(value: Any) -> dict[str, Any] | None:
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
     return None
+
+
+def operand(value: Any) -> Any:
+    """Returns what a model stores for an operand of a filter; `None` for other values."""
+    if isinstance(value, (UUID, date, IPv4Address, IPv6Address, PurePath)):
+        return str(value)
+    return value.value if isinstance(value, Enum) else fields(value)
 
 
 def _storable(value: Any) -> Any:
