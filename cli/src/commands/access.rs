@@ -25,7 +25,7 @@ Example:
 
 The token is shown only once, when it is created. Programs read it from BLOCKDB_TOKEN or pass it as
 connect(url, token=…). The command needs a server and an administrator's token, or the files of a
-database, also while a process shares it. `blockdb role list` shows the roles.")]
+database, also of a shared folder. `blockdb role list` shows the roles.")]
 pub struct Token {
     #[command(subcommand)]
     act: TokenAct,

@@ -18,8 +18,8 @@ Example:
 
 A checkpoint (C2SP tlog-checkpoint) states the size and the root hash of the log. With a stored
 checkpoint, anyone can detect that the log was later rewritten or rolled back. Pending records are
-sealed and signed first. If another process has the database open, or the database is read-only, the
-command prints the last signed checkpoint and says so on stderr.")]
+sealed and signed first. If another process has the database open without sharing it, or the
+database is read-only, the command prints the last signed checkpoint and says so on stderr.")]
 pub struct Checkpoint {
     /// Name of the collection
     name: String,

@@ -23,8 +23,8 @@ Example:
 A receipt contains the record and its proof. Anyone with the verifier key can check it offline. The
 format is CBOR, or JSON with --output json. If the record is not in a signed block yet, it is sealed
 and signed first, which needs write access. Otherwise read access is enough. If another process has
-the database open, records that it has not signed yet become provable after at most a minute. A
-receipt never proves that a revision is the newest.")]
+the database open without sharing it, records that it has not signed yet become provable after at
+most a minute. A receipt never proves that a revision is the newest.")]
 pub struct Prove {
     /// Name of the collection
     name: String,

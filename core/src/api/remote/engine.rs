@@ -30,7 +30,6 @@ use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
-use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object};
 use crate::error::{Error, Result};
