@@ -1,9 +1,9 @@
 //! `import --mark-missing`: marks records as ended whose keys are not in the input any more. The mark is a field in the next
 //! revision of the record, which the setting `ended_field` of the collection names.
 
-use blockdb::collection::query::FieldPath;
 use std::collections::BTreeMap;
 
+use blockdb::collection::query::FieldPath;
 use blockdb::host::Host;
 use blockdb::{
     Code, Collection, Db, Document, Error, IndexOptions, Object, OperationList, Record, Result,
@@ -42,14 +42,17 @@ pub struct Missing {
 
 /// Prepares the collection: it needs a field that marks ended records. Returns its name.
 pub fn prepare(collection: &Collection) -> Result<String> {
-    match collection.describe()?.settings.ended_field {
-        Some(field) if field.contains('.') => Err(Error::invalid(format!(
+    let Some(field) = collection.describe()?.settings.ended_field else {
+        return begin_marking(collection);
+    };
+    let path = FieldPath::parse(&field)?;
+    match path.likely_names()[..] {
+        [name] => Ok(name.to_owned()),
+        _ => Err(Error::invalid(format!(
             "--mark-missing cannot set the field {field:?} within an object; name another \
              one with blockdb configure {} ended_field=FIELD",
             collection.name()
         ))),
-        Some(field) => Ok(field),
-        None => begin_marking(collection),
     }
 }
 
