@@ -8,6 +8,7 @@ use blockdb::document::validate_key;
 use blockdb::{Collection, Document, Result};
 
 use super::equality::Equality;
+use super::parse::Item;
 
 /// The documents of an interrupted import.
 pub struct Interrupted {
@@ -34,7 +35,7 @@ impl Interrupted {
         &mut self,
         collection: &Collection,
         key: &str,
-        document: &Document,
+        item: &Item,
         after_seq: u64,
     ) -> Result<bool> {
         if validate_key(key).is_err() {
@@ -51,7 +52,7 @@ impl Interrupted {
             self.keys.insert(key.to_owned(), Revisions { newest, later });
         }
         let Some(revisions) = self.keys.get_mut(key) else { return Ok(false) };
-        let is_equal = |stored: &Document| self.equality.is_equal(stored, document);
+        let is_equal = |stored: &Document| self.equality.is_equal(stored, item);
         if revisions.later.front().is_some_and(is_equal) {
             revisions.newest = revisions.later.pop_front();
             return Ok(true);

@@ -252,7 +252,7 @@ impl State {
 
     /// Checks that the state belongs to the log of `collection`, which `info` describes if it exists.
     pub fn check(&mut self, collection: &Collection, info: Option<&CollectionInfo>) -> Result<()> {
-        self.interrupted = Some(Interrupted::new(Equality::new(info)?));
+        self.interrupted = Some(Interrupted::new(Equality::new(collection.clone(), info)?));
         let Some(target) = &self.target else { return Ok(()) };
         let last_seq = self.files.values().map(|file| file.after_seq).max().unwrap_or_default();
         let log = match info {
@@ -348,7 +348,7 @@ impl State {
         };
         let mut is_stored = |item: &Item| match (&item.key, doubts.get(&item.line.file)) {
             (Some(key), Some((last, after_seq))) if item.number <= *last => {
-                interrupted.has(collection, key, &item.document, *after_seq)
+                interrupted.has(collection, key, item, *after_seq)
             }
             _ => Ok(false),
         };
