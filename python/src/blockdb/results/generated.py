@@ -170,6 +170,17 @@ class BulkResult:
     """The first 100 rejected items."""
     first_seq: int | None
     last_seq: int | None
+    causes: list[BulkCause] = field(default_factory=list)
+    """The number of rejected items for each cause."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BulkCause:
+    """The number of items that a bulk insert rejected for one cause."""
+
+    cause: str
+    """An error code, or `identical` if the key exists with the same document."""
+    count: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -136,6 +136,15 @@ public struct BulkResult: Codable, Hashable, Sendable {
     public let errors: [BulkError]
     public let firstSeq: Int64?
     public let lastSeq: Int64?
+    /// The number of rejected items for each cause.
+    public let causes: [BulkCause]?
+}
+
+/// The number of items that a bulk insert rejected for one cause.
+public struct BulkCause: Codable, Hashable, Sendable {
+    /// An error code, or `identical` if the key exists with the same document.
+    public let cause: String
+    public let count: Int64
 }
 
 /// An item rejected by a bulk insert.

@@ -163,6 +163,16 @@ data class BulkResult(
     val errors: List<BulkError>,
     val firstSeq: Long?,
     val lastSeq: Long?,
+    /** The number of rejected items for each cause. */
+    val causes: List<BulkCause> = emptyList(),
+)
+
+/** The number of items that a bulk insert rejected for one cause. */
+@Serializable
+data class BulkCause(
+    /** An error code, or `identical` if the key exists with the same document. */
+    val cause: String,
+    val count: Long,
 )
 
 /** An item rejected by a bulk insert. */
