@@ -108,6 +108,9 @@ impl Documents {
         if is_named == Some(Format::Json) || (is_named.is_none() && is_json) {
             return self.check_options();
         }
+        // The headings and cells of an export can look like any other format.
+        let is_export = Table::is_export(&self.buffer[self.start..]);
+        let is_named = is_named.or(is_export.then_some(Format::Csv));
         if !self.fill_sample(is_named.is_none())? {
             return self.check_options();
         }

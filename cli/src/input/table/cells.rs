@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use blockdb::text::without_mark;
 use blockdb::{Timestamp, Value};
 
 use super::Table;
@@ -29,6 +30,13 @@ pub struct Cells {
 }
 
 impl Table {
+    /// Whether the first line of a text has the heading `$key`.
+    pub fn is_export(beginning: &[u8]) -> bool {
+        let line = without_mark(beginning).split(|byte| b"\r\n".contains(byte)).next();
+        let mut headings = line.unwrap_or_default().split(|byte| SEPARATORS.contains(byte));
+        headings.any(|heading| heading == KEY.as_bytes())
+    }
+
     /// Takes the cells of the row that was read last. Returns `None` if the row is malformed. A value that does not fit
     /// the type of its column is returned like others.
     pub fn take_cells(&mut self) -> Option<Cells> {
