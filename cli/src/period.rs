@@ -5,7 +5,7 @@
 use std::sync::OnceLock;
 
 use blockdb::host::Host;
-use blockdb::{Document, Error, LogBound, Object, Place, Result, Timestamp, Value};
+use blockdb::{Error, LogBound, Object, Place, Result, Timestamp, Value};
 use clap::Args;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -102,15 +102,6 @@ impl Period {
     }
 
     /// Adds the period to a filter, as conditions on `$time`.
-    pub fn narrow(&self, filter: Option<Document>) -> Result<Option<Document>> {
-        if self.times()? == (None, None) {
-            return Ok(filter);
-        }
-        let filter = filter.map(|filter| filter.try_to_object()).transpose()?;
-        Document::from_value(&self.narrow_object(filter.unwrap_or_default())?).map(Some)
-    }
-
-    /// [`Period::narrow`] for a filter that is an object.
     pub fn narrow_object(&self, filter: Object) -> Result<Object> {
         let (first, last) = self.times()?;
         Ok(with_times(filter, first, last))
@@ -287,6 +278,6 @@ mod tests {
         let before = Timestamp::parse("2026-03-28T23:59:59.999999Z").unwrap();
         assert_eq!(period.span(None).unwrap(), (before.into(), LogBound::from(17_u64)));
         assert!(period.span(Some(LogBound::from(3_u64))).is_err());
-        assert!(period.narrow(None).is_err());
+        assert!(period.narrow_object(Object::new()).is_err());
     }
 }

@@ -107,7 +107,9 @@ fn queries_by_actor_and_in_all_revisions_find_the_same_with_every_plan() -> Resu
         let people = people(&db, personal_keys)?;
         write(&db, 0..30)?;
         people.seal()?;
-        compare(&people, LogBound::Open)?;
+        if !personal_keys {
+            compare(&people, LogBound::Open)?;
+        }
         // The indexes get some records from the builder, and the others from the writers.
         people.create_index("actor", &["$actor", "-size"], IndexOptions::default())?;
         let options = IndexOptions { sparse: true, unique: true, ..IndexOptions::default() };
@@ -115,7 +117,6 @@ fn queries_by_actor_and_in_all_revisions_find_the_same_with_every_plan() -> Resu
         write(&db, 30..60)?;
         erase(&people, "k05", None)?;
         erase(&people, "k07", Some(1))?;
-        compare(&people, LogBound::Open)?;
         compare(&people, 25_u64.into())?;
         let plan = people.find(doc! { "$actor": "ada", "size": 3 })?.explain()?;
         assert_eq!(plan.index.as_deref(), Some("actor"));

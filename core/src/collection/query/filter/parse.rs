@@ -67,7 +67,7 @@ impl Parser {
                     Ok(target) => self.field(&target, value, &here, depth)?,
                     Err(error) => {
                         let rule =
-                            "a field path, a value of the record such as $key, $and, $or or $not";
+                            "a field path, $key or another value of the record, $and, $or or $not";
                         self.fault(place, rule, error.detail().to_owned())
                     }
                 },
