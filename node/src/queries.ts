@@ -24,10 +24,13 @@ type Path<D, Depth extends 0[] = []> = string extends keyof D
           : K | `${K}.${Path<Objects<D[K]>, [...Depth, 0]>}`
       }[keyof D & string]
 
+/** A field that is read as an amount or as a time. */
+type Read<P> = P extends string ? `$${'number' | 'time'}(${P})` : never
+
 /** A field of a document or of the record itself. Documents without a type can have any field. */
 export type Field<D extends object = Document> = string extends keyof D
   ? string
-  : Path<D> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
+  : Path<D> | Read<Path<D>> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
 
 /** The conditions of a query, for example `{ user: 'u1', size: { $gte: 1000 } }`; see `docs/queries.md`. */
 export type Filter<D extends object = Document> = string extends keyof D

@@ -24,7 +24,10 @@ $elemMatch. Dotted names address fields of nested objects, also of those in an a
 names contain dots. Write \\$id for a field $id, and \\, for a comma in a name of a list. A scalar
 matches an array that contains it. $key, $seq, $time, $actor, $revision and $transaction refer to
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
-number of records it reads, instead of the records.")]
+number of records it reads, instead of the records.
+
+A range with a number also matches amounts as text, and {\"$timestamp\": \"2026-03-04T00:00:00Z\"} also
+matches times as text or since 1970. To sort such values, use '$number(FIELD)' or '$time(FIELD)'.")]
 pub struct Find {
     /// Name of the collection
     name: String,

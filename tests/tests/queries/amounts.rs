@@ -294,6 +294,8 @@ fn notes_name_readings_and_are_missing_if_the_types_fit() {
         ("[12]", r#"{"v":{"$prefix":"1"}}"#, "$seq", "with $gte and $lt instead"),
         (r#"["9", "10"]"#, "{}", "-v", "sort by '-$number(v)'"),
         (offsets, "{}", "v", "sort by '$time(v)'"),
+        (r#"["04.03.2026"]"#, "{}", "$time(v)", "with an offset, and numbers since 1970"),
+        (r#"["1,5"]"#, r#"{"$number(v)":1.5}"#, "$seq", "decimal text such as \"-12.50\""),
     ] {
         let found = notes(values, filter, sort);
         assert!(found.ends_with(end), "{values} {filter}: {found}");

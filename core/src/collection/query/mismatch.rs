@@ -26,7 +26,7 @@ pub struct Sample<'a> {
 
 struct Subject<'a> {
     /// The field, then the fields that `$elemMatch` names within it.
-    paths: Vec<&'a FieldPath>,
+    paths: Vec<FieldPath>,
     usage: Usage<'a>,
     /// Scalars other than null.
     values: Vec<Value>,
@@ -34,7 +34,11 @@ struct Subject<'a> {
 
 enum Usage<'a> {
     Condition(&'a Test),
-    Sort { descending: bool },
+    Sort {
+        descending: bool,
+    },
+    /// The stored values to which a condition or a sort applies a reading.
+    Read(Reading),
 }
 
 impl<'a> Sample<'a> {
@@ -45,10 +49,18 @@ impl<'a> Sample<'a> {
         sample.subjects.truncate(NOTED_CONDITIONS_MAX);
         for key in sort.fields().iter().filter(|_| has_matches) {
             let Some(path) = key.target.field() else { continue };
-            let usage = Usage::Sort { descending: key.descending };
-            sample.subjects.push(Subject { paths: vec![path], usage, values: Vec::new() });
+            sample.push(&[path], Usage::Sort { descending: key.descending });
         }
         sample
+    }
+
+    fn push(&mut self, paths: &[&FieldPath], usage: Usage<'a>) {
+        let mut paths: Vec<FieldPath> = paths.iter().copied().cloned().collect();
+        self.subjects.push(Subject { paths: paths.clone(), usage, values: Vec::new() });
+        if let Some((reading, stored)) = paths.pop().as_ref().and_then(without_reading) {
+            paths.push(stored);
+            self.subjects.push(Subject { paths, usage: Usage::Read(reading), values: Vec::new() });
+        }
     }
 
     /// Adds the conditions of a node. A negation is left out, because another type lets it find more and not less.
@@ -67,10 +79,7 @@ impl<'a> Sample<'a> {
             Test::Element(element) => self.collect(&element.node, &paths, element.is_itself),
             Test::Exists(_) => {}
             _ if self.has_matches && range_of_decimal_text(test).is_none() => {}
-            _ => {
-                let usage = Usage::Condition(test);
-                self.subjects.push(Subject { paths, usage, values: Vec::new() });
-            }
+            _ => self.push(&paths, Usage::Condition(test)),
         }
     }
 
@@ -102,7 +111,13 @@ impl<'a> Sample<'a> {
     }
 }
 
-fn add_scalars(value: &Value, paths: &[&FieldPath], values: &mut Vec<Value>) {
+/// The reading of a path such as `$time(at)`, and the path in it.
+fn without_reading(path: &FieldPath) -> Option<(Reading, FieldPath)> {
+    let stored = path.as_str().split_once('(')?.1.strip_suffix(')')?;
+    Some((path.reading()?, FieldPath::parse(stored).ok()?))
+}
+
+fn add_scalars(value: &Value, paths: &[FieldPath], values: &mut Vec<Value>) {
     match (value, paths) {
         _ if values.len() >= SAMPLE_VALUES_MAX => {}
         (Value::Array(items), _) => items.iter().for_each(|item| add_scalars(item, paths, values)),
@@ -125,6 +140,7 @@ impl Subject<'_> {
         let field = self.paths.last()?.as_str();
         match self.usage {
             Usage::Sort { descending } => self.of_sort(field, descending),
+            Usage::Read(reading) => self.of_reading(field, reading),
             Usage::Condition(test) => self.of_text_range(field, test).or_else(|| {
                 let finds_nothing = !has_matches && !self.values.iter().any(|it| test.accepts(it));
                 let (value, advice) = finds_nothing.then(|| self.advice(field, test))??;
@@ -143,6 +159,16 @@ impl Subject<'_> {
         let text = values.clone().find(|value| value.as_str().is_some())?;
         let kind = Kind::of(text);
         (kind != Kind::Other && values.all(|value| Kind::of(value) == kind)).then_some((kind, text))
+    }
+
+    fn of_reading(&self, field: &str, reading: Reading) -> Option<String> {
+        let mut values = self.values.iter().filter(|value| value.as_str() != Some(""));
+        let value = shown(values.find(|value| reading.read(value).is_null())?);
+        let (name, read) = match reading {
+            Reading::Number => ("$number", "numbers and decimal text such as \"-12.50\""),
+            Reading::Time => ("$time", "timestamps, texts with an offset, and numbers since 1970"),
+        };
+        Some(format!("{name}({field}) is null for values such as {value}; it reads only {read}"))
     }
 
     fn of_sort(&self, field: &str, descending: bool) -> Option<String> {

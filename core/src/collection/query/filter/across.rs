@@ -52,6 +52,7 @@ pub(super) fn as_stored(value: &Value) -> Value {
 pub(in super::super) fn order(value: &Value, operand: &Value) -> Option<Ordering> {
     let plain = || same_type(value, operand).then(|| compare(value, operand));
     match (value, operand) {
+        (Value::Timestamp(own), Value::Timestamp(time)) => Some(own.cmp(time)),
         (Value::String(_), Value::Int(_) | Value::Float(_)) | (_, Value::Object(_)) => {
             order_of_amounts(value, operand)
         }
@@ -82,6 +83,7 @@ fn order_of_amounts(value: &Value, operand: &Value) -> Option<Ordering> {
 pub(super) fn is_among(value: &Value, operands: &[Value]) -> bool {
     // These operands are sorted after all other scalars.
     matches!(operands.last(), Some(Value::Timestamp(_) | Value::Array(_) | Value::Object(_)))
+        && !matches!(value, Value::Timestamp(_))
         && stands_for_one(value, operands)
 }
 
