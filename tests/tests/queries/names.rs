@@ -160,6 +160,19 @@ fn a_personal_key_is_recognised_in_every_spelling() -> Result<()> {
 }
 
 #[test]
+fn the_path_in_a_violation_of_a_schema_works_in_a_filter() -> Result<()> {
+    let span = |name: Value| doc! { "attributes": { "gen_ai.tool.name": name } };
+    let (_db, events) = filled([span("pay".into())])?;
+    let attributes = r#"{"properties":{"gen_ai.tool.name":{"type":"string"}}}"#;
+    events.set_schema(&Document::from_json(&format!(
+        r#"{{"properties":{{"attributes":{attributes}}}}}"#
+    ))?)?;
+    let error = events.insert(span(7.into())).expect_err("a number is not a string");
+    assert_eq!(keys(&events, nested(&[error.errors()[0].path.as_str()], "pay".into()))?, "0");
+    Ok(())
+}
+
+#[test]
 fn a_sort_names_fields_that_look_like_its_own_syntax() -> Result<()> {
     let row = |n: i64| doc! { "-x": n, "Amount, net": n, "Item desc": n, "Name ": n };
     let (_db, events) = filled([row(2), row(1)])?;
@@ -242,26 +255,17 @@ fn one_element_must_satisfy_all_operators_also_in_an_inner_array() -> Result<()>
 }
 
 #[test]
-fn groups_and_different_values_beyond_the_memory_are_exact() -> Result<()> {
-    // 150 different texts have 72 MiB. The first ten occur twice.
-    let row = |n: i64| {
-        let text = format!("{:03}{}", n % 150, "x".repeat(500_000));
-        doc! { "text": text, "n": n, "is_odd": n % 2 == 1 }
-    };
-    let (db, events) = filled((0..160).map(row))?;
-    let top = Aggregate::new().by("text").sum("n").distinct("n").sort("-count").limit(11);
+fn groups_beyond_the_memory_of_one_pass_are_exact() -> Result<()> {
+    // With 100 values per group, 12,000 groups need more than 64 MiB.
+    let (all, some): (Vec<i64>, _) = ((0..12_000).collect(), [7, 5000, 11_999]);
+    let (db, events) = filled([doc! { "tags": all }, doc! { "tags": some.to_vec() }])?;
+    let top = Aggregate::new().by("$each(tags)").sort("-count").limit(4);
+    let top = (0..100).fold(top, |top, n| top.sum(&format!("f{n}")));
     let groups = events.aggregate(&top)?;
-    assert_eq!(groups.len(), 11);
-    for (n, group) in (0..).zip(&groups) {
-        let (count, sum) = if n < 10 { (2, 2 * n + 150) } else { (1, n) };
-        let found = [group.get("count")?, group.get("distinct.n")?, group.get("sum.n")?];
-        assert_eq!(found, [count, count, sum].map(|number| Some(Value::Int(number))), "{n}");
-    }
-    let halves = Aggregate::new().by("is_odd").sum("n").distinct("text");
-    let half = |is_odd: bool, n: i64| {
-        doc! { "by": { "is_odd": is_odd }, "count": 80, "sum": { "n": n }, "distinct": { "text": 75 } }
-    };
-    let groups = db.transaction(|tx| tx.collection("events").aggregate(&halves))?;
-    assert_eq!(groups, [half(false, 6320), half(true, 6400)]);
+    let read = |group: &Document| Ok([group.get("by.$each(tags)")?, group.get("count")?]);
+    let found = groups.iter().map(read).collect::<Result<Vec<_>>>()?;
+    let expected = [[7, 2], [5000, 2], [11_999, 2], [0, 1]];
+    assert_eq!(found, expected.map(|pair| pair.map(|number| Some(Value::Int(number)))));
+    assert_eq!(db.transaction(|tx| tx.collection("events").aggregate(&top))?, groups);
     Ok(())
 }

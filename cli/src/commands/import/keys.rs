@@ -111,7 +111,7 @@ mod tests {
             "id": 1, "userName": "a", "trace.id": "t", "payer": { "email": "x" }, "Records": [{ "eventID": 1 }],
         };
         let cases = [
-            ("Id", "did you mean \"id\"?"),
+            ("Id", "did you mean \"id\", \"trace.id\"?"),
             ("user_name", "did you mean \"userName\"?"),
             ("usrName", "did you mean \"userName\"?"),
             ("email", "did you mean \"payer.email\"?"),

@@ -17,6 +17,7 @@ use crate::collection::query::source::{Source, seq_value, time_value};
 use crate::collection::query::{Reached, Target, order};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
+use crate::limits::AGGREGATE_BYTES_MAX;
 
 /// Estimated memory of a group in addition to its key and its values.
 const GROUP_BYTES: u64 = 100;
@@ -52,6 +53,8 @@ pub struct Groups<'a> {
     /// The position of each group, by its key.
     positions: HashMap<Box<[u8]>, usize>,
     groups: Vec<Group>,
+    /// The memory for one pass.
+    pub(super) bytes_max: u64,
     group_bytes: u64,
     distinct_bytes: u64,
     group_shares: Shares,
@@ -128,6 +131,7 @@ impl<'a> Groups<'a> {
             aggregation,
             positions: HashMap::new(),
             groups: Vec::new(),
+            bytes_max: AGGREGATE_BYTES_MAX,
             group_bytes: 0,
             distinct_bytes: 0,
             group_shares: Shares::default(),

@@ -127,15 +127,50 @@ fn a_sum_that_does_not_fit_and_a_value_without_a_sum_are_refused() {
     assert!(error.detail().contains("or decimal text such as -12.50, found \"1,2\""));
 }
 
+/// The groups if a pass may use `bytes_max`, and the number of passes.
+fn group_within(bytes_max: u64, given: &Aggregate) -> Result<(Vec<Document>, u64)> {
+    let row = |n: i64| doc! { "few": n % 3, "many": n * n % 211, "n": n, "tags": [n % 50, n % 7] };
+    let aggregation = Aggregation::parse(given)?;
+    let (mut groups, mut passes) = (Groups::new(&aggregation), 0);
+    groups.bytes_max = bytes_max;
+    loop {
+        for document in (0..300).map(row) {
+            let (provenance, document) = (Default::default(), &document);
+            groups.add(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }, 1)?;
+        }
+        passes += 1;
+        if !groups.next_pass()? {
+            return Ok((groups.finish()?, passes));
+        }
+    }
+}
+
 #[test]
-fn more_groups_than_fit_into_memory_are_refused() {
-    let wanted = Aggregate::new().by("text");
-    let document = |n: usize| doc! { "text": format!("{n}{}", "x".repeat(1 << 20)) };
-    let documents: Vec<Document> = (0..65).map(document).collect();
-    let error = try_group(&wanted, &documents).unwrap_err();
-    assert_eq!(error.code(), Code::TooLarge);
-    assert!(error.detail().contains("use a filter"), "{error}");
-    assert_eq!(group(&wanted, &documents[..9]).len(), 9);
+fn several_passes_give_the_same_groups_as_one() {
+    let values = Aggregate::new().sum("n").min("n").distinct("n").distinct("many");
+    for wanted in [
+        values.clone(),
+        values.clone().by("few"),
+        values.clone().by("many"),
+        values.clone().by("many").sort("-count").sort("-distinct.n").limit(5),
+        values.by("$each(tags)").sort("sum.n").limit(20),
+    ] {
+        let (expected, _) = group_within(u64::MAX, &wanted).unwrap();
+        for bytes_max in [6000, 20_000] {
+            let (found, passes) = group_within(bytes_max, &wanted).unwrap();
+            assert!(passes > 1, "{wanted:?}");
+            assert_eq!(found, expected, "{wanted:?}");
+        }
+    }
+}
+
+#[test]
+fn groups_that_need_too_many_passes_are_refused() {
+    for wanted in [Aggregate::new().by("n"), Aggregate::new().distinct("n")] {
+        let error = group_within(300, &wanted).unwrap_err();
+        assert_eq!(error.code(), Code::TooLarge);
+        assert!(error.detail().contains("use a filter"), "{error}");
+    }
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn a_sparse_index_is_used_only_if_the_filter_refuses_what_it_leaves_out() {
     let plan = planned(r#"{"a":null,"b":5}"#, &[], None, &sparse(&["a", "b"]));
     assert_eq!(short(&plan), "a_b", "b is there");
     let plan = planned(r#"{"a.x":5}"#, &["-a"], Some(5), &sparse(&["a"]));
-    assert_eq!(short(&plan), "a reverse", "a field within a needs a");
+    assert_eq!(short(&plan), "ledger", "a record without a can have a field with the name a.x");
 }
 
 #[test]

@@ -6,7 +6,7 @@
 use super::{Group, Groups, Measured, Row};
 use crate::collection::query::aggregate::share::{Distinct, Shares};
 use crate::error::{Error, Result};
-use crate::limits::{AGGREGATE_BYTES_MAX, AGGREGATE_PASSES_MAX, AGGREGATE_RESULT_BYTES_MAX};
+use crate::limits::{AGGREGATE_PASSES_MAX, AGGREGATE_RESULT_BYTES_MAX};
 
 impl Group {
     fn distinct(&mut self) -> impl Iterator<Item = &mut Distinct> {
@@ -79,7 +79,7 @@ impl Groups<'_> {
     /// If the memory is full, leaves one half of the groups or of the different values to a later pass.
     #[inline]
     pub(super) fn make_room(&mut self) -> Result<()> {
-        while self.group_bytes + self.distinct_bytes > AGGREGATE_BYTES_MAX {
+        while self.group_bytes + self.distinct_bytes > self.bytes_max {
             self.halve()?;
         }
         Ok(())
@@ -92,7 +92,7 @@ impl Groups<'_> {
         if shares >= AGGREGATE_PASSES_MAX || (!halves_values && self.groups.len() == 1) {
             let bytes = self.group_bytes + self.distinct_bytes;
             let what = "the memory of the groups in bytes";
-            let error = Error::too_large(what, bytes * shares, AGGREGATE_BYTES_MAX * shares);
+            let error = Error::too_large(what, bytes * shares, self.bytes_max * shares);
             return Err(
                 error.note("use a filter, longer periods, or fields with fewer different values")
             );
