@@ -102,9 +102,9 @@ impl Cli {
         self.act(self.writing()?.create(false), act)
     }
 
-    /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs.
+    /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs, and never serves other processes.
     pub fn write_once<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.join_or_act(self.writing()?.create(false).for_one_write(), act)
+        self.act(self.sharing(self.writing()?.create(false).for_one_write())?, act)
     }
 
     /// Like [`Cli::write`], but creates the database if it does not exist.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
-use std::os::unix::fs::{MetadataExt, lchown, symlink};
+use std::os::unix::fs::{lchown, symlink};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -39,22 +39,23 @@ pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
     Ok(UnixListener::from(socket))
 }
 
-/// Gives `socket` the user, the group and the mode of `lock`, as far as this process may.
+/// Gives `socket` the user, the group and the mode of `lock`, as far as this process may. It calls `lchown` only where that is
+/// necessary, because the sandbox of a service can end the process for it.
 fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
-    let lock_stat = rustix::fs::stat(lock)?;
-    // Only root can give a file away, and only to a group of the caller otherwise.
-    let has_group = lchown(socket, None, Some(lock_stat.st_gid)).is_ok()
-        || socket.symlink_metadata()?.gid() == lock_stat.st_gid;
-    let allowed = match (is_private, has_group) {
-        (true, _) => 0o600,
-        (false, true) => 0o666,
-        // Another group must not get the rights of the lock's group.
-        (false, false) => 0o606,
+    let (wanted, found) = (rustix::fs::stat(lock)?, rustix::fs::lstat(socket)?);
+    let allowed = if is_private {
+        0o600
+    } else if found.st_gid == wanted.st_gid || lchown(socket, None, Some(wanted.st_gid)).is_ok() {
+        0o666
+    } else {
+        // This process is not in the group of the lock, and its own group must not get those rights.
+        0o606
     };
-    let mode = Mode::from_raw_mode(lock_stat.st_mode) & Mode::from_raw_mode(allowed);
-    rustix::fs::chmod(socket, mode)?;
-    // If this is refused, the user of the lock connects as a member of its group.
-    let _ = lchown(socket, Some(lock_stat.st_uid), None);
+    rustix::fs::chmod(socket, Mode::from_raw_mode(wanted.st_mode) & Mode::from_raw_mode(allowed))?;
+    // Only root can give a file away. Otherwise, or if this is refused, the user of the lock connects as a member of its group.
+    if found.st_uid == 0 && wanted.st_uid != 0 {
+        let _ = lchown(socket, Some(wanted.st_uid), None);
+    }
     Ok(())
 }
 
@@ -146,7 +147,7 @@ fn link_to(dir: &Path) -> io::Result<PathBuf> {
 #[cfg(all(test, not(explored)))]
 mod tests {
     use std::io::{Read, Write};
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
 
