@@ -203,6 +203,11 @@ fn logs_and_texts_are_refused_by_their_kind() {
         ("[Wed Mar 04 09:30:01 2026] [error] worker 1 has ended", "the error log of Apache"),
         ("#Software: Web Server\n#Fields: date time\n2026-03-04 09:30:00", "IIS"),
         ("2026-03-04 09:30:00,123 INFO started", "the log of a program"),
+        ("2026-03-04T09:30:00+00:00 host sshd[1]: accepted, from x", "the log of a program"),
+        ("2026/03/04 09:30:00 [error] 12#12: open() failed, client: x", "the log of a program"),
+        ("[INFO] started", "the log of a program"),
+        ("[    0.100000] Linux version 6", "the log of a program"),
+        ("Written by Ada,Bob and others for the yearly audit.", "a text with sentences"),
         ("level=info time=2026-03-04T09:30:00Z tags=a,b", "seems to be a log;"),
         ("This folder has the logs, one for each day.", "a text with sentences"),
     ] {
@@ -265,6 +270,13 @@ fn the_answer_to_the_question_about_decimals_gives_numbers() {
 }
 
 #[test]
+fn an_edited_export_gets_a_note_if_a_column_of_numbers_becomes_text() {
+    let (found, notes) = imported("$key,a,b\nx,1.0,1.0\ny,0.25,0.25\nz,(7.25),2.125\n", "");
+    assert_eq!(found[1], json!({ "a": "0.25", "b": 0.25 }));
+    assert!(notes.contains("\"a\" is stored as text") && !notes.contains("\"b\" is"), "{notes}");
+}
+
+#[test]
 fn named_columns_replace_a_header_with_the_same_name_twice() {
     let text = "Cur.,Amount,Cur.\nEUR,5,USD\nCHF,6,GBP\n";
     assert_refused("a.csv", text, "", "--columns, and add --header 1");
@@ -277,6 +289,7 @@ fn named_columns_replace_a_header_with_the_same_name_twice() {
 fn rows_can_end_with_a_separator_unless_it_could_be_a_decimal_comma() {
     let text = "at,text,a\n03/04/2026,Bakery,-8.50,\n03/05/2026,Fuel,-40.25,\n";
     assert_eq!(column(text, ""), json!([-8.5, -40.25]));
+    assert_eq!(column("text;a\nBakery;-8,50;\n", ""), json!([-8.5]));
     let text = "id,a,note\nx,8,50,\ny,40,25,\n";
     assert_refused("a.csv", text, "", "an empty field");
     assert_eq!(column(text, "--columns id,a,note, --header 1"), json!([8, 40]));

@@ -44,14 +44,25 @@ fn kind(text: &str) -> Option<&'static str> {
     if is_syslog(line) {
         return Some("a syslog");
     }
-    if let Some((time, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        let is_time = values::has_time_of_day(time) && !time.contains(['"', '\'', '{']);
-        return is_time.then_some("the log of a server, such as the error log of Apache");
+    let is_level = |word: &str| LEVELS.iter().any(|level| word.eq_ignore_ascii_case(level));
+    if let Some((first, rest)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        if values::has_time_of_day(first) && !first.contains(['"', '\'', '{']) {
+            return Some("the log of a server, such as the error log of Apache");
+        }
+        // The kernel writes the seconds since its start.
+        let is_log = is_level(first.trim()) || first.trim().parse::<f64>().is_ok();
+        return (is_log && rest.contains(char::is_alphabetic) && !rest.contains('{'))
+            .then_some("the log of a program");
     }
-    let has_level = |word: &str| LEVELS.contains(&word.trim_matches(['[', ']', ':']));
+    let has_level = |word: &str| match word.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        Some(word) => is_level(word),
+        None => LEVELS.contains(&word.trim_end_matches(':')),
+    };
+    // In a row, a separator follows the time. rsyslog writes a host and a program after it.
+    let first_field = line.split([',', ';', '\t', '|']).next().unwrap_or_default();
     let is_log = line.starts_with(|first: char| first.is_ascii_digit())
-        && values::has_time_of_day(line)
-        && line.split(' ').any(has_level);
+        && values::has_time_of_day(first_field)
+        && (line.split(' ').any(has_level) || first_field.contains(": "));
     is_log.then_some("the log of a program")
 }
 

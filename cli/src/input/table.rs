@@ -23,6 +23,8 @@ mod structure;
 mod types;
 pub mod values;
 
+use std::collections::HashSet;
+
 use blockdb::text::without_mark;
 use blockdb::{Error, Result};
 
@@ -98,8 +100,15 @@ impl Table {
         let Some(mut structure) = determined else { return Ok(None) };
         if let Some(known) = &known {
             cells::find_exported_types(&mut structure, sample, known);
-            // The notes about columns of text do not apply to the types of an export.
-            notes.retain(|note| !note.contains("is stored as text"));
+            // A note about a column of text does not apply if the column has got another type.
+            let others = structure.columns.iter().filter(|column| column.kind != Type::Text);
+            let others: HashSet<String> = others
+                .filter_map(|column| Some(format!("the column {:?}", column.name.as_ref()?)))
+                .collect();
+            notes.retain(|note| {
+                note.split_once(" is stored as text")
+                    .is_none_or(|(column, _)| !others.contains(column))
+            });
         }
         let is_key = |column: &Column| column.name.as_deref() == Some(KEY);
         let is_export = !options.is_plain && statement.is_none();

@@ -103,6 +103,15 @@ pub fn find_separator(sample: Sample<'_>, line_end: u8, notation: Notation) -> R
     }
 }
 
+/// The separator of a table whose rows do not show it: a comma, unless the first line has only another one.
+pub fn separator_in(first_line: &[u8]) -> u8 {
+    let mut found = SEPARATORS.into_iter().filter(|separator| first_line.contains(separator));
+    match (found.next(), found.next()) {
+        (Some(separator), None) if !first_line.contains(&b'"') => separator,
+        _ => b',',
+    }
+}
+
 /// Finds the header. Rows above it may have a title, or begin with `#`. If `line` is given, the header is there, and its
 /// names can be anything. Returns `None` if the sample has no header.
 pub fn find_header(
@@ -175,10 +184,9 @@ fn check(names: &[Option<String>], row: Row<'_>) -> Result<()> {
         None => Ok(()),
         Some(value) => Err(Error::invalid(format!(
             "the table seems to have no header, because line {} contains {:?}; name the columns with \
-             --columns, or the line of the header with --header, such as --header {}",
+             --columns, or, if this or a later line is the header, name that line with --header",
             row.line,
-            shown(value),
-            row.line
+            shown(value)
         ))),
     }
 }

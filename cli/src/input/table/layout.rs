@@ -14,6 +14,8 @@ use crate::spreadsheet::restore;
 
 /// The first line that tells Excel the separator begins with this.
 const SEPARATOR_LINE: &[u8] = b"sep=";
+/// A name with more words could be a part of a sentence.
+const NAME_WORDS_MAX: usize = 4;
 /// Number of bytes in which the line ends are counted.
 const LINE_END_BYTES: usize = 64 << 10;
 
@@ -53,7 +55,7 @@ pub fn find(
         Some(separator) => separator,
         None => match header::find_separator(sample, line_end, notation)? {
             Some(separator) => separator,
-            None if is_certain => b',',
+            None if is_certain => header::separator_in(line),
             None => return Ok(None),
         },
     };
@@ -150,14 +152,18 @@ fn check_text(heading: &[String], rows: Sample<'_>, dialect: Dialect) -> Result<
     if heading.iter().any(|name| is_like_log(name)) {
         return Err(logs::refused("a log"));
     }
-    if !matches!(dialect.separator, b',' | b';') || !dialect.skips_space {
+    if !matches!(dialect.separator, b',' | b';') {
         return Ok(());
     }
     // In sentences, a space follows each comma, and the parts have several words or end with a mark.
     let has_values = first_rows(rows, dialect).any(|(_, row)| row.iter().any(|it| is_value(it)));
-    let words_max = if has_values { 4 } else { 1 };
-    let is_sentence = heading.iter().any(|name| name.split(' ').count() > words_max)
-        || (!has_values && heading.last().is_some_and(|name| name.ends_with(['.', '!', '?', ':'])));
+    let words = heading.iter().map(|name| name.split(' ').count()).max().unwrap_or_default();
+    let ends_with = |marks: &[char]| heading.last().is_some_and(|name| name.ends_with(marks));
+    let is_sentence = match (dialect.skips_space, has_values) {
+        (true, true) => words > NAME_WORDS_MAX,
+        (true, false) => words > 1 || ends_with(&['.', '!', '?', ':']),
+        (false, _) => !has_values && words > NAME_WORDS_MAX && ends_with(&['.']),
+    };
     if is_sentence { Err(logs::refused("a text with sentences")) } else { Ok(()) }
 }
 

@@ -20,10 +20,16 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
+const DAYS: [&str; 7] =
+    ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+/// Marks after a number: percent, and credit and debit in the statements of banks.
+const MARKS: [&str; 3] = ["%", "CR", "DR"];
+
 /// Whether a field is a number, an amount or a truth value, or begins with a date, a time or a network address.
 pub fn is_value(text: &str) -> bool {
     let text = text.trim();
-    let bare = number::amount(text.strip_suffix('%').unwrap_or(text)).number;
+    let bare = MARKS.iter().find_map(|mark| text.strip_suffix(mark)).unwrap_or(text);
+    let bare = number::amount(bare.trim_end()).number;
     let is_number = |decimal| number::any(&bare, decimal).is_some();
     let first = text.split(' ').next().unwrap_or_default();
     is_number(Decimal::Point)
@@ -49,13 +55,26 @@ pub fn has_time_of_day(text: &str) -> bool {
 
 /// Whether a word is the English name of a month, or its first three or more letters.
 pub fn is_month(word: &str) -> bool {
+    is_one_of(&MONTHS, word)
+}
+
+fn is_one_of(names: &[&str], word: &str) -> bool {
     let word = word.to_ascii_lowercase();
-    word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word))
+    word.len() >= 3 && names.iter().any(|name| name.starts_with(&word))
 }
 
 /// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
 fn begins_with_date(text: &str) -> bool {
-    let mut parts = text.split(['-', '/', '.', ' ', ',']).filter(|part| !part.is_empty());
+    // SAS and some banks write 04MAR2026.
+    let is_digit = |character: char| character.is_ascii_digit();
+    if text.starts_with(is_digit)
+        && text.ends_with(is_digit)
+        && is_month(text.trim_matches(is_digit))
+    {
+        return true;
+    }
+    let parts = text.split(['-', '/', '.', ' ', ',']).filter(|part| !part.is_empty());
+    let mut parts = parts.skip_while(|part| is_one_of(&DAYS, part));
     let (Some(first), Some(second), Some(third)) = (parts.next(), parts.next(), parts.next())
     else {
         return false;
@@ -85,7 +104,7 @@ mod tests {
     #[test]
     fn dates_and_amounts_are_values_in_every_notation() {
         let values = "3/4/26|2026/03/04|18.09.2017|04-Mar-26|March 4, 2026|2026-03-04T09:30:00Z|09:30|1,100.00|\
-                      1.100,00|($8.00)|-£5|12,50 €|8.00-|007|5%|192.0.2.1|TRUE";
+                      1.100,00|($8.00)|-£5|12,50 €|8.00-|007|5%|192.0.2.1|TRUE|Wed, 4 Mar 2026|04MAR2026|8.50 DR";
         for text in values.split('|') {
             assert!(is_value(text), "{text}");
         }
