@@ -77,6 +77,13 @@ impl Failure {
         };
         Failure { state, code, message: message.into(), is_closed_pipe: false }
     }
+
+    /// For a subquery that cannot become a join.
+    pub fn of_subquery() -> Failure {
+        let message = "a subquery of this form is not supported; write it as a join, with GROUP BY \
+                       or a window function if needed";
+        Failure::new(state::NOT_SUPPORTED, message)
+    }
 }
 
 impl fmt::Display for Failure {
@@ -175,6 +182,11 @@ impl From<DataFusionError> for Failure {
                 return Failure::new(state::OUT_OF_MEMORY, message);
             }
             DataFusionError::SQL(..) => state::SYNTAX,
+            DataFusionError::NotImplemented(text)
+                if text.contains("<subquery>") || text.contains("OuterReferenceColumn") =>
+            {
+                return Failure::of_subquery();
+            }
             DataFusionError::NotImplemented(_) => state::NOT_SUPPORTED,
             DataFusionError::SchemaError(error, _) => match **error {
                 SchemaError::FieldNotFound { .. } => state::UNKNOWN_COLUMN,

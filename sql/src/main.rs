@@ -16,6 +16,7 @@ mod port;
 mod query;
 mod source;
 mod tables;
+mod values;
 
 use std::io::Write;
 use std::process::ExitCode;

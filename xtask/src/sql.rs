@@ -1,7 +1,7 @@
 //! `sql`: builds and tests the workspace `sql/`. Its tests use the unoptimised command as the server, and clients that
 //! others made (`sql/tests/clients`). These are pinned, and installed once below the build folder.
 //!
-//! psql, Maven with JDK 17, Go and Python are required.
+//! PostgreSQL 15 with its server, Maven with JDK 17, Go and Python are required.
 
 use std::path::PathBuf;
 

@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, ObjectName, OrderByKind, SelectItem, SetExpr, Statement, TableFactor,
-    Value, Visit, Visitor, visit_expressions, visit_expressions_mut,
+    self, BinaryOperator, CastKind, DataType, Expr, FunctionArguments, Ident, ObjectName,
+    Statement, TableFactor, UnaryOperator, Value, Visit, Visitor, visit_expressions,
+    visit_expressions_mut,
 };
 use datafusion_pg_catalog::sql::PostgresCompatibilityParser;
 use datafusion_pg_catalog::sql::rules::{
@@ -19,12 +19,8 @@ use datafusion_pg_catalog::sql::rules::{
 };
 
 use crate::failure::{Failure, Outcome, state};
-use crate::query::times::TIMEZONE;
-use crate::query::tools;
+use crate::query::{names, tools};
 use crate::tables::is_system_table;
-
-/// Separates the name of a result column from a number that makes it unique. DataFusion refuses equal names.
-const NAME_END: char = '\u{1}';
 
 /// Operators that drivers write with their schema, in addition to those of [`RewritePgCatalogOperator`].
 const OPERATORS: [BinaryOperator; 9] = {
@@ -38,10 +34,16 @@ static CATALOG_RULES: LazyLock<PostgresCompatibilityParser> = LazyLock::new(Defa
 #[derive(Debug)]
 pub struct Query {
     pub(super) statement: Statement,
-    /// The highest number of a parameter.
-    pub parameters: usize,
     /// Whether it names `pg_attribute`.
     pub(super) needs_columns: bool,
+    is_of_catalog: bool,
+}
+
+/// A query with the types of its parameters.
+pub struct Prepared {
+    pub statement: Statement,
+    /// Whether it reads only catalogues. DataFusion then plans it by its own rules.
+    pub is_of_catalog: bool,
 }
 
 /// Adapts a query. `text` is its text, if it is known.
@@ -50,9 +52,10 @@ pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
     if statement.visit(&mut tables).is_break() {
         return Err(Failure::new(state::NOT_SUPPORTED, "TABLESAMPLE is not supported; use LIMIT"));
     }
-    let parameters = count_parameters(&statement)?;
+    check_parameters(&statement)?;
     let has_collections = tables.others.iter().any(|name| !tables.defined.contains(name));
-    if tables.has_system && !has_collections {
+    let is_of_catalog = tables.has_system && !has_collections;
+    if is_of_catalog {
         // Some rules compare the words of the text.
         let is_changed = tools::adapt(&mut statement)?;
         let parsed = text.filter(|_| !is_changed).map(|text| CATALOG_RULES.parse(text));
@@ -67,20 +70,21 @@ pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
         statement = CurrentUserVariableToSessionUserFunctionCall.rewrite(statement);
     }
     let _ = visit_expressions_mut(&mut statement, |expr| {
-        adapt_expression(expr, has_collections);
+        adapt_expression(expr, has_collections, is_of_catalog);
+        correct_precedence(expr);
         ControlFlow::<()>::Continue(())
     });
-    if let Statement::Query(query) = &mut statement {
-        name_columns(&mut query.body);
-        order_by_names(query);
+    match is_of_catalog {
+        true => names::name_result(&mut statement),
+        false => names::name_all(&mut statement),
     }
-    Ok(Query { statement, parameters, needs_columns: tables.needs_columns })
+    Ok(Query { statement, needs_columns: tables.needs_columns, is_of_catalog })
 }
 
 impl Query {
     /// The statement in which each parameter is cast to its type, if it has one. So DataFusion compares a value with a
     /// column as it compares a literal, and does not convert it to the type of the column.
-    pub(super) fn with_types(&self, types: &[Option<DataType>]) -> Statement {
+    pub(super) fn with_types(&self, types: &[Option<DataType>]) -> Prepared {
         let mut statement = self.statement.clone();
         let _ = visit_expressions_mut(&mut statement, |expr| {
             let place = parameter(expr).flatten().map(|number| number - 1);
@@ -95,18 +99,13 @@ impl Query {
             }
             ControlFlow::<()>::Continue(())
         });
-        statement
+        Prepared { statement, is_of_catalog: self.is_of_catalog }
     }
 }
 
 /// A name as PostgreSQL reads it: in lower case, unless it is quoted.
 pub fn normalized(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
-}
-
-/// The name of a result column without the number that [`adapt`] has added.
-pub fn shown_name(name: &str) -> &str {
-    name.split_once(NAME_END).map_or(name, |(shown, _)| shown)
 }
 
 fn parts(name: &ObjectName) -> Vec<String> {
@@ -173,26 +172,17 @@ fn parameter(expr: &Expr) -> Option<Option<usize>> {
     Some(number.filter(|number| *number > 0).map(usize::from))
 }
 
-fn count_parameters(statement: &Statement) -> Outcome<usize> {
-    let mut count = 0;
-    let visited = visit_expressions(statement, |expr| {
-        match parameter(expr) {
-            Some(Some(number)) => count = count.max(number),
-            Some(None) => return ControlFlow::Break(expr.to_string()),
-            None => {}
-        }
-        ControlFlow::Continue(())
+fn check_parameters(statement: &Statement) -> Outcome<()> {
+    let invalid = visit_expressions(statement, |expr| match parameter(expr) {
+        Some(None) => ControlFlow::Break(format!("invalid parameter {expr}; use $1, $2 and so on")),
+        _ => ControlFlow::Continue(()),
     });
-    match visited {
-        ControlFlow::Continue(()) => Ok(count),
-        ControlFlow::Break(name) => {
-            let message = format!("invalid parameter {name}; use $1, $2 and so on");
-            Err(Failure::new(state::UNKNOWN_PARAMETER, message))
-        }
-    }
+    invalid
+        .break_value()
+        .map_or(Ok(()), |message| Err(Failure::new(state::UNKNOWN_PARAMETER, message)))
 }
 
-fn adapt_expression(expr: &mut Expr, has_collections: bool) {
+fn adapt_expression(expr: &mut Expr, has_collections: bool, is_of_catalog: bool) {
     match expr {
         // PostgreSQL reads `user` as the name of the user. But it is a common field, and every row would be wrong.
         Expr::Function(function)
@@ -201,23 +191,6 @@ fn adapt_expression(expr: &mut Expr, has_collections: bool) {
                 && parts(&function.name) == ["user"] =>
         {
             *expr = Expr::Identifier(Ident::new("user"));
-        }
-        Expr::AtTimeZone { timestamp, time_zone } => {
-            let argument = |it: &Expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(it.clone()));
-            *expr = Expr::Function(ast::Function {
-                name: Ident::new(TIMEZONE).into(),
-                uses_odbc_syntax: false,
-                parameters: FunctionArguments::None,
-                args: FunctionArguments::List(ast::FunctionArgumentList {
-                    duplicate_treatment: None,
-                    args: vec![argument(time_zone), argument(timestamp)],
-                    clauses: Vec::new(),
-                }),
-                filter: None,
-                null_treatment: None,
-                over: None,
-                within_group: Vec::new(),
-            });
         }
         // JDBC writes `OPERATOR(pg_catalog.=)`.
         Expr::BinaryOp { op, .. } => {
@@ -229,88 +202,37 @@ fn adapt_expression(expr: &mut Expr, has_collections: bool) {
                 *op = plain.clone();
             }
         }
-        Expr::Cast { data_type: json @ (DataType::JSON | DataType::JSONB), .. } => {
+        Expr::Cast { data_type: json @ (DataType::JSON | DataType::JSONB), .. }
+            if is_of_catalog =>
+        {
             *json = DataType::Text;
         }
         _ => {}
     }
 }
 
-/// Names the result columns as PostgreSQL does: `count`, and not `count(*)`.
-fn name_columns(body: &mut SetExpr) {
-    match body {
-        SetExpr::Query(query) => name_columns(&mut query.body),
-        SetExpr::SetOperation { left, right, .. } => {
-            name_columns(left);
-            name_columns(right);
-        }
-        SetExpr::Select(select) => {
-            let mut names = HashSet::new();
-            let has_wildcard = select.projection.iter().any(|item| {
-                matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..))
-            });
-            for (place, item) in select.projection.iter_mut().enumerate() {
-                let (expr, name, is_kept) = match &*item {
-                    SelectItem::UnnamedExpr(expr) => {
-                        let is_column =
-                            matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
-                        (expr, name_of(expr), is_column && !has_wildcard)
-                    }
-                    SelectItem::ExprWithAlias { expr, alias } => (expr, normalized(alias), true),
-                    _ => continue,
-                };
-                if !(is_kept && names.insert(name.clone())) {
-                    let alias = Ident::with_quote('"', format!("{name}{NAME_END}{place}"));
-                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Lets `ORDER BY count` and `ORDER BY count(*)` find the column that [`name_columns`] has numbered.
-fn order_by_names(query: &mut ast::Query) {
-    let SetExpr::Select(select) = &*query.body else { return };
-    let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|it| &mut it.kind)
-    else {
-        return;
-    };
-    for key in keys {
-        let Expr::Identifier(name) = &mut key.expr else {
-            let same = select.projection.iter().find_map(|item| match item {
-                SelectItem::ExprWithAlias { expr, alias } if *expr == key.expr => Some(alias),
-                _ => None,
-            });
-            // A number is the position of a column.
-            if let Some(alias) = same.filter(|_| !matches!(key.expr, Expr::Value(_))) {
-                key.expr = Expr::Identifier(alias.clone());
-            }
-            continue;
-        };
-        let mut named = select.projection.iter().filter_map(|item| match item {
-            SelectItem::ExprWithAlias { alias, .. } => Some(alias),
-            SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(column),
-            SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last(),
+/// The parser reads `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`. This moves the operator to `b`. The
+/// same is then needed for a `NOT` or an `AND` before it.
+fn correct_precedence(expr: &mut Expr) {
+    use BinaryOperator::{And, Or};
+    fn last(expr: &mut Expr) -> Option<&mut Expr> {
+        match expr {
+            Expr::IsDistinctFrom(_, last)
+            | Expr::IsNotDistinctFrom(_, last)
+            | Expr::UnaryOp { op: UnaryOperator::Not, expr: last }
+            | Expr::BinaryOp { op: And, right: last, .. } => Some(last),
             _ => None,
-        });
-        let wanted = normalized(name);
-        let mut next = || named.find(|alias| shown_name(&normalized(alias)) == wanted);
-        if let (Some(only), None) = (next(), next()) {
-            *name = only.clone();
         }
     }
-}
-
-fn name_of(expr: &Expr) -> String {
-    let name = match expr {
-        Expr::Identifier(name) => Some(normalized(name)),
-        Expr::CompoundIdentifier(names) => names.last().map(normalized),
-        Expr::Function(function) => parts(&function.name).pop(),
-        Expr::Cast { expr, .. } | Expr::Nested(expr) => Some(name_of(expr)),
-        Expr::Case { .. } => Some("case".to_owned()),
-        Expr::Extract { .. } => Some("extract".to_owned()),
-        _ => None,
-    };
-    name.unwrap_or_else(|| "?column?".to_owned())
+    fn first(chain: &mut Expr) -> &mut Expr {
+        match chain {
+            Expr::BinaryOp { left, op: And | Or, .. } => first(left),
+            other => other,
+        }
+    }
+    let Some(chain @ Expr::BinaryOp { op: And | Or, .. }) = last(expr) else { return };
+    let mut whole = std::mem::replace(chain, Expr::value(Value::Null));
+    std::mem::swap(chain, first(&mut whole));
+    std::mem::swap(expr, first(&mut whole));
+    *expr = whole;
 }

@@ -7,19 +7,19 @@ use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
+use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::{SessionConfig, SessionContext};
 use datafusion::sql::parser::Statement as FusionStatement;
-use datafusion::sql::sqlparser::ast::Statement;
 use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
 use datafusion_pg_catalog::setup_pg_catalog;
 use tokio::runtime::Handle;
 
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::{BATCH_RECORDS_MAX, Limits};
+use crate::query::dialect::Prepared;
 use crate::query::settings::Settings;
-use crate::query::{arithmetic, functions, json, times};
+use crate::query::{functions, typed};
 use crate::tables::DATABASE;
 
 /// What all connections share. It has no data.
@@ -39,6 +39,7 @@ impl Engine {
             .with_batch_size(BATCH_RECORDS_MAX)
             .with_sort_spill_reservation_bytes(0)
             .set_bool("datafusion.sql_parser.map_string_types_to_utf8view", false)
+            .set_bool("datafusion.sql_parser.enable_subquery_sort_elimination", false)
             .set_bool("datafusion.explain.physical_plan_only", true);
         let mut builder = SessionStateBuilder::new().with_config(config).with_default_features();
         *builder.file_formats() = None;
@@ -47,10 +48,7 @@ impl Engine {
         // Only its functions and types are used. Each statement gets another catalogue.
         setup_pg_catalog(&context, DATABASE, EmptyContextProvider).map_err(|error| *error)?;
         let mut base = context.state();
-        arithmetic::register(&mut base)?;
         functions::register(&mut base)?;
-        times::register(&mut base)?;
-        base.register_expr_planner(Arc::new(json::Operators))?;
         Ok(Arc::new(Engine { base, limits, queries }))
     }
 
@@ -73,15 +71,19 @@ impl Engine {
             .with_runtime_env(runtime.build_arc()?)
             .build();
         functions::register_settings(&mut state, settings)?;
-        times::register_zone(&mut state, settings.time_zone())?;
         state.mark_start_execution();
         Ok(state)
     }
 }
 
 /// Plans a query, and refuses it if it would change something, as `SELECT … INTO` does.
-pub async fn plan(state: &SessionState, statement: Statement) -> Outcome<LogicalPlan> {
-    let plan = state.statement_to_plan(FusionStatement::Statement(Box::new(statement))).await?;
+pub async fn plan(state: &SessionState, query: Prepared) -> Outcome<LogicalPlan> {
+    let plan = match query.is_of_catalog {
+        true => {
+            state.statement_to_plan(FusionStatement::Statement(Box::new(query.statement))).await?
+        }
+        false => typed::plan(state, query.statement).await?,
+    };
     let reads = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false);
     reads.with_allow_statements(false).verify_plan(&plan).map_err(|_| read_only())?;
     Ok(plan)

@@ -1,4 +1,4 @@
-//! Functions that clients of PostgreSQL expect, and limits for those that create large values.
+//! Functions about the server and its catalogues, and limits for the functions of DataFusion in queries on catalogues.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
 
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::CREATED_BYTES_MAX;
+use crate::query::builtin::quote_ident;
 use crate::query::settings::{SERVER_VERSION, Settings};
 
 /// Functions that create an array of any size from a number. `generate_series` and `range` remain as tables.
@@ -24,6 +25,23 @@ const PRIVILEGES: [&str; 4] = [
     "has_schema_privilege",
     "has_table_privilege",
 ];
+
+/// The functions that all queries may call although they are not in `builtin`. They describe the server or the session.
+const OF_CATALOG: [&str; 9] = [
+    "current_catalog",
+    "current_database",
+    "current_schema",
+    "current_schemas",
+    "current_setting",
+    "current_user",
+    "session_user",
+    "set_config",
+    "version",
+];
+
+pub fn is_of_catalog(name: &str) -> bool {
+    OF_CATALOG.contains(&name) || PRIVILEGES.contains(&name) || name.starts_with("pg_")
+}
 
 /// Registers the functions that are the same for all statements.
 pub fn register(state: &mut SessionState) -> Result<()> {
@@ -38,6 +56,19 @@ pub fn register(state: &mut SessionState) -> Result<()> {
         let signature = Signature::variadic_any(Volatility::Stable);
         state.register_udf(Arc::new(Privilege { name, signature }.into()))?;
     }
+    let quote = |args: &[ColumnarValue]| {
+        let names = ColumnarValue::values_to_arrays(args)?;
+        let quoted = names[0].as_string::<i32>().iter().map(|name| name.map(quote_ident));
+        Ok(ColumnarValue::Array(Arc::new(quoted.collect::<StringArray>())))
+    };
+    let (text, fixed) = (DataType::Utf8, Volatility::Immutable);
+    state.register_udf(Arc::new(create_udf(
+        "quote_ident",
+        vec![text.clone()],
+        text,
+        fixed,
+        Arc::new(quote),
+    )))?;
     state.register_udf(constant("version", format!("PostgreSQL {SERVER_VERSION}")))?;
     Ok(())
 }

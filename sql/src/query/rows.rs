@@ -10,7 +10,7 @@ use futures::StreamExt;
 use tokio_util::sync::DropGuard;
 
 use crate::failure::Outcome;
-use crate::query::dialect::shown_name;
+use crate::query::names::shown_name;
 use crate::query::watch::Watch;
 
 /// The rows of a query. They end after an error.

@@ -1,9 +1,11 @@
 //! Simple and extended queries, settings, transactions and error codes, as drivers use them.
 
+use std::error::Error;
 use std::time::{Duration, SystemTime};
 
-use postgres::types::Type;
+use postgres::types::{FromSql, IsNull, ToSql, Type};
 
+use crate::oracle::Server;
 use crate::site::{Site, reason, refusal, rows};
 
 /// 2026-03-01T23:30:00Z, the time of the record `k1`.
@@ -22,7 +24,7 @@ fn parameters_and_results_have_their_types() {
     let values = (row.get(0), row.get(1), row.get(2), row.get(3), row.get(4), row.get(5));
     assert_eq!(values, ("k1", 800_i64, 1.5, false, time(), None::<&str>));
 
-    let mut count = |query: &str, value: &(dyn postgres::types::ToSql + Sync), of: Type| {
+    let mut count = |query: &str, value: &(dyn ToSql + Sync), of: Type| {
         let query = format!("select count(*) from events where {query}");
         client.query_typed(&query, &[(value, of)]).unwrap()[0].get::<_, i64>(0)
     };
@@ -37,7 +39,65 @@ fn parameters_and_results_have_their_types() {
     let row =
         client.query_one("select $1, $2::int + 1, upper($3), null", &[&"a", &1, &"b"]).unwrap();
     let values = (row.get(0), row.get(1), row.get(2), row.get(3));
-    assert_eq!(values, ("a", 2_i64, "B", None::<&str>));
+    assert_eq!(values, ("a", 2_i32, "B", None::<&str>));
+}
+
+/// A value of any type in the binary format.
+#[derive(Debug, PartialEq)]
+struct Raw(Vec<u8>);
+
+impl FromSql<'_> for Raw {
+    fn from_sql(_: &Type, bytes: &[u8]) -> Result<Raw, Box<dyn Error + Sync + Send>> {
+        Ok(Raw(bytes.to_vec()))
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+}
+
+impl ToSql for Raw {
+    fn to_sql(
+        &self,
+        _: &Type,
+        out: &mut bytes::BytesMut,
+    ) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
+        out.extend(&self.0);
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    postgres::types::to_sql_checked!();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL 15"]
+fn binary_values_are_those_of_postgresql() {
+    let (site, server) = (Site::new(), Server::start());
+    let ((_port, mut client), mut oracle) = (site.client(&[]), server.connect());
+    for (text, of) in [
+        ("-12345.678900", "numeric"),
+        ("0.00001", "numeric"),
+        ("0.00", "numeric"),
+        ("1e40", "numeric"),
+        ("1 mon -2 days 3 us", "interval"),
+        ("2026-03-01 10:00:00.5+01", "timestamptz"),
+        ("2026-03-01", "date"),
+        ("10:00", "time"),
+        ("{1.50,NULL}", "numeric[]"),
+    ] {
+        let query = format!("select '{text}'::{of}");
+        let expected: Raw = oracle.query_one(&query, &[]).unwrap().get(0);
+        assert_eq!(client.query_one(&query, &[]).unwrap().get::<_, Raw>(0), expected, "{query}");
+        let back = client.query_one(&format!("select $1::{of}"), &[&expected]).unwrap();
+        assert_eq!(back.get::<_, Raw>(0), expected, "{query}");
+    }
+    let json = r#"select '{"b":1,"a":[]}'::jsonb, array['1'::jsonb]"#;
+    let [own, expected] = [&mut client, &mut oracle].map(|it| it.query_one(json, &[]).unwrap());
+    assert!((0..2).all(|place| own.get::<_, Raw>(place) == expected.get(place)));
 }
 
 #[test]
