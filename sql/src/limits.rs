@@ -16,6 +16,8 @@ pub struct Limits {
 /// Words and operators of one statement. `1+1+…` is a tree as deep as the statement is long, and DataFusion copies,
 /// compares and drops trees recursively. Values and commas do not count, so long lists are possible.
 pub const WORDS_MAX: usize = 4000;
+/// Values of `format`. Each one adds two levels to the tree, and commas do not count as words.
+pub const FORMAT_VALUES_MAX: usize = 32;
 /// Stack of all threads, for trees of [`WORDS_MAX`] levels in an unoptimised build. Only the used part needs memory.
 pub const STACK_BYTES: usize = 128 << 20;
 /// Fields that become columns. PostgreSQL allows 1,600 columns, and `find` returns up to 1,000 named fields.
@@ -24,8 +26,14 @@ pub const COLUMNS_MAX: usize = 1000;
 pub const BATCH_RECORDS_MAX: usize = 4096;
 /// A batch ends after so many bytes of documents, so that large documents need little memory.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Text that `repeat`, `lpad` and `rpad` create for one batch. DataFusion does not count the memory of functions.
+/// Memory that a function such as `repeat` or `replace` adds for one batch. DataFusion does not count the memory of functions.
 pub const CREATED_BYTES_MAX: usize = 64 << 20;
+/// Decimals of a `numeric`, and digits before its point that always fit. The time of a product grows with their square.
+pub const NUMERIC_DIGITS_MAX: u32 = 1000;
+/// Levels of a JSON value. It is parsed recursively, and each level reads its text again.
+pub const JSON_LEVELS_MAX: usize = 200;
+/// Parts of an operand that `BETWEEN` or `CASE` repeats. Nested ones would double the expression with each level.
+pub const REPEATED_PARTS_MAX: usize = 20_000;
 
 /// A message of a client that has logged in: a statement, or its parameters.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +47,7 @@ pub const LOGINS_MAX: usize = 256;
 pub const STATEMENTS_MAX: usize = 1024;
 /// Total size of the texts of a connection's prepared statements.
 pub const STATEMENTS_BYTES_MAX: usize = 16 << 20;
-/// Open portals of a connection. Each one can hold the memory of a statement.
+/// Open portals and cursors of a connection. Each one can hold the memory of a statement.
 pub const PORTALS_MAX: usize = 8;
 /// Savepoints of a transaction. Each one keeps a copy of the settings.
 pub const SAVEPOINTS_MAX: usize = 10_000;

@@ -6,15 +6,20 @@ use std::io::{BufWriter, IsTerminal, Read, Write};
 use std::sync::Arc;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use datafusion::arrow::json::writer::{LineDelimited, WriterBuilder};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use datafusion::arrow::error::ArrowError;
+use datafusion::arrow::json::writer::{
+    Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder, WriterBuilder,
+};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::args::{Args, Format};
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::query::{Answer, Session};
+use crate::port::CopyOut;
+use crate::query::{Answer, Command, Session};
+use crate::values::{Type, Zone, array_of, read};
 
 /// Rows of one table on a terminal. A long result repeats the headings, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 100;
@@ -41,10 +46,24 @@ pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()>
     let text = if text == "-" { read_input()? } else { text.to_owned() };
     let mut out = BufWriter::new(std::io::stdout());
     for command in session.parse(text).await? {
+        if matches!(
+            command,
+            Command::Declare { .. } | Command::Fetch { .. } | Command::Close(Some(_))
+        ) {
+            let message = "cursors need a client of the port (--listen); use SELECT";
+            return Err(Failure::new(state::NOT_SUPPORTED, message));
+        }
         let watch = session.watch();
         let Answer::Rows(mut rows) = session.run(&command, Vec::new(), &watch).await? else {
             continue;
         };
+        if let Command::Copy(_, options) = &command {
+            let mut copy = CopyOut::new(rows, options)?;
+            while let Some(lines) = copy.next(&watch).await? {
+                out.write_all(&lines.concat())?;
+            }
+            continue;
+        }
         let schema = with_distinct_names(&rows.schema());
         let names = || schema.fields().iter().map(|field| field.name());
         if layout == Layout::Csv {
@@ -98,18 +117,21 @@ fn write_batch(
     names: &Schema,
     batch: &RecordBatch,
 ) -> Outcome<()> {
+    let arrays = batch.columns().iter().map(|array| printed(array, layout));
+    let arrays = arrays.collect::<Outcome<Vec<_>>>()?;
     if layout == Layout::Json {
-        let columns = names.fields().iter().zip(batch.columns());
+        let columns = names.fields().iter().zip(&arrays);
         let named = columns.map(|(field, column)| (field.name(), column.clone()));
         let builder = WriterBuilder::new().with_explicit_nulls(true);
+        let builder = builder.with_encoder_factory(Arc::new(JsonTexts));
         let mut writer = builder.build::<_, LineDelimited>(Vec::new());
         writer.write(&RecordBatch::try_from_iter(named)?)?;
         writer.finish()?;
         return Ok(out.write_all(&writer.into_inner())?);
     }
     let options = FormatOptions::new();
-    let columns = batch.columns().iter().map(|column| {
-        let is_text = column.data_type().is_string();
+    let columns = arrays.iter().zip(batch.columns()).map(|(column, original)| {
+        let is_text = original.data_type().is_string();
         Ok((ArrayFormatter::try_new(column, &options)?, column.logical_nulls(), is_text))
     });
     let columns = columns.collect::<Outcome<Vec<_>>>()?;
@@ -132,6 +154,45 @@ fn write_batch(
     }
     let separator = if layout == Layout::Csv { "," } else { "\t" };
     Ok(rows.iter().try_for_each(|row| writeln!(out, "{}", row.join(separator)))?)
+}
+
+/// Converts the values to text that Arrow would not print as PostgreSQL does.
+fn printed(array: &ArrayRef, layout: Layout) -> Outcome<ArrayRef> {
+    match Type::of(array.data_type()) {
+        Some(of) if of == Type::Interval || (of.needs_key() && layout != Layout::Json) => {
+            let zone = Zone::of(array.data_type())?;
+            let texts = read(array)?.into_iter().map(|value| value.cast(Type::Text, &zone));
+            array_of(texts.collect::<Outcome<_>>()?, Type::Text, &zone)
+        }
+        _ => Ok(array.clone()),
+    }
+}
+
+/// Copies `numeric` and `jsonb` values, because their texts are JSON.
+#[derive(Debug)]
+struct JsonTexts;
+
+struct Verbatim<'a>(&'a dyn Array);
+
+impl EncoderFactory for JsonTexts {
+    fn make_default_encoder<'a>(
+        &self,
+        _: &'a FieldRef,
+        array: &'a dyn Array,
+        _: &'a EncoderOptions,
+    ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
+        let is_json = matches!(array.data_type(), DataType::LargeBinary | DataType::BinaryView);
+        Ok(is_json.then(|| NullableEncoder::new(Box::new(Verbatim(array)), array.logical_nulls())))
+    }
+}
+
+impl Encoder for Verbatim<'_> {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        out.extend(match self.0.as_binary_opt::<i64>() {
+            Some(numbers) => numbers.value(row),
+            None => self.0.as_binary_view().value(row),
+        });
+    }
 }
 
 fn write_table(out: &mut impl Write, names: &Schema, rows: &[Vec<String>]) -> Outcome<()> {

@@ -23,8 +23,8 @@ use crate::failure::{Failure, Outcome, state};
 use crate::limits::{PORTALS_MAX, STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 use crate::port::cursor::{self, Cursor, description};
 use crate::port::wire::{CHANGED_RESULT, Socket, report};
-use crate::port::{Key, Port, parameters};
-use crate::query::{Answer, Command, Session, Status, Watch};
+use crate::port::{CopyOut, Key, Port, parameters};
+use crate::query::{Answer, Command, Parameter, Session, Status, Watch};
 
 /// A prepared statement.
 struct Prepared {
@@ -36,11 +36,21 @@ struct Prepared {
     columns: Option<Vec<FieldInfo>>,
 }
 
-/// A statement with the values of its parameters.
+/// A statement with the values of its parameters. A cursor of `DECLARE` is a portal too.
 struct Portal {
     command: Option<Command>,
-    /// `None` if it returns no rows. Such a statement runs when it is executed.
+    /// The rows of a query. Other statements run when they are executed.
     cursor: Option<Cursor>,
+    /// For such a statement: its parameters, and the formats of its rows.
+    values: Vec<Parameter>,
+    formats: Vec<i16>,
+}
+
+impl Portal {
+    fn is_held(&self) -> bool {
+        self.cursor.is_some()
+            && matches!(self.command, Some(Command::Declare { is_held: true, .. }))
+    }
 }
 
 pub struct Connection<'a> {
@@ -140,7 +150,7 @@ impl<'a> Connection<'a> {
         }
         let status = match self.session.status() {
             Status::Idle => {
-                self.portals.clear();
+                self.portals.retain(|_, portal| portal.is_held());
                 TransactionStatus::Idle
             }
             Status::Open => TransactionStatus::Transaction,
@@ -155,17 +165,34 @@ impl<'a> Connection<'a> {
             return self.socket.feed(Backend::EmptyQueryResponse(EmptyQueryResponse::new())).await;
         }
         for command in &commands {
-            self.run(command).await?;
+            self.run(command, Vec::new()).await?;
         }
         Ok(())
     }
 
-    /// Runs a statement without parameters, and sends its whole result.
-    async fn run(&mut self, command: &Command) -> Outcome<()> {
+    /// Runs a statement, and sends its whole result.
+    async fn run(&mut self, command: &Command, values: Vec<Parameter>) -> Outcome<()> {
         let watch = self.watch();
-        let tag = match self.session.run(command, Vec::new(), &watch).await? {
-            Answer::Done(tag) => tag.to_owned(),
-            Answer::Rows(rows) => {
+        let tag = match (self.session.run(command, values, &watch).await?, command) {
+            (Answer::Done(tag), Command::Fetch { name, rows, is_skipped }) => {
+                if !is_skipped {
+                    let columns = self.cursor(name)?.columns_as(&[])?;
+                    self.socket.feed(description(&columns)).await?;
+                }
+                format!("{tag} {}", self.fetch(name, *rows, (!is_skipped).then_some(&[])).await?)
+            }
+            (Answer::Done(tag), _) => tag.to_owned(),
+            (Answer::Rows(rows), Command::Copy(_, options)) => {
+                format!("COPY {}", CopyOut::new(rows, options)?.send(self.socket, &watch).await?)
+            }
+            (Answer::Rows(rows), Command::Declare { name, .. }) => {
+                self.check_portal(name)?;
+                let (command, cursor) = (Some(command.clone()), Some(Cursor::new(rows, &[])?));
+                let portal = Portal { command, cursor, values: Vec::new(), formats: Vec::new() };
+                self.portals.insert(name.clone(), portal);
+                "DECLARE CURSOR".to_owned()
+            }
+            (Answer::Rows(rows), _) => {
                 let mut cursor = Cursor::new(rows, &[])?;
                 self.socket.feed(description(&cursor.columns)).await?;
                 format!("SELECT {}", cursor.send(self.socket, usize::MAX, &watch).await?)
@@ -175,11 +202,58 @@ impl<'a> Connection<'a> {
             Command::Deallocate(Some(name)) => {
                 self.statements.remove(name).ok_or_else(|| unknown_statement(name))?;
             }
-            Command::Deallocate(None) | Command::DiscardAll => self.statements.clear(),
-            Command::Commit | Command::Rollback => self.portals.clear(),
+            Command::Deallocate(None) => self.statements.clear(),
+            Command::Close(Some(name)) => {
+                self.portals.remove(name).ok_or_else(|| unknown_portal(name))?;
+            }
+            Command::Close(None) => self.portals.clear(),
+            Command::DiscardAll => {
+                self.statements.clear();
+                self.portals.clear();
+            }
+            Command::Commit | Command::Rollback => self.portals.retain(|_, it| it.is_held()),
             _ => {}
         }
         self.socket.feed(Backend::CommandComplete(CommandComplete::new(tag))).await
+    }
+
+    fn cursor(&self, name: &str) -> Outcome<&Cursor> {
+        let portal = self.portals.get(name);
+        portal.and_then(|portal| portal.cursor.as_ref()).ok_or_else(|| unknown_portal(name))
+    }
+
+    /// Sends up to `rows` rows of a cursor in these formats, or skips them without formats. Returns their number.
+    async fn fetch(&mut self, name: &str, rows: usize, formats: Option<&[i16]>) -> Outcome<usize> {
+        // A cursor that fails is not put back, so its rest cannot pass for the end of the result.
+        let mut portal = self.portals.remove(name).ok_or_else(|| unknown_portal(name))?;
+        let (Some(command), Some(cursor)) = (&portal.command, &mut portal.cursor) else {
+            return Err(unknown_portal(name));
+        };
+        self.session.admit(command)?;
+        let watch = self.watch();
+        let count = match formats {
+            Some(formats) => {
+                cursor.columns = cursor.columns_as(formats)?;
+                cursor.send(self.socket, rows, &watch).await?
+            }
+            None => cursor.skip(rows, &watch).await?,
+        };
+        self.portals.insert(name.to_owned(), portal);
+        Ok(count)
+    }
+
+    /// Checks that a portal with this name can be opened.
+    fn check_portal(&self, name: &str) -> Outcome<()> {
+        if self.portals.contains_key(name) {
+            let message = format!("the cursor or portal {name:?} already exists");
+            return Err(Failure::new(state::DUPLICATE_PORTAL, message));
+        }
+        if self.portals.len() >= PORTALS_MAX && !name.is_empty() {
+            let message =
+                format!("a connection is limited to {PORTALS_MAX} open results; close one");
+            return Err(Failure::new(state::LIMIT_EXCEEDED, message));
+        }
+        Ok(())
     }
 
     async fn prepare(&mut self, parse: Parse) -> Outcome<()> {
@@ -192,7 +266,7 @@ impl<'a> Connection<'a> {
             let message = "a prepared statement cannot contain several statements";
             return Err(Failure::new(state::SYNTAX, message));
         }
-        let count = if let Some(Command::Query(query)) = &command { query.parameters } else { 0 };
+        let count = command.as_ref().and_then(Command::request).map_or(0, |it| it.parameters);
         let declared = parameters::declared(&parse.type_oids, count)?;
         let (parameters, columns) = match &command {
             Some(command) => self.plan(command, declared).await?,
@@ -231,11 +305,13 @@ impl<'a> Connection<'a> {
         let mut inferred = HashMap::new();
         if declared.contains(&None) {
             let known = declared.iter().map(|it| it.as_ref().map(parameters::sql_type).transpose());
-            // Some functions cannot be planned without types. The second plan reports all other errors.
-            let found = self.session.infer(command, known.collect::<Outcome<_>>()?, &watch).await;
-            inferred = found.unwrap_or_default();
+            inferred = self.session.infer(command, known.collect::<Outcome<_>>()?, &watch).await?;
         }
-        let types = parameters::complete(declared, &inferred);
+        let casts = command.request().map(|request| &request.casts);
+        let types = parameters::complete(parameters::with_casts(declared, casts), &inferred);
+        if let Command::Fetch { name, is_skipped: false, .. } = command {
+            return Ok((types, Some(self.cursor(name)?.columns_as(&[])?.to_vec())));
+        }
         let casts = types.iter().map(|it| parameters::sql_type(it).map(Some));
         let schema = self.session.describe(command, casts.collect::<Outcome<_>>()?, &watch).await?;
         Ok((types, schema.map(|schema| cursor::columns(&schema, &[])).transpose()?))
@@ -244,22 +320,16 @@ impl<'a> Connection<'a> {
     async fn bind(&mut self, bind: Bind) -> Outcome<()> {
         let name = bind.portal_name.clone().unwrap_or_default();
         self.portals.remove("");
-        if self.portals.contains_key(&name) {
-            let message = format!("the portal {name:?} already exists");
-            return Err(Failure::new(state::DUPLICATE_PORTAL, message));
-        }
-        if self.portals.len() >= PORTALS_MAX && !name.is_empty() {
-            let message =
-                format!("a connection is limited to {PORTALS_MAX} open results; close one");
-            return Err(Failure::new(state::LIMIT_EXCEEDED, message));
-        }
+        self.check_portal(&name)?;
         let statement = bind.statement_name.as_deref().unwrap_or_default();
         let prepared =
             self.statements.get(statement).ok_or_else(|| unknown_statement(statement))?;
-        let values = parameters::values(&bind, &prepared.parameters)?;
+        let mut values = parameters::values(&bind, &prepared.parameters)?;
         let (mut cursor, watch) = (None, self.watch());
         if let (Some(command), Some(described)) = (&prepared.command, &prepared.columns)
-            && let Answer::Rows(rows) = self.session.run(command, values, &watch).await?
+            && !matches!(command, Command::Fetch { .. })
+            && let Answer::Rows(rows) =
+                self.session.run(command, std::mem::take(&mut values), &watch).await?
         {
             // New records can add columns or widen their types.
             let opened = Cursor::new(rows, &bind.result_column_format_codes)?;
@@ -269,7 +339,8 @@ impl<'a> Connection<'a> {
             }
             cursor = Some(opened);
         }
-        self.portals.insert(name, Portal { command: prepared.command.clone(), cursor });
+        let (command, formats) = (prepared.command.clone(), bind.result_column_format_codes);
+        self.portals.insert(name, Portal { command, cursor, values, formats });
         self.socket.feed(Backend::BindComplete(BindComplete::new())).await
     }
 
@@ -283,7 +354,12 @@ impl<'a> Connection<'a> {
             prepared.columns.as_deref().map(description)
         } else {
             let portal = self.portals.get(&name).ok_or_else(|| unknown_portal(&name))?;
-            portal.cursor.as_ref().map(|cursor| description(&cursor.columns))
+            match &portal.command {
+                Some(Command::Fetch { name, is_skipped: false, .. }) => {
+                    Some(description(&self.cursor(name)?.columns_as(&portal.formats)?))
+                }
+                _ => portal.cursor.as_ref().map(|cursor| description(&cursor.columns)),
+            }
         };
         self.socket.feed(columns.unwrap_or(Backend::NoData(NoData::new()))).await
     }
@@ -292,12 +368,23 @@ impl<'a> Connection<'a> {
         let name = execute.name.unwrap_or_default();
         // A portal that fails is not put back, so its rest cannot pass for the end of the result.
         let mut portal = self.portals.remove(&name).ok_or_else(|| unknown_portal(&name))?;
-        let end = match (&portal.command, &mut portal.cursor) {
+        let rows_max = usize::try_from(execute.max_rows).ok().filter(|rows| *rows > 0);
+        let end = match (&mut portal.command, &mut portal.cursor) {
             (None, _) => Backend::EmptyQueryResponse(EmptyQueryResponse::new()),
-            (Some(command), None) => return self.run(command).await,
+            (Some(Command::Fetch { name, rows, is_skipped: false }), None) => {
+                let part = rows_max.map_or(*rows, |max| max.min(*rows));
+                let sent = self.fetch(name, part, Some(&portal.formats)).await?;
+                *rows -= sent;
+                match Some(sent) == rows_max {
+                    true => Backend::PortalSuspended(PortalSuspended::new()),
+                    false => {
+                        Backend::CommandComplete(CommandComplete::new(format!("FETCH {sent}")))
+                    }
+                }
+            }
+            (Some(command), None) => return self.run(command, portal.values).await,
             (Some(command), Some(cursor)) => {
                 self.session.admit(command)?;
-                let rows_max = usize::try_from(execute.max_rows).ok().filter(|rows| *rows > 0);
                 let watch = self.watch();
                 let sent = cursor.send(self.socket, rows_max.unwrap_or(usize::MAX), &watch).await?;
                 match Some(sent) == rows_max {
@@ -318,5 +405,5 @@ fn unknown_statement(name: &str) -> Failure {
 }
 
 fn unknown_portal(name: &str) -> Failure {
-    Failure::new(state::UNKNOWN_PORTAL, format!("there is no portal {name:?}"))
+    Failure::new(state::UNKNOWN_PORTAL, format!("there is no cursor or portal {name:?}"))
 }

@@ -7,7 +7,6 @@ use arrow_pg::encoder::{Encoder, encode_value};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use datafusion::arrow::compute::{cast, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, TimeUnit};
-use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use futures::SinkExt;
 use pgwire::api::Type;
@@ -16,12 +15,10 @@ use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::data::{DataRow, RowDescription};
 
 use crate::failure::{Failure, Outcome, state};
+use crate::port::encoding;
 use crate::port::wire::Socket;
 use crate::query::{Rows, Watch};
-
-/// pgwire leaves the minutes of the offset out, which shifts times in zones such as Asia/Kolkata.
-const TIME_WITH_ZONE: FormatOptions =
-    FormatOptions::new().with_timestamp_tz_format(Some("%Y-%m-%d %H:%M:%S%.f%::z"));
+use crate::values::{Zone, read};
 
 /// For each of `count` values, whether it has the binary format. One code applies to all.
 pub fn is_binary(codes: &[i16], count: usize) -> Outcome<Vec<bool>> {
@@ -48,7 +45,7 @@ pub fn columns(schema: &Schema, codes: &[i16]) -> Outcome<Vec<FieldInfo>> {
     let column = |(field, is_binary): (&Arc<Field>, bool)| {
         let of = match field.data_type() {
             DataType::Null => Type::TEXT,
-            _ => field_into_pg_type(field)?,
+            other => encoding::own_type(other).map_or_else(|| field_into_pg_type(field), Ok)?,
         };
         let format = if is_binary { FieldFormat::Binary } else { FieldFormat::Text };
         Ok(FieldInfo::new(field.name().replace('\0', ""), None, None, of, format))
@@ -64,14 +61,40 @@ pub fn description(columns: &[FieldInfo]) -> Backend {
 pub struct Cursor {
     rows: Rows,
     pub columns: Arc<Vec<FieldInfo>>,
-    /// The rows of the current batch that were not sent yet.
-    pending: std::vec::IntoIter<DataRow>,
+    /// The rows of the current batch that were not sent yet. Each fetch can ask for another format.
+    pending: RecordBatch,
 }
 
 impl Cursor {
     pub fn new(rows: Rows, codes: &[i16]) -> Outcome<Cursor> {
         let columns = Arc::new(columns(&rows.schema(), codes)?);
-        Ok(Cursor { rows, columns, pending: Vec::new().into_iter() })
+        Ok(Cursor { pending: RecordBatch::new_empty(rows.schema()), rows, columns })
+    }
+
+    /// The columns in these formats.
+    pub fn columns_as(&self, codes: &[i16]) -> Outcome<Arc<Vec<FieldInfo>>> {
+        columns(&self.rows.schema(), codes).map(Arc::new)
+    }
+
+    /// The next rows, at most `rows_max`. `None` if it is 0, or at the end.
+    async fn take(&mut self, rows_max: usize, watch: &Watch) -> Outcome<Option<RecordBatch>> {
+        while rows_max > 0 && self.pending.num_rows() == 0 {
+            let Some(batch) = self.rows.next(watch).await? else { break };
+            self.pending = batch;
+        }
+        let rows = rows_max.min(self.pending.num_rows());
+        let taken = self.pending.slice(0, rows);
+        self.pending = self.pending.slice(rows, self.pending.num_rows() - rows);
+        Ok((rows > 0).then_some(taken))
+    }
+
+    /// Skips up to `rows_max` rows, and returns their number.
+    pub async fn skip(&mut self, rows_max: usize, watch: &Watch) -> Outcome<usize> {
+        let mut skipped = 0;
+        while let Some(batch) = self.take(rows_max - skipped, watch).await? {
+            skipped += batch.num_rows();
+        }
+        Ok(skipped)
     }
 
     /// Sends up to `rows_max` rows, and returns their number.
@@ -82,17 +105,14 @@ impl Cursor {
         watch: &Watch,
     ) -> Outcome<usize> {
         let mut sent = 0;
-        while sent < rows_max {
-            if self.pending.len() == 0 {
-                let Some(batch) = self.rows.next(watch).await? else { break };
-                let columns = self.columns.clone();
-                self.pending = watch.run(async move { encode(&batch, columns) }).await?.into_iter();
-            }
+        while let Some(batch) = self.take(rows_max - sent, watch).await? {
+            sent += batch.num_rows();
+            let columns = self.columns.clone();
+            let rows = watch.run(async move { encode(&batch, columns) }).await?;
             // A client that does not read must not keep the query beyond its time.
             let feed = async {
-                for row in self.pending.by_ref().take(rows_max - sent) {
+                for row in rows {
                     socket.feed(Backend::DataRow(row)).await?;
-                    sent += 1;
                 }
                 Ok(())
             };
@@ -102,14 +122,13 @@ impl Cursor {
     }
 }
 
-fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<DataRow>> {
+pub(super) fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<DataRow>> {
     let arrays = batch.columns().iter().map(for_client).collect::<Outcome<Vec<_>>>()?;
-    let mut times = Vec::new();
+    let mut own = Vec::new();
     for (array, column) in arrays.iter().zip(columns.iter()) {
         check_text(array, column)?;
-        let is_own =
-            *column.datatype() == Type::TIMESTAMPTZ && column.format() == FieldFormat::Text;
-        times.push(is_own.then(|| ArrayFormatter::try_new(array, &TIME_WITH_ZONE)).transpose()?);
+        let is_own = encoding::is_own(array.data_type(), column.format() == FieldFormat::Binary);
+        own.push(if is_own { Some((read(array)?, Zone::of(array.data_type())?)) } else { None });
     }
     let fields = batch.schema_ref().fields().iter().zip(&arrays);
     let fields =
@@ -119,16 +138,22 @@ fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<Data
     let mut rows = Vec::with_capacity(batch.num_rows());
     for row in 0..batch.num_rows() {
         for (place, (array, column)) in arrays.iter().zip(columns.iter()).enumerate() {
-            match &times[place] {
+            match &own[place] {
                 // arrow-pg reads the value of a null interval.
                 _ if array.is_null(row) => {
                     Encoder::encode_field(&mut encoder, &None::<&str>, column)?
                 }
-                Some(time) => {
-                    // As in PostgreSQL, the offset has minutes and seconds only if they are not zero.
-                    let time = time.value(row).try_to_string()?;
-                    let time = time.trim_end_matches(":00");
-                    Encoder::encode_field(&mut encoder, &time, column)?;
+                Some((values, zone)) => {
+                    let is_binary = column.format() == FieldFormat::Binary;
+                    let bytes = encoding::encode(&values[row], column.datatype(), is_binary, zone);
+                    // pgwire copies a binary `bytea` as it is.
+                    let (of, options) = (&Type::BYTEA, column.format_options());
+                    encoder.encode_field_with_type_and_format(
+                        &bytes,
+                        of,
+                        FieldFormat::Binary,
+                        options,
+                    )?;
                 }
                 None => encode_value(&mut encoder, array, row, &fields[place], column)?,
             }
@@ -138,14 +163,11 @@ fn encode(batch: &RecordBatch, columns: Arc<Vec<FieldInfo>>) -> Outcome<Vec<Data
     Ok(rows)
 }
 
-/// Times of PostgreSQL have microseconds. Those in arrays are sent in UTC, because pgwire writes them.
+/// Times of PostgreSQL have microseconds.
 fn for_client(array: &ArrayRef) -> Outcome<ArrayRef> {
     let time = |zone| DataType::Timestamp(TimeUnit::Microsecond, zone);
     let wanted = match array.data_type() {
         DataType::Timestamp(_, zone) => time(zone.clone()),
-        DataType::List(item) if matches!(item.data_type(), DataType::Timestamp(_, Some(_))) => {
-            DataType::new_list(time(Some("UTC".into())), true)
-        }
         _ => return Ok(array.clone()),
     };
     Ok(cast_with_options(array, &wanted, &DEFAULT_CAST_OPTIONS)?)
@@ -153,6 +175,9 @@ fn for_client(array: &ArrayRef) -> Outcome<ArrayRef> {
 
 /// Texts of PostgreSQL cannot contain the character 0. Clients in C would drop the rest of the text.
 fn check_text(array: &dyn Array, column: &FieldInfo) -> Outcome<()> {
+    if let Some(lists) = array.as_list_opt::<i32>() {
+        return lists.iter().flatten().try_for_each(|list| check_text(&list, column));
+    }
     if !array.data_type().is_string() {
         return Ok(());
     }

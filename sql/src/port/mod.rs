@@ -3,17 +3,21 @@
 //! ```text
 //!   listener ──▶ login: TLS, token ──▶ connection: simple and extended queries ──▶ query::Session
 //!                                         ├─ parameters: values of the client
-//!                                         └─ cursor: rows for the client
+//!                                         └─ cursor, copy: rows for the client
 //! ```
 //!
 //! pgwire encodes the messages and negotiates TLS. Its handlers are not used: they collect all rows of a portal in memory,
 //! cannot cancel a query that sends rows, and accept messages of a gigabyte before the login.
 
 mod connection;
+mod copy;
 mod cursor;
+mod encoding;
 mod login;
 mod parameters;
 mod wire;
+
+pub use copy::CopyOut;
 
 use std::collections::HashMap;
 use std::io::Write;

@@ -5,22 +5,32 @@
 //!                     └─ dialect: adapts the syntax tree      └─ watch: time limit and cancel requests
 //! ```
 //!
+//! `request` and `system` replace lists and the functions of drivers. `tools` and `vacant` adapt catalogue queries.
+//!
+//! `typed` plans all other queries by the rules of PostgreSQL, with the functions of `builtin`.
+//!
 //! Only queries reach DataFusion. It has no file formats, no table factories and no temporary files.
 
-mod arithmetic;
+mod builtin;
+mod copy;
 mod dialect;
 mod engine;
 mod functions;
 mod interrupt;
-mod json;
+pub mod list;
+mod names;
 mod parse;
+mod request;
 mod rows;
 mod session;
 mod settings;
-mod times;
+mod system;
 mod tools;
+mod typed;
+mod vacant;
 mod watch;
 
+pub use copy::{CopyFormat, CopyOptions};
 pub use engine::Engine;
 pub use parse::Command;
 pub use rows::Rows;

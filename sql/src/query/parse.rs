@@ -4,22 +4,42 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    self, ContextModifier, DiscardObject, Expr, Reset, Set, Statement, TransactionIsolationLevel,
-    TransactionMode, Visit, Visitor,
+    self, CloseCursor, ContextModifier, Declare, DiscardObject, Expr, Reset, Set, Statement,
+    TransactionIsolationLevel, TransactionMode, Visit, Visitor,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
-use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::WORDS_MAX;
-use crate::query::dialect::{self, Query, normalized};
+use crate::query::copy::{self, CopyOptions};
+use crate::query::dialect::normalized;
 use crate::query::engine::read_only;
+use crate::query::request::Request;
 
 /// A statement that is allowed.
 #[derive(Clone, Debug)]
 pub enum Command {
-    Query(Arc<Query>),
+    Query(Arc<Request>),
+    Copy(Arc<Request>, CopyOptions),
+    /// Opens a cursor. One that is held outlasts its transaction.
+    Declare {
+        name: String,
+        request: Arc<Request>,
+        is_held: bool,
+    },
+    /// Reads up to `rows` rows of a cursor. `MOVE` skips them.
+    Fetch {
+        name: String,
+        rows: usize,
+        is_skipped: bool,
+    },
+    /// Closes one cursor, or all.
+    Close(Option<String>),
+    /// Has no effect, because there are no notifications. Pools send it.
+    Unlisten,
     /// Without a value, the setting gets its default.
     Set {
         name: String,
@@ -39,10 +59,35 @@ pub enum Command {
     DiscardAll,
 }
 
+impl Command {
+    /// The query that the statement runs.
+    pub fn request(&self) -> Option<&Arc<Request>> {
+        match self {
+            Command::Query(request)
+            | Command::Copy(request, _)
+            | Command::Declare { request, .. } => Some(request),
+            _ => None,
+        }
+    }
+}
+
+/// Splits the sign off an operator, as in `n>=-2` and `tags->>-1`. sqlparser reads both as one unknown operator.
+fn without_sign(whole: TokenWithSpan) -> impl Iterator<Item = TokenWithSpan> {
+    let operator = match &whole.token {
+        Token::CustomBinaryOperator(symbol) if symbol == ">=-" => Some(Token::GtEq),
+        Token::CustomBinaryOperator(symbol) if symbol == "->-" => Some(Token::Arrow),
+        Token::CustomBinaryOperator(symbol) if symbol == "->>-" => Some(Token::LongArrow),
+        _ => None,
+    };
+    let sign = operator.is_some().then(|| TokenWithSpan::new(Token::Minus, whole.span));
+    [TokenWithSpan::new(operator.unwrap_or(whole.token), whole.span)].into_iter().chain(sign)
+}
+
 /// Parses all statements of `text`.
 pub fn parse(text: &str) -> Outcome<Vec<Command>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.map_err(|error| Failure::new(state::SYNTAX, error.to_string()))?;
+    let tokens: Vec<_> = tokens.into_iter().flat_map(without_sign).collect();
     let is_word = |token: &Token| {
         !matches!(
             token,
@@ -59,26 +104,54 @@ pub fn parse(text: &str) -> Outcome<Vec<Command>> {
             format!("the statement has {words} words and operators, and the limit is {WORDS_MAX}");
         return Err(Failure::new(state::TOO_COMPLEX, message));
     }
+    let parts = tokens.split(|token| token.token == Token::SemiColon);
+    let parts =
+        parts.filter(|part| part.iter().any(|it| !matches!(it.token, Token::Whitespace(_))));
+    let whole = (parts.count() == 1).then_some(text);
     let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
-    let statements = parser.parse_statements()?;
-    // The parser stops silently at the word END.
-    if parser.peek_token().token != Token::EOF {
-        let message = format!("syntax error: unexpected {}", parser.peek_token());
-        return Err(Failure::new(state::SYNTAX, message));
+    let mut commands = Vec::new();
+    loop {
+        while parser.consume_token(&Token::SemiColon) {}
+        let first = match parser.next_token().token {
+            Token::EOF => return Ok(commands),
+            token => token.to_string().to_ascii_uppercase(),
+        };
+        commands.push(match first.as_str() {
+            "FETCH" | "MOVE" => fetch(&mut parser, first == "MOVE")?,
+            "COPY" => {
+                let (query, options) = copy::parse(&mut parser)?;
+                Command::Copy(request(query, None)?, options)
+            }
+            _ => {
+                parser.prev_token();
+                let statement = parser.parse_statement()?;
+                expect_end(&parser)?;
+                command(statement, whole)?
+            }
+        });
+        expect_end(&parser)?;
     }
-    let whole = (statements.len() == 1).then_some(text);
-    statements.into_iter().map(|statement| command(statement, whole)).collect()
+}
+
+fn expect_end(parser: &Parser) -> Outcome<()> {
+    match parser.peek_token().token {
+        Token::SemiColon | Token::EOF => Ok(()),
+        _ => Ok(parser.expected("end of statement", parser.peek_token())?),
+    }
 }
 
 /// `text` is that of the statement, if it is known.
 fn command(statement: Statement, text: Option<&str>) -> Outcome<Command> {
     Ok(match statement {
         Statement::Query(_) | Statement::Explain { .. } => {
-            if statement.visit(&mut OnlyReads).is_break() {
-                return Err(read_only());
-            }
-            Command::Query(Arc::new(dialect::adapt(statement, text)?))
+            Command::Query(request(statement, text)?)
         }
+        Statement::Declare { mut stmts } if stmts.len() == 1 => declare(stmts.remove(0))?,
+        Statement::Close { cursor: CloseCursor::All } => Command::Close(None),
+        Statement::Close { cursor: CloseCursor::Specific { name } } => {
+            Command::Close(Some(normalized(&name)))
+        }
+        Statement::UNLISTEN { .. } => Command::Unlisten,
         Statement::Set(set) => set_command(set)?,
         Statement::Reset(reset) => match reset.reset {
             Reset::ALL => Command::ResetAll,
@@ -109,10 +182,47 @@ fn command(statement: Statement, text: Option<&str>) -> Outcome<Command> {
     })
 }
 
+fn request(statement: Statement, text: Option<&str>) -> Outcome<Arc<Request>> {
+    if statement.visit(&mut OnlyReads).is_break() {
+        return Err(read_only());
+    }
+    Ok(Arc::new(Request::new(statement, text)?))
+}
+
+fn declare(cursor: Declare) -> Outcome<Command> {
+    let is_plain = cursor.binary != Some(true) && cursor.scroll != Some(true);
+    let (Some(query), [name], true) = (cursor.for_query, &cursor.names[..], is_plain) else {
+        let message = "cursors with BINARY or SCROLL are not supported; leave the word out";
+        return Err(Failure::new(state::NOT_SUPPORTED, message));
+    };
+    let request = request(Statement::Query(query), None)?;
+    Ok(Command::Declare { name: normalized(name), request, is_held: cursor.hold == Some(true) })
+}
+
+/// Parses what follows `FETCH` or `MOVE`. sqlparser does not know `MOVE`, and requires words that are optional.
+fn fetch(parser: &mut Parser, is_skipped: bool) -> Outcome<Command> {
+    use Keyword::{ABSOLUTE, ALL, BACKWARD, FIRST, FORWARD, FROM, IN, LAST, NEXT, PRIOR, RELATIVE};
+    let jump = parser.parse_one_of_keywords(&[ABSOLUTE, BACKWARD, FIRST, LAST, PRIOR, RELATIVE]);
+    let _ = parser.parse_one_of_keywords(&[FORWARD, NEXT]);
+    let rows = match parser.peek_token().token {
+        _ if parser.parse_keyword(ALL) => usize::MAX,
+        Token::Number(..) => usize::try_from(parser.parse_literal_uint()?).unwrap_or(usize::MAX),
+        Token::Minus => 0,
+        _ => 1,
+    };
+    // A count of 0 reads the current row again.
+    if jump.is_some() || (rows == 0 && !is_skipped) {
+        let message = "a cursor only moves forward; use FETCH NEXT, FETCH 100 or FETCH ALL";
+        return Err(Failure::new(state::NOT_SUPPORTED, message));
+    }
+    let _ = parser.parse_one_of_keywords(&[FROM, IN]);
+    Ok(Command::Fetch { name: normalized(&parser.parse_identifier()?), rows, is_skipped })
+}
+
 fn refused(statement: &Statement) -> Failure {
-    const WRITES: [&str; 12] = [
-        "ALTER", "COMMENT", "COPY", "CREATE", "DELETE", "DROP", "GRANT", "INSERT", "MERGE",
-        "REVOKE", "TRUNCATE", "UPDATE",
+    const WRITES: [&str; 11] = [
+        "ALTER", "COMMENT", "CREATE", "DELETE", "DROP", "GRANT", "INSERT", "MERGE", "REVOKE",
+        "TRUNCATE", "UPDATE",
     ];
     let text = statement.to_string();
     let words: Vec<&str> = text.split_whitespace().take(2).collect();
@@ -172,6 +282,8 @@ fn set_command(statement: Set) -> Outcome<Command> {
         Set::SetNames { charset_name, .. } => {
             set("client_encoding", Some(charset_name.value), false)
         }
+        // There are no roles, so a tool can only ask for none.
+        Set::SetRole { role_name: None, .. } => set("role", None, false),
         Set::SetTransaction { modes, snapshot: None, .. } => {
             check_isolation(&modes)?;
             set("transaction_isolation", None, false)

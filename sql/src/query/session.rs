@@ -17,15 +17,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::{SAVEPOINTS_MAX, SETTING_BYTES_MAX};
-use crate::query::dialect::Query;
 use crate::query::engine::{Engine, plan};
 use crate::query::interrupt::interruptible;
 use crate::query::parse::{Command, parse};
+use crate::query::request::Request;
 use crate::query::rows::{Rows, shown};
 use crate::query::settings::Settings;
+use crate::query::system::{Change, Changes, register_changes};
 use crate::query::watch::Watch;
 use crate::source::Database;
-use crate::tables::{Catalog, Collections, Snapshot};
+use crate::tables::{Catalog, Collections, Snapshot, check_mixed_columns};
 
 /// The result of a statement.
 pub enum Answer {
@@ -146,9 +147,14 @@ impl Session {
         types: Vec<Option<SqlType>>,
         watch: &Watch,
     ) -> Outcome<HashMap<String, DataType>> {
-        let Command::Query(query) = command else { return Ok(HashMap::new()) };
-        let ((state, _stop), query) = (self.state(query)?, query.clone());
-        watch.run(async move { inferred(&plan(&state, query.with_types(&types)).await?) }).await
+        let Some(request) = command.request() else { return Ok(HashMap::new()) };
+        let ((state, _stop, _), query) = (self.state(request)?, request.query.clone());
+        let types = request.types(types);
+        let found = async move { inferred(&plan(&state, query.with_types(&types)).await?) };
+        // Some functions cannot be planned without types. The next plan reports all other errors.
+        let mut found = watch.run(found).await.unwrap_or_default();
+        request.add_lists(&mut found);
+        Ok(found)
     }
 
     /// The columns of the result, if the statement returns rows.
@@ -158,12 +164,13 @@ impl Session {
         types: Vec<Option<SqlType>>,
         watch: &Watch,
     ) -> Outcome<Option<SchemaRef>> {
-        let query = match command {
-            Command::Query(query) => query.clone(),
+        let request = match command {
+            Command::Query(request) => request,
             Command::Show(name) => return Ok(Some(self.show(name)?.schema())),
             _ => return Ok(None),
         };
-        let (state, _stop) = self.state(&query)?;
+        let (state, _stop, _) = self.state(request)?;
+        let (query, types) = (request.query.clone(), request.types(types));
         let described = async move {
             let plan = plan(&state, query.with_types(&types)).await?;
             // The analyzer chooses the types of unions.
@@ -174,7 +181,7 @@ impl Session {
         watch.run(described).await
     }
 
-    /// Runs a statement. For a query, this only plans it.
+    /// Runs a statement. For a query, this only plans it. Cursors are the task of the caller.
     pub async fn run(
         &mut self,
         command: &Command,
@@ -183,9 +190,25 @@ impl Session {
     ) -> Outcome<Answer> {
         self.admit(command)?;
         Ok(Answer::Done(match command {
-            Command::Query(query) => {
-                return self.query(query.clone(), parameters, watch).await.map(Answer::Rows);
+            Command::Declare { is_held: false, .. } if self.status == Status::Idle => {
+                let message = "DECLARE CURSOR needs a transaction; use BEGIN first, or WITH HOLD";
+                return Err(Failure::new(state::NO_TRANSACTION, message));
             }
+            Command::Query(request)
+            | Command::Copy(request, _)
+            | Command::Declare { request, .. } => {
+                return self.query(request.clone(), parameters, watch).await.map(Answer::Rows);
+            }
+            Command::Fetch { is_skipped, .. } => {
+                if *is_skipped {
+                    "MOVE"
+                } else {
+                    "FETCH"
+                }
+            }
+            Command::Close(Some(_)) => "CLOSE CURSOR",
+            Command::Close(None) => "CLOSE CURSOR ALL",
+            Command::Unlisten => "UNLISTEN",
             Command::Show(name) => return Ok(Answer::Rows(Rows::of_batch(self.show(name)?))),
             Command::Set { name, value, is_local } => {
                 self.set(name, value.as_deref(), *is_local)?;
@@ -232,37 +255,44 @@ impl Session {
     }
 
     async fn query(
-        &self,
-        query: Arc<Query>,
+        &mut self,
+        request: Arc<Request>,
         parameters: Vec<Parameter>,
         watch: &Watch,
     ) -> Outcome<Rows> {
-        if parameters.len() < query.parameters {
-            let message = format!("the parameter ${} has no value", query.parameters);
-            return Err(Failure::new(state::UNKNOWN_PARAMETER, message));
-        }
-        let (state, guard) = self.state(&query)?;
+        let (state, guard, changes) = self.state(&request)?;
         let stop = guard.token().clone();
-        let (types, values): (Vec<_>, Vec<_>) =
-            parameters.into_iter().map(|it| (Some(it.sql_type), it.value)).unzip();
         let planned = async move {
+            let (query, parameters) = request.bind(parameters)?;
+            let (types, values): (Vec<_>, Vec<_>) =
+                parameters.into_iter().map(|it| (Some(it.sql_type), it.value)).unzip();
             let mut plan = plan(&state, query.with_types(&types)).await?;
+            check_mixed_columns(&plan)?;
             if !values.is_empty() {
                 plan = plan.with_param_values(values)?;
             }
             let plan = interruptible(state.create_physical_plan(&plan).await?, &stop)?;
             Ok(execute_stream(plan, state.task_ctx())?)
         };
-        Ok(Rows::new(watch.run(planned).await?, Some(guard)))
+        let mut rows = Rows::new(watch.run(planned).await?, Some(guard));
+        let Some(changes) = changes else { return Ok(rows) };
+        let row = rows.next(watch).await?.unwrap_or_else(|| RecordBatch::new_empty(rows.schema()));
+        for Change { name, value, is_local } in changes.lock().drain(..) {
+            self.set(&name, value.as_deref(), is_local)?;
+        }
+        Ok(Rows::of_batch(row))
     }
 
     /// The state for planning a query. Its work ends when the guard is dropped.
-    fn state(&self, query: &Query) -> Outcome<(SessionState, DropGuard)> {
+    fn state(&self, request: &Request) -> Outcome<(SessionState, DropGuard, Option<Changes>)> {
         let (settings, stop) = (&self.values.current, CancellationToken::new());
         let snapshot = Snapshot::new(self.collections.clone(), settings.time_zone(), stop.clone());
         let values = settings.all().map(|(name, value)| (name, value.to_owned())).collect();
-        let catalog = self.catalog.for_statement(snapshot, values, query.needs_columns);
-        Ok((self.engine.state(catalog, settings)?, stop.drop_guard()))
+        let catalog = self.catalog.for_statement(snapshot, values, request.query.needs_columns);
+        let mut state = self.engine.state(catalog, settings)?;
+        let changes = request.changes_settings;
+        let changes = changes.then(|| register_changes(&mut state, settings, &self.initial));
+        Ok((state, stop.drop_guard(), changes.transpose()?))
     }
 
     fn show(&self, name: &str) -> Outcome<RecordBatch> {

@@ -27,12 +27,13 @@ enum Rule {
 }
 
 /// Name, default, rule, and whether the client gets a message with each new value.
-const SETTINGS: [(&str, &str, Rule, bool); 25] = [
+const SETTINGS: [(&str, &str, Rule, bool); 27] = [
     ("application_name", "", Rule::Any, true),
     ("bytea_output", "hex", Rule::Fixed(&[]), false),
     ("client_encoding", "UTF8", Rule::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"]), true),
     ("client_min_messages", "notice", Rule::Any, false),
     ("DateStyle", "ISO, MDY", Rule::Contains("iso"), true),
+    ("default_table_access_method", "heap", Rule::Fixed(&[]), false),
     ("default_transaction_isolation", "read committed", Rule::Fixed(&["read uncommitted"]), false),
     ("default_transaction_read_only", "on", Rule::Fixed(&["off", "true", "false"]), true),
     ("extra_float_digits", "1", Rule::Any, false),
@@ -44,6 +45,7 @@ const SETTINGS: [(&str, &str, Rule, bool); 25] = [
     ("lock_timeout", "0", Rule::Any, false),
     ("max_identifier_length", "1024", Rule::Fixed(&[]), false),
     ("max_index_keys", "16", Rule::Fixed(&[]), false),
+    ("role", "none", Rule::Fixed(&[]), false),
     ("search_path", "public", Rule::Contains("public"), false),
     ("server_encoding", "UTF8", Rule::Fixed(&[]), true),
     ("server_version", SERVER_VERSION, Rule::Fixed(&[]), true),

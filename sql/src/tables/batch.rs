@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::Record;
 use blockdb::document::write_value_json;
+use blockdb::{Record, Timestamp};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Float64Builder, Int64Builder, StringBuilder,
     TimestampMicrosecondBuilder,
@@ -35,6 +35,7 @@ enum Builder {
     Binary(BinaryBuilder),
     Timestamp(TimestampMicrosecondBuilder),
     Json(StringBuilder),
+    Mixed(StringBuilder),
 }
 
 impl Batch {
@@ -57,6 +58,9 @@ impl Batch {
             match (column.origin, builder) {
                 (Origin::Key, Builder::Text(texts)) => texts.append_value(&record.key),
                 (Origin::Actor, Builder::Text(texts)) => texts.append_option(record.actor.as_ref()),
+                (Origin::Transaction, Builder::Text(texts)) => {
+                    texts.append_option(record.transaction.as_ref());
+                }
                 (Origin::Seq, Builder::Integer(numbers)) => {
                     numbers.append_value(record.seq.cast_signed());
                 }
@@ -110,6 +114,7 @@ impl Builder {
                 TimestampMicrosecondBuilder::new().with_timezone(time_zone.clone()),
             ),
             Kind::Json => Builder::Json(StringBuilder::new()),
+            Kind::Mixed { .. } => Builder::Mixed(StringBuilder::new()),
         }
     }
 
@@ -143,7 +148,13 @@ impl Builder {
             Builder::Timestamp(all) => {
                 read(is_null, || micros(&mut decoder)).map(|it| all.append_option(it))
             }
-            Builder::Json(all) => {
+            Builder::Mixed(all) if found == Type::String => {
+                decoder.str().ok().map(|it| all.append_value(it))
+            }
+            Builder::Mixed(all) if found == Type::Tag => micros(&mut decoder)
+                .map(|it| all.append_value(Timestamp::from_micros(it).to_string())),
+            Builder::Json(_) if !matches!(found, Type::Array | Type::Map | Type::Null) => None,
+            Builder::Json(all) | Builder::Mixed(all) => {
                 let mut json = Vec::with_capacity(2 * value.len());
                 write_value_json(value, &mut json)?;
                 read(is_null, || String::from_utf8(json).ok()).map(|it| all.append_option(it))
@@ -157,7 +168,7 @@ impl Builder {
             Builder::Boolean(all) => Arc::new(all.finish()),
             Builder::Integer(all) => Arc::new(all.finish()),
             Builder::Float(all) => Arc::new(all.finish()),
-            Builder::Text(all) | Builder::Json(all) => Arc::new(all.finish()),
+            Builder::Text(all) | Builder::Json(all) | Builder::Mixed(all) => Arc::new(all.finish()),
             Builder::Binary(all) => Arc::new(all.finish()),
             Builder::Timestamp(all) => Arc::new(all.finish()),
         }
@@ -183,7 +194,7 @@ fn misfit(record: &Record, column: &Column) -> Outcome<Failure> {
         record.key,
         record.collection,
         document.get(name).map_or("null", |value| value.type_name()),
-        column.kind.sql_name(),
+        if column.kind == Kind::Json { "for arrays and objects" } else { column.kind.sql_name() },
         name.replace('\'', "''"),
     );
     Ok(Failure::new(state::TYPE_MISMATCH, message))

@@ -4,7 +4,8 @@
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::array::{RecordBatch, new_null_array};
+use datafusion::arrow::datatypes::{DataType, Field, Schema as Columns, SchemaRef};
 use datafusion::catalog::{
     CatalogProvider, CatalogProviderList, MemTable, MemoryCatalogProviderList, SchemaProvider,
     TableProvider,
@@ -30,6 +31,18 @@ pub(super) const PUBLIC: &str = "public";
 const PG_CATALOG: &str = "pg_catalog";
 pub(super) const INFORMATION: &str = "information_schema";
 pub(super) const SCHEMAS: [&str; 3] = [INFORMATION, PG_CATALOG, PUBLIC];
+
+/// The tables of `pg_catalog` that are always empty: collections have no keys, defaults or comments of PostgreSQL.
+pub const VACANT_TABLES: [&str; 8] = [
+    "pg_attrdef",
+    "pg_constraint",
+    "pg_description",
+    "pg_enum",
+    "pg_index",
+    "pg_inherits",
+    "pg_sequence",
+    "pg_trigger",
+];
 
 /// Whether the name is that of a table in `pg_catalog` or `information_schema`.
 pub fn is_system_table(schema: Option<&str>, table: &str) -> bool {
@@ -134,11 +147,27 @@ impl SchemaProvider for Schema {
 
 /// Returns a table of `pg_catalog` with its rows. Later, the [`Listing`] can belong to another statement.
 async fn read_now(pg_catalog: &PgCatalog, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-    let Some(PgCatalogTable::Dynamic(table)) = pg_catalog.build_table_by_name(name)? else {
-        return pg_catalog.table(name).await;
-    };
-    let batches = table.execute(Arc::default()).try_collect().await?;
-    Ok(Some(Arc::new(MemTable::try_new(table.schema().clone(), vec![batches])?)))
+    let (mut schema, mut batches): (_, Vec<RecordBatch>) =
+        match pg_catalog.build_table_by_name(name)? {
+            Some(PgCatalogTable::Dynamic(table)) => {
+                (table.schema().clone(), table.execute(Arc::default()).try_collect().await?)
+            }
+            // The library has rows about the system tables of PostgreSQL in them.
+            Some(PgCatalogTable::Static(table)) if VACANT_TABLES.contains(&name) => {
+                (table.schema(), Vec::new())
+            }
+            _ => return pg_catalog.table(name).await,
+        };
+    if name == "pg_class" {
+        // Tools read this column, which the library lacks.
+        let options = Arc::new(Field::new("reloptions", DataType::Utf8, true));
+        schema = Arc::new(Columns::new([&schema.fields()[..], &[options]].concat()));
+        for batch in &mut batches {
+            let nulls = new_null_array(&DataType::Utf8, batch.num_rows());
+            *batch = RecordBatch::try_new(schema.clone(), [batch.columns(), &[nulls]].concat())?;
+        }
+    }
+    Ok(Some(Arc::new(MemTable::try_new(schema, vec![batches])?)))
 }
 
 /// The source of `pg_class` and similar tables: the snapshot of the statement that is being planned, and whether it needs

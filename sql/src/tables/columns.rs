@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::{Collection, CollectionInfo, Value, doc};
+use blockdb::collection::query::FieldPath;
+use blockdb::{CollectionInfo, IntoFilter, Value, doc};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::COLUMNS_MAX;
+use crate::tables::state::State;
 
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +29,12 @@ pub enum Kind {
     Text,
     Binary,
     Timestamp,
-    /// Arrays, objects, or values of several types, as JSON text.
+    /// Arrays and objects, as JSON text.
     Json,
+    /// Values of several types, as text. Strings have no quotes, so that one value of another type does not change them.
+    Mixed {
+        has_times: bool,
+    },
 }
 
 /// Where the values of a column come from.
@@ -39,6 +45,7 @@ pub enum Origin {
     Time,
     Revision,
     Actor,
+    Transaction,
     Field,
     Document,
 }
@@ -52,12 +59,13 @@ pub struct Column {
 
 const WHOLE: Kind = Kind::Integer { fits_float: true };
 /// The columns before those of the fields.
-const ATTRIBUTES: [(&str, Origin, Kind); 5] = [
+const ATTRIBUTES: [(&str, Origin, Kind); 6] = [
     ("_key", Origin::Key, Kind::Text),
     ("_seq", Origin::Seq, WHOLE),
     ("_time", Origin::Time, Kind::Timestamp),
     ("_revision", Origin::Revision, WHOLE),
     ("_actor", Origin::Actor, Kind::Text),
+    ("_transaction", Origin::Transaction, Kind::Text),
 ];
 /// The last column.
 const DOCUMENT: &str = "_document";
@@ -109,8 +117,12 @@ impl Kind {
             }
             (WHOLE, Kind::Float) | (Kind::Float, WHOLE) => Kind::Float,
             _ if self == other => self,
-            _ => Kind::Json,
+            _ => Kind::Mixed { has_times: self.has_times() || other.has_times() },
         }
+    }
+
+    fn has_times(self) -> bool {
+        matches!(self, Kind::Timestamp | Kind::Mixed { has_times: true })
     }
 
     pub fn data_type(self, time_zone: &Arc<str>) -> DataType {
@@ -118,7 +130,7 @@ impl Kind {
             Kind::Boolean => DataType::Boolean,
             Kind::Integer { .. } => DataType::Int64,
             Kind::Float => DataType::Float64,
-            Kind::Null | Kind::Text | Kind::Json => DataType::Utf8,
+            Kind::Null | Kind::Text | Kind::Json | Kind::Mixed { .. } => DataType::Utf8,
             Kind::Binary => DataType::Binary,
             Kind::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, Some(time_zone.clone())),
         }
@@ -129,7 +141,7 @@ impl Kind {
             Kind::Boolean => "boolean",
             Kind::Integer { .. } => "bigint",
             Kind::Float => "double precision",
-            Kind::Null | Kind::Text | Kind::Json => "text",
+            Kind::Null | Kind::Text | Kind::Json | Kind::Mixed { .. } => "text",
             Kind::Binary => "bytea",
             Kind::Timestamp => "timestamp with time zone",
         }
@@ -144,28 +156,30 @@ pub fn exact_float(integer: i64) -> Option<f64> {
 
 impl Column {
     pub fn is_nullable(&self) -> bool {
-        matches!(self.origin, Origin::Field | Origin::Actor)
+        matches!(self.origin, Origin::Field | Origin::Actor | Origin::Transaction)
     }
 
     /// The name of the value in a query of BlockDB, if it has one.
-    pub fn path(&self) -> Option<&str> {
-        match self.origin {
-            Origin::Key => Some("$key"),
-            Origin::Seq => Some("$seq"),
-            Origin::Time => Some("$time"),
+    pub fn path(&self) -> Option<String> {
+        let own = match self.origin {
+            Origin::Key => "$key",
+            Origin::Seq => "$seq",
+            Origin::Time => "$time",
+            Origin::Revision => "$revision",
+            Origin::Actor => "$actor",
+            Origin::Transaction => "$transaction",
+            // The exact spelling, because the plain `a.b` would first reach into an object `a`.
             Origin::Field => {
-                let is_path = !self.name.contains(['.', '\\'])
-                    && !self.name.starts_with('$')
-                    && blockdb::collection::query::FieldPath::parse(&self.name).is_ok();
-                is_path.then_some(&self.name)
+                return Some(FieldPath::from_names([&self.name]).to_string());
             }
-            Origin::Revision | Origin::Actor | Origin::Document => None,
-        }
+            Origin::Document => return None,
+        };
+        Some(own.to_owned())
     }
 
-    /// [`Column::path`] if BlockDB compares the values as SQL does. It does not compare JSON text.
-    pub fn compared_path(&self) -> Option<&str> {
-        self.path().filter(|_| self.kind != Kind::Json)
+    /// [`Column::path`] if BlockDB compares the values as SQL does. It does not compare their texts.
+    pub fn compared_path(&self) -> Option<String> {
+        self.path().filter(|_| !matches!(self.kind, Kind::Json | Kind::Mixed { .. }))
     }
 }
 
@@ -191,7 +205,7 @@ impl Sample {
     /// Adds the schema, and up to `records_max` of the records that were written since the last update. Blocks.
     pub fn update(
         &mut self,
-        collection: &Collection,
+        state: &State,
         info: &CollectionInfo,
         records_max: u64,
         stop: &CancellationToken,
@@ -211,8 +225,8 @@ impl Sample {
                 break;
             }
             let first = i64::try_from(first_seq).unwrap_or(i64::MAX);
-            let find = collection.find(doc! { "$seq": { "$gte": first } })?;
-            let records = find.sort(order)?.limit(limit + 1).as_of(info.size - 1).iter()?;
+            let find = state.find(doc! { "$seq": { "$gte": first } }.into_filter()?)?;
+            let records = find.sort(order)?.limit(limit + 1).iter()?;
             has_more = false;
             for (number, record) in (0..).zip(records) {
                 if stop.is_cancelled() {

@@ -3,11 +3,11 @@
 //! A filter matches exactly the rows for which its condition is true, if the values fit their columns. SQL has a third
 //! truth value for null, so `NOT` is never translated to `$not`: each negative condition also requires a value.
 
-use blockdb::{FindQuery, Object, Timestamp, Value};
+use blockdb::{Object, Timestamp, Value};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{BinaryExpr, Expr, Like, Operator};
 
-use crate::tables::columns::{Column, Kind, Origin};
+use crate::tables::columns::{Column, Kind};
 
 /// The filter for `condition`, if BlockDB has one with the same meaning.
 pub fn translate(condition: &Expr, columns: &[Column]) -> Option<Object> {
@@ -84,9 +84,9 @@ pub fn all(mut filters: Vec<Object>) -> Object {
     }
 }
 
-/// Whether BlockDB accepts all of `filters` together. It limits their levels, conditions and lists.
-pub fn is_accepted(filters: &[Object]) -> bool {
-    FindQuery::new(all(filters.to_vec())).is_ok()
+/// The filter for records without a value at `path`.
+pub fn is_missing(path: &str) -> Object {
+    object(path, Value::Object(object("$exists", Value::Bool(false))))
 }
 
 /// The filter for rows in which the column is null, or is not.
@@ -100,10 +100,10 @@ pub fn is_null(column: &Column, is_null: bool) -> Option<Object> {
 
 fn compare(column: &Column, operator: &str, operand: Value) -> Option<Object> {
     let mut operators = object(operator, operand);
-    if matches!(operator, "$ne" | "$nin") && column.origin == Origin::Field {
+    if matches!(operator, "$ne" | "$nin") && column.is_nullable() {
         operators.insert("$exists", true);
     }
-    Some(object(column.compared_path()?, Value::Object(operators)))
+    Some(object(&column.compared_path()?, Value::Object(operators)))
 }
 
 /// The value of a literal of the column's type. Null is left to DataFusion, because it equals nothing in SQL.

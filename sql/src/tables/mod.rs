@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `catalog` | the schemas `public`, `pg_catalog` and `information_schema` of one connection |
 //! | `snapshot` | the collections as one statement sees them |
+//! | `state` | the records of a table: the newest ones, all revisions, or those of an earlier moment |
 //! | `columns` | names and types of columns, from the schema and a sample of the records |
+//! | `mixed` | refuses to order a column with values of several types |
 //! | `filter` | conditions of SQL as filters of `find` |
 //! | `scan` | the plan node that calls `find`, with filter, order, fields and limit |
 //! | `batch` | records as Arrow arrays |
@@ -14,8 +16,11 @@ mod catalog;
 mod columns;
 mod filter;
 mod information;
+mod mixed;
 mod scan;
 mod snapshot;
+mod state;
 
-pub use catalog::{Catalog, DATABASE, is_system_table};
+pub use catalog::{Catalog, DATABASE, VACANT_TABLES, is_system_table};
+pub use mixed::check_mixed_columns;
 pub use snapshot::{Collections, Snapshot};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use blockdb::limits::SORT_FIELDS_MAX;
-use blockdb::{Collection, Document, Find, Object, Records};
+use blockdb::{Document, Find, Object, Records};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
@@ -29,13 +29,12 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
 use crate::tables::batch::Batch;
 use crate::tables::columns::{Column, Origin, schema_of};
 use crate::tables::filter;
+use crate::tables::state::State;
 
-/// One state of a collection.
+/// One state of a collection, with its columns.
 #[derive(Clone, Debug)]
 pub struct Table {
-    pub collection: Collection,
-    /// The last leaf of the state. All reads name it, so they agree while others write.
-    pub last_seq: u64,
+    pub state: State,
     pub columns: Arc<[Column]>,
     /// Whether values can have other types than their columns.
     pub has_gaps: bool,
@@ -61,7 +60,8 @@ impl TableProvider for Table {
         let answer = |condition: &&Expr| {
             if let Some(filter) = filter::translate(condition, &self.columns) {
                 accepted.push(filter);
-                if filter::is_accepted(&accepted) {
+                // BlockDB limits the levels, conditions and lists of a filter.
+                if self.state.find(filter::all(accepted.clone())).is_ok() {
                     return TableProviderFilterPushDown::Exact;
                 }
                 accepted.pop();
@@ -156,7 +156,7 @@ impl Scan {
     fn fields(&self) -> Vec<String> {
         let needed = self.columns.iter();
         let needed = needed.filter(|it| matches!(it.origin, Origin::Field | Origin::Document));
-        match needed.map(|column| column.path().map(str::to_owned)).collect::<Option<Vec<_>>>() {
+        match needed.map(Column::path).collect::<Option<Vec<_>>>() {
             Some(paths) if self.table.is_remote && paths.is_empty() => vec!["$key".to_owned()],
             Some(paths) if self.table.is_remote => paths,
             _ => Vec::new(),
@@ -169,8 +169,7 @@ impl Scan {
     }
 
     fn find(&self, filter: Object) -> blockdb::Result<Find> {
-        let find = self.table.collection.find(filter)?.as_of(self.table.last_seq);
-        find.sort_by(&self.sort())?.fields(&self.fields())
+        self.table.state.find(filter)?.sort_by(&self.sort())?.fields(&self.fields())
     }
 }
 
@@ -200,7 +199,8 @@ impl DataSource for Scan {
         };
         let call = if self.only_counts() { "count" } else { "find" };
         let parts = [
-            (call, self.table.collection.name().to_owned()),
+            (call, self.table.state.collection.name().to_owned()),
+            ("revisions", if self.table.state.all_revisions { "all" } else { "" }.to_owned()),
             ("filter", self.calls().iter().map(json).collect::<Vec<_>>().join(" then ")),
             ("sort", self.sort().join(",")),
             ("fields", if self.only_counts() { String::new() } else { self.fields().join(",") }),

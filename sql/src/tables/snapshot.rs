@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::collection::name::{is_reserved, validate_name};
-use blockdb::{Code, Db};
+use blockdb::{Code, CollectionInfo, Db};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +12,7 @@ use crate::failure::Outcome;
 use crate::source::Database;
 use crate::tables::columns::{Column, Sample};
 use crate::tables::scan::Table;
+use crate::tables::state::{State, TableName};
 
 /// The database of a connection, and the samples of its collections. Connections share nothing, because the names of
 /// fields are only for clients that may read them.
@@ -19,7 +20,7 @@ use crate::tables::scan::Table;
 pub struct Collections {
     database: Database,
     sample_records: u64,
-    /// By the name of the collection, with its id.
+    /// By the name of the table, with the id of its collection.
     samples: Mutex<HashMap<String, (String, Sample)>>,
     /// The handle for the first statement, which need not open a folder again.
     fresh: Mutex<Option<Db>>,
@@ -47,6 +48,8 @@ pub struct Snapshot {
 struct Seen {
     db: Option<Db>,
     names: Option<Vec<String>>,
+    /// All tables of a collection end at the same record.
+    infos: HashMap<String, CollectionInfo>,
     tables: HashMap<String, Table>,
 }
 
@@ -74,9 +77,10 @@ impl Snapshot {
         .await
     }
 
-    /// The collection `name`, if it exists.
+    /// The table `name`, if its collection exists.
     pub(super) async fn table(self: &Arc<Self>, name: &str) -> Outcome<Option<Table>> {
-        if validate_name(name).is_err() && !is_reserved(name) {
+        let collection = TableName::parse(name).collection;
+        if validate_name(collection).is_err() && !is_reserved(collection) {
             return Ok(None);
         }
         let name = name.to_owned();
@@ -118,21 +122,27 @@ impl Snapshot {
             return Ok(table.clone());
         }
         let Collections { database, sample_records, samples, .. } = &*self.collections;
-        let collection = self.db(seen)?.collection(name);
-        let info = collection.describe()?;
+        let parts = TableName::parse(name);
+        let collection = self.db(seen)?.collection(parts.collection);
+        let info = seen.infos.get(parts.collection).cloned();
+        let info = info.map_or_else(|| collection.describe(), Ok)?;
+        seen.infos.insert(parts.collection.to_owned(), info.clone());
+        let state = State::new(collection, &info, parts, &self.time_zone)?;
         // A name can be used again after a drop.
         let known = samples.lock().get(name).filter(|(id, _)| *id == info.id).cloned();
         let mut sample = known.map(|(_, sample)| sample).unwrap_or_default();
-        sample.update(&collection, &info, *sample_records, &self.stop)?;
+        sample.update(&state, &info, *sample_records, &self.stop)?;
         let table = Table {
-            collection,
-            last_seq: info.size.saturating_sub(1),
+            state,
             columns: sample.columns().into(),
             has_gaps: sample.has_gaps,
             is_remote: database.is_remote,
             time_zone: self.time_zone.clone(),
         };
-        samples.lock().insert(name.to_owned(), (info.id, sample));
+        // A client can name any number of moments.
+        if parts.moment.is_none() {
+            samples.lock().insert(name.to_owned(), (info.id, sample));
+        }
         seen.tables.insert(name.to_owned(), table.clone());
         Ok(table)
     }

@@ -25,8 +25,8 @@ public class Jdbc {
         String[] types = {"TABLE", "PARTITIONED TABLE", "VIEW", "FOREIGN TABLE", "MATERIALIZED VIEW"};
         check(rows(data.getTables(null, "public", "%", types), "TABLE_NAME", "TABLE_TYPE"), "events TABLE");
         check(rows(data.getColumns(null, "public", "events", null), "COLUMN_NAME", "TYPE_NAME"),
-            "_key text _seq int8 _time timestamptz _revision int8 _actor text at timestamptz cents int8 "
-                + "rate float8 rush bool ship text state text tags text user text _document text");
+            "_key text _seq int8 _time timestamptz _revision int8 _actor text _transaction text at timestamptz "
+                + "cents int8 rate float8 rush bool ship text state text tags text user text _document text");
         check(rows(data.getPrimaryKeys(null, "public", "events"), "COLUMN_NAME"), "");
         check(rows(data.getImportedKeys(null, "public", "events"), "FKCOLUMN_NAME"), "");
     }

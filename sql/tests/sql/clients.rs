@@ -45,6 +45,7 @@ _seq|bigint||not null|
 _time|timestamp with time zone||not null|
 _revision|bigint||not null|
 _actor|text|||
+_transaction|text|||
 at|timestamp with time zone|||
 cents|bigint|||
 rate|double precision|||
@@ -58,6 +59,58 @@ open|350
 paid|2000
 ";
     assert_eq!(output, expected);
+}
+
+#[test]
+#[ignore = "needs psql"]
+fn psql_shows_details_and_copies() {
+    let output = run("psql", |command, port| {
+        command.args([&connection(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"]).env("LC_ALL", "C");
+        let copy = r"\copy (select _key, tags from events where rush) to pstdout csv header";
+        command.args([r"\dt+", r"\d+ events", copy].into_iter().flat_map(|line| ["-c", line]));
+    });
+    assert!(output.starts_with("public|events|table|postgres|permanent|||\n"), "{output}");
+    assert!(output.contains("\ncents|bigint||||plain|||\n"), "{output}");
+    assert!(output.ends_with("_key,tags\nk0,\"[\"\"a\"\",\"\"b\"\"]\"\n"), "{output}");
+}
+
+/// Runs a function of `drivers.py`.
+fn check_driver(function: &str) {
+    let output = run(given("BLOCKDB_TEST_PYTHON"), |command, port| {
+        command.args([&source("drivers.py"), &connection(port), function]);
+    });
+    assert_eq!(output, "done\n");
+}
+
+#[test]
+#[ignore = "needs the packages of Python"]
+fn a_pool_of_asyncpg_passes_lists_and_copies() {
+    check_driver("with_asyncpg");
+}
+
+#[test]
+#[ignore = "needs the packages of Python"]
+fn psycopg_passes_lists_and_uses_cursors() {
+    check_driver("with_psycopg");
+}
+
+#[test]
+#[ignore = "needs the packages of Python"]
+fn sqlalchemy_reflects_tables() {
+    check_driver("with_sqlalchemy");
+    check_driver("with_sqlalchemy_and_asyncpg");
+}
+
+#[test]
+#[ignore = "needs the packages of Python"]
+fn polars_reads_with_connectorx() {
+    check_driver("with_connectorx");
+}
+
+#[test]
+#[ignore = "needs the packages of Python"]
+fn adbc_reads_tables_and_the_catalogue() {
+    check_driver("with_adbc");
 }
 
 #[test]
@@ -90,15 +143,15 @@ fn the_statements_of_grafana_are_answered() {
         command.arg(connection(port));
     });
     let of_driver = "\
-version:INT8 | 1600
+version:INT4 | 1600
 extversion:TEXT
 table:TEXT | events
 column:TEXT type:TEXT | _key text | _seq bigint | _time timestamp with time zone | _revision bigint \
-| _actor text | at timestamp with time zone | cents bigint | rate double precision | rush boolean \
-| ship text | state text | tags text | \"user\" text | _document text
-time:FLOAT8 metric:TEXT sum:NUMERIC | 1772323200 paid 2000 | 1772409600 open 300
+| _actor text | _transaction text | at timestamp with time zone | cents bigint | rate double precision \
+| rush boolean | ship text | state text | tags text | \"user\" text | _document text
+time:NUMERIC metric:TEXT sum:NUMERIC | 1772323200 paid 2000 | 1772409600 open 300
 time:TIMESTAMPTZ cents:INT8 | 2026-03-02T08:00:00.25Z 300
 ";
-    let panel = "SELECT 2 [[1772323200.0 paid 2000] [1772409600.0 open 300]]\n";
+    let panel = "SELECT 2 [[1772323200 paid 2000] [1772409600 open 300]]\n";
     assert_eq!(output, format!("{of_driver}{of_driver}{panel}"));
 }

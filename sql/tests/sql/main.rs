@@ -4,10 +4,12 @@
 
 mod clients;
 mod command;
+mod history;
 mod limits;
+mod oracle;
 mod protocol;
 mod pushdown;
 mod rights;
 mod site;
-mod sqlite;
+mod statements;
 mod tables;

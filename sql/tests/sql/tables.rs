@@ -9,7 +9,7 @@ use crate::site::{Site, refusal, rows};
 fn columns(client: &mut postgres::Client, table: &str) -> String {
     let query = format!(
         "select column_name || ' ' || udt_name from information_schema.columns \
-         where table_name = '{table}' and ordinal_position > 5 order by ordinal_position"
+         where table_name = '{table}' and ordinal_position > 6 order by ordinal_position"
     );
     rows(client, &query).join(", ")
 }
@@ -43,7 +43,7 @@ fn columns_come_from_the_schema_and_the_data() {
             &mut client,
             r#"select _key, _document->>'_key', zip, big, "Up", raw from odd order by 1"#
         ),
-        ["k0|own|3000|9007199254740993|t|NULL", r#"k1|NULL|"SW1"|0.5|NULL|\x0001"#]
+        ["k0|own|3000|9007199254740993|t|NULL", r#"k1|NULL|SW1|0.5|NULL|\x0001"#]
     );
     assert_eq!(rows(&mut client, r#"select "a.b" from odd where "a.b" > 1"#), ["2"]);
     assert_eq!(rows(&mut client, r#"select "-n" from odd order by 1"#), ["1", "2"]);
@@ -51,6 +51,93 @@ fn columns_come_from_the_schema_and_the_data() {
                   where tags is not null or ship is not null order by _seq";
     assert_eq!(rows(&mut client, nested), [r#"a|"b"|NULL|writer|1"#, "NULL|NULL|Bern|writer|1"]);
     assert_eq!(rows(&mut client, "select user from events where _key = 'k3'"), ["zoë"]);
+}
+
+#[test]
+fn one_value_of_another_type_changes_no_answer_silently() {
+    let site = Site::new();
+    let at = r#"{"$timestamp": "2026-03-01T10:00:00Z"}"#;
+    site.fill(
+        "e",
+        &[
+            format!(r#"{{"who": "mallory", "status": 500, "at": {at}}}"#),
+            format!(r#"{{"who": "mallory", "status": 1000, "at": {at}}}"#),
+            r#"{"who": 42, "status": "20.5", "at": "2026-03-01T11:00:00+01:00"}"#.to_owned(),
+            r#"{"who": ["mallory"]}"#.to_owned(),
+        ],
+    );
+    let (_port, mut client) = site.client(&[]);
+    for (condition, count) in [
+        ("who = 'mallory'", "2"),
+        ("who like 'mal%'", "2"),
+        ("who in ('mallory', '42')", "3"),
+        ("who <> 'mallory'", "2"),
+        ("status::numeric >= 500", "2"),
+        ("_document->>'status' >= '500'", "1"),
+        ("at::timestamptz = '2026-03-01 10:00:00Z'", "3"),
+    ] {
+        let query = format!("select count(*) from e where {condition}");
+        assert_eq!(rows(&mut client, &query), [count], "{condition}");
+    }
+    for query in [
+        "select _key from e where status >= '500'",
+        "select _key from e where status between '1' and '9'",
+        "select _key from e where at = '2026-03-01 10:00:00Z'",
+        "select _key from e order by status limit 1",
+        "select status, count(*) from e group by 1 order by 1",
+        "select max(s) from (select status as s from e) as other",
+        "select rank() over (order by status) from e",
+    ] {
+        assert!(refusal(&mut client, query, "42804").contains("several types"), "{query}");
+    }
+    assert!(client.simple_query("select _key from e where status >= 500").is_err());
+}
+
+#[test]
+fn a_field_with_any_name_is_pushed_down_and_reaches_only_itself() {
+    let site = Site::new();
+    let names =
+        ["a.b", "No.", "Amount excl. VAT", "$id", "$key", "$number(n)", "a\\.b", "x,y", " z", "-n"];
+    let document = |number: i64| {
+        let mut object = serde_json::json!({ "a": { "b": 3 - number }, "n": 3 - number });
+        names.iter().for_each(|name| object[name] = number.into());
+        object.to_string()
+    };
+    site.fill("odd", &[document(2), document(1), r#"{"a": {"b": 2}, "n": 2}"#.to_owned()]);
+    let (_port, mut client) = site.client(&[]);
+    for name in names {
+        let query = format!(r#"select _key, "{name}" from odd where "{name}" > 1"#);
+        assert_eq!(rows(&mut client, &query), ["k0|2"], "{name}");
+        let plan = rows(&mut client, &format!("explain {query}")).concat();
+        assert!(!plan.contains("FilterExec"), "{plan}");
+        let sorted = format!(r#"select _key from odd order by "{name}" limit 3"#);
+        assert_eq!(rows(&mut client, &sorted), ["k1", "k0", "k2"], "{name}");
+    }
+}
+
+#[test]
+fn texts_that_look_like_times_or_numbers_are_compared_as_texts() {
+    let site = Site::new();
+    let texts = [
+        "2026-03-01T12:00:00+05:00",
+        "2026-03-01T08:00:00Z",
+        "2026-03-01T07:00:00Z",
+        "9.5",
+        "10.0",
+        "10",
+    ];
+    site.fill("texts", &texts.map(|text| format!(r#"{{"t": "{text}"}}"#)));
+    let (_port, mut client) = site.client(&[]);
+    for operand in texts {
+        for (operator, orders) in [("<", [-1, -1]), (">=", [0, 1]), ("=", [0, 0]), ("<>", [-1, 1])]
+        {
+            let matches = texts.iter().filter(|it| orders.contains(&((**it).cmp(operand) as i8)));
+            let mut expected: Vec<_> = matches.copied().collect();
+            expected.sort_unstable();
+            let query = format!("select t from texts where t {operator} '{operand}' order by t");
+            assert_eq!(rows(&mut client, &query), expected, "{query}");
+        }
+    }
 }
 
 #[test]
@@ -144,6 +231,36 @@ fn integers_are_exact_or_refused() {
 }
 
 #[test]
+fn amounts_are_right_to_the_cent() {
+    let site = Site::new();
+    let amounts = ["100.10", "200.20", "-300.30", "1.10", "2.20"];
+    site.fill("paid", &amounts.map(|it| format!(r#"{{"float": {it}, "text": "{it}"}}"#)));
+    let (_port, mut client) = site.client(&[]);
+    let sums = "select sum(float), avg(float), sum(text), round(sum(float) / 8, 3) from paid";
+    assert_eq!(rows(&mut client, sums), ["3.3|0.66|3.30|0.413"]);
+    let running = "select sum(float) over (order by _seq) from paid order by _seq";
+    assert_eq!(rows(&mut client, running), ["100.1", "300.3", "0", "1.1", "3.3"]);
+    refusal(&mut client, "select sum(state) from events", "22P02");
+    assert!(
+        refusal(&mut client, "select 1 from paid where text > 5", "42804").contains("::numeric")
+    );
+}
+
+#[test]
+fn a_text_is_compared_with_a_time_as_a_time() {
+    let site = Site::new();
+    site.fill(
+        "log",
+        &[r#"{"at": "2026-03-01T23:30:00-05:00"}"#, r#"{"at": "2026-03-02T00:30:00+01:00"}"#],
+    );
+    let (_port, mut client) = site.client(&[]);
+    assert_eq!(
+        rows(&mut client, "select _key from log where at > timestamptz '2026-03-02'"),
+        ["k0"]
+    );
+}
+
+#[test]
 fn days_begin_in_the_time_zone_of_the_connection() {
     let site = Site::new();
     site.fill("far", &[r#"{"at": {"$timestamp": "9999-12-31T00:00:00Z"}}"#]);
@@ -168,16 +285,13 @@ fn days_begin_in_the_time_zone_of_the_connection() {
     }
     let local = "select at::date, at::timestamp, extract(hour from at), at at time zone 'Europe/Zurich' \
                  from events where _key = 'k1'";
-    assert_eq!(
-        rows(&mut client, local),
-        ["2026-03-02|2026-03-02 05:00:00.000000|5|2026-03-02 00:30:00.000000"]
-    );
+    assert_eq!(rows(&mut client, local), ["2026-03-02|2026-03-02 05:00:00|5|2026-03-02 00:30:00"]);
     let moments = "select to_timestamp(1.5), timestamp '2026-01-01' at time zone 'UTC', array[to_timestamp(0)]";
     assert_eq!(
         rows(&mut client, moments),
-        ["1970-01-01 05:30:01.500+05:30|2026-01-01 05:30:00+05:30|{1970-01-01 00:00:00.000000+00}"]
+        ["1970-01-01 05:30:01.5+05:30|2026-01-01 05:30:00+05:30|{\"1970-01-01 05:30:00+05:30\"}"]
     );
     let sums = "select date '2026-03-02' + interval '1 hour', at - date '2026-03-01' from events where _key = 'k0'";
-    assert_eq!(rows(&mut client, sums), ["2026-03-02 01:00:00.000000|15:30:00"]);
+    assert_eq!(rows(&mut client, sums), ["2026-03-02 01:00:00|15:30:00"]);
     refusal(&mut client, "set time zone 'Mars/Olympus'", "22023");
 }
