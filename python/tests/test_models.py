@@ -80,9 +80,8 @@ def test_a_dataclass_comes_back_with_the_types_of_all_its_fields(db: blockdb.Dat
 
 
 def test_classes_with_the_same_fields_are_not_guessed(db: blockdb.Database) -> None:
-    record = db.collection("default", Offer).insert(Offer(Fee(5)))
     with pytest.raises(blockdb.InvalidArgument, match="Discount or Fee"):
-        _ = record.document
+        db.collection("default", Offer).insert(Offer(Fee(5)))
 
 
 def test_typed_dicts_stay_dicts(db: blockdb.Database) -> None:
