@@ -128,7 +128,7 @@ mod tests {
             || -> Result<u64> { Ok(parts.stats()?.indexes.iter().map(|index| index.uses).sum()) };
         let before = uses()?;
         results(Some(&from_records))?;
-        assert_eq!(uses()? - before, 4, "one per grouping, and one for each extreme");
+        assert_eq!(uses()? - before, 6, "one per grouping; each extreme also looks for texts");
         Ok(())
     }
 }
