@@ -101,10 +101,27 @@ fn methods_of_macro(source: &Path, called: &str) -> Vec<String> {
     files(&source.join("api"), "rs").into_iter().find_map(methods).unwrap_or_default()
 }
 
+/// `text` followed by the structs of options that it includes from `sources`.
+fn with_flattened(text: &str, sources: &[String]) -> String {
+    let mut all = text.to_owned();
+    for field in text.split("#[command(flatten)]").skip(1) {
+        let (_, path) = field.split_once(": ").unwrap();
+        let included = name(path.lines().next().unwrap().rsplit("::").next().unwrap());
+        let head = format!("struct {included} {{");
+        for (_, rest) in sources.iter().filter_map(|source| source.split_once(&head)) {
+            all += &with_flattened(rest.split("\n}").next().unwrap(), sources);
+        }
+    }
+    all
+}
+
 /// The options of each file with commands.
 fn of_commands(root: &Path, found: &mut BTreeSet<String>) {
-    for file in files(&root.join("cli/src"), "rs") {
-        let (text, command) = (read(&file), file.file_stem().unwrap().to_str().unwrap().to_owned());
+    let sources = files(&root.join("cli/src"), "rs");
+    let texts: Vec<String> = sources.iter().map(|file| read(file)).collect();
+    for (file, text) in sources.iter().zip(&texts) {
+        let command = file.file_stem().unwrap().to_str().unwrap();
+        let text = with_flattened(text, &texts);
         let mut rest = text.as_str();
         while let Some((_, next)) = rest.split_once("#[arg(") {
             let (arguments, after) = next.split_once(")]").unwrap();

@@ -47,7 +47,7 @@ Example:
   blockdb export events --after 2024-05-01T00:00:00Z | gzip > since-may.jsonl.gz
   blockdb export events --after 17@2024-05-01T09:30:00.000000Z
   blockdb export events events.csv --format csv --fields '$key,$actor,home.city'
-  blockdb export people today.csv --format csv --newest --filter '{\"team\": \"sales\"}'
+  blockdb export people now.csv --format csv --newest --filter '{\"team\": \"hr\"}'
   blockdb export events events.parquet --format parquet
   blockdb export --subject ada@example.org > ada.jsonl
 
