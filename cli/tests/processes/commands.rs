@@ -112,6 +112,8 @@ fn an_import_from_a_pipe_shares_its_folder_and_takes_it_over() {
     let place = Place::new();
     let mut first = place.start("import log - --key-field id --acks");
     first.store(r#"{"id":"a"}"#);
+    // The import may not serve guests yet, and its block is still open.
+    place.ok("--wait 60 get log a");
     place.ok("--wait 60 prove log a -o a.receipt");
     let mut second = place.start("import log - --acks");
     second.store(r#"{"id":"b"}"#);

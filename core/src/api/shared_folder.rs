@@ -50,8 +50,10 @@ const COMMAND_OPENED_WITHIN: Duration = Duration::from_secs(2);
 const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
 /// How long a guest waits for each message of the handshake. An owner that is stopped or overloaded does not send it.
 const WELCOMED_WITHIN: Duration = Duration::from_secs(1);
-/// How often a guest that has taken over looks for a waiting server, and others for an owner that is starting.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How often a guest that has taken over looks for a waiting server.
+const LOOK_FOR_SERVER: Duration = Duration::from_millis(100);
+/// How often a process that does not try the lock looks for an owner that is starting.
+const LOOK_FOR_OWNER: Duration = Duration::from_millis(5);
 
 /// A shared folder, for one handle of this process.
 #[derive(Debug)]
@@ -113,15 +115,18 @@ impl SharedFolder {
     pub fn join(options: &Options, path: &Path) -> Result<Option<Db>> {
         let (folder, clock) = (SharedFolder::new(options, path)?, &options.host.clock);
         let begun_us = clock.monotonic_us();
+        let patience_ms = options.wait_ms.max(COMMAND_OPENED_WITHIN.as_millis() as u64);
+        let mut first_owner = None;
         while folder.connect()?.is_none() {
-            if !folder.dir.join(connections::NAME).exists()
-                || !terms::is_shared(options, &folder.dir)?
-            {
+            // A command that has just started does not answer yet, but the files may lack its acknowledged writes.
+            let Some(owner) = terms::sharing_owner(options, &folder.dir)? else { return Ok(None) };
+            // Short commands can follow each other without a pause. Those that begin later do not concern the caller.
+            let is_later = *first_owner.get_or_insert_with(|| owner.clone()) != owner;
+            if is_later && !folder.dir.join(connections::NAME).exists() {
                 return Ok(None);
             }
-            let waited_ms = (clock.monotonic_us() - begun_us) / 1000;
-            if waited_ms >= options.wait_ms {
-                return Err(folder.silent(&terms::owner(options, &folder.dir)?, waited_ms));
+            if (clock.monotonic_us() - begun_us) / 1000 >= patience_ms {
+                return Err(folder.silent(&owner, patience_ms));
             }
             pause();
         }
@@ -283,7 +288,7 @@ impl SharedFolder {
 
 #[allow(clippy::disallowed_methods, reason = "it waits for another real process")]
 fn pause() {
-    std::thread::sleep(LOOK_AGAIN);
+    std::thread::sleep(LOOK_FOR_OWNER);
 }
 
 /// Whether a server waits for the lock of the folder `dir`.
@@ -296,7 +301,7 @@ fn is_server_waiting(options: &Options, dir: &Path) -> Result<bool> {
 /// Closes the database that a guest has taken over as soon as a server waits for it. Ends with that database.
 async fn give_way(own: Weak<Mutex<Own>>, options: Options, dir: PathBuf) {
     loop {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(LOOK_FOR_SERVER).await;
         if own.strong_count() == 0 {
             return;
         }

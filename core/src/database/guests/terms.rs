@@ -20,9 +20,13 @@ pub fn owner(options: &Options, dir: &Path) -> Result<String> {
     Ok(if text.is_empty() { "another process".to_owned() } else { text })
 }
 
-/// Whether a process has the folder `dir` open and has announced that it shares it.
-pub fn is_shared(options: &Options, dir: &Path) -> Result<bool> {
-    Ok(is_locked(&*options.host.vfs, dir)? && lock_text(options, dir)?.ends_with(SHARES))
+/// The description of the process that has the folder `dir` open, if it has announced that it shares it.
+pub fn sharing_owner(options: &Options, dir: &Path) -> Result<Option<String>> {
+    // Opening the folder reports a wrong path better.
+    if !dir.join("LOCK").exists() || !is_locked(&*options.host.vfs, dir)? {
+        return Ok(None);
+    }
+    Ok(Some(lock_text(options, dir)?).filter(|text| text.ends_with(SHARES)))
 }
 
 /// Refuses an owner with another durability, because a guest's writes have that of the owner. Each guest can become the owner,
