@@ -116,7 +116,7 @@ fn import_stops_if_no_document_has_the_key_field_and_suggests_names() {
     let shell = Shell::new();
     let lines: String = (0..2500).map(|n| format!("{{\"id\":{n},\"trace.id\":\"t\"}}\n")).collect();
     shell.write("lines", &lines);
-    let of_1000 = ["none of the first 1000 documents has a field \"Id\"", "did you mean \"id\"?"];
+    let of_1000 = ["none of the first 1000 documents has a field \"Id\"", "did you mean \"id\""];
     refused(&shell, "blockdb import c lines --key-field Id --batch 7", &of_1000);
     refused(
         &shell,

@@ -13,6 +13,8 @@ const GROUP_DIGITS: usize = 3;
 /// Characters that separate thousands in addition to the comma or point: spaces of three widths, and apostrophes.
 const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
+/// Number of letters in the code of a currency.
+const CODE_LETTERS: usize = 3;
 /// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `CR` and `MIO`.
 const CURRENCIES: [&str; 44] = [
     "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "$", "€", "£", "¥", "￥", "₹", "₩",
@@ -145,6 +147,12 @@ pub fn amount(text: &str) -> Amount<'_> {
     let is_digit = |character: char| character.is_ascii_digit();
     let unchanged = Amount { number: Cow::Borrowed(text), currency: None };
     if text.starts_with(is_digit) && text.ends_with(is_digit) || !text.contains(is_digit) {
+        return unchanged;
+    }
+    // This excludes most texts and times, without a search among the currencies.
+    if text.bytes().filter(u8::is_ascii_alphabetic).nth(CODE_LETTERS).is_some()
+        || text.contains(':')
+    {
         return unchanged;
     }
     // The currency can be inside or outside of the sign.
