@@ -118,11 +118,7 @@ fn import_stops_if_no_document_has_the_key_field_and_suggests_names() {
     shell.write("lines", &lines);
     let of_1000 = ["none of the first 1000 documents has a field \"Id\"", "did you mean \"id\""];
     refused(&shell, "blockdb import c lines --key-field Id --batch 7", &of_1000);
-    refused(
-        &shell,
-        "blockdb import c lines --key-field trace.id --as-is",
-        &["the name itself contains a dot"],
-    );
+    refused(&shell, "blockdb import c lines --key-field traceId", &["\"trace.id\""]);
     shell.write("wrapped", "{\"data\":[{\"eventID\":\"a\"},{\"eventID\":\"b\"}]}");
     refused(&shell, "blockdb import c wrapped --key-field eventID", &["use --records-at data"]);
     shell.ok("blockdb create c > /dev/null; blockdb import c lines --key-field id");
