@@ -75,6 +75,7 @@ impl Command {
 fn without_sign(whole: TokenWithSpan) -> impl Iterator<Item = TokenWithSpan> {
     let operator = match &whole.token {
         Token::CustomBinaryOperator(symbol) if symbol == ">=-" => Some(Token::GtEq),
+        Token::CustomBinaryOperator(symbol) if symbol == "<>-" => Some(Token::Neq),
         Token::CustomBinaryOperator(symbol) if symbol == "->-" => Some(Token::Arrow),
         Token::CustomBinaryOperator(symbol) if symbol == "->>-" => Some(Token::LongArrow),
         _ => None,

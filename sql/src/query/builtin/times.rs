@@ -194,6 +194,11 @@ fn extract(a: &Arguments) -> Outcome<Value> {
         Value::Time(time) => micros_of_day(*time),
         _ => micros_of_day(a.local(1).time()),
     };
+    if a.result == Float
+        && let Some(sum) = sum_of_floats(&name, value, time_us)
+    {
+        return Value::of_float(sum);
+    }
     let (digits, scale): (i128, u32) = match (name.as_str(), value) {
         ("microsecond", _) => ((time_us % MINUTE_US).into(), 0),
         ("millisecond", _) => ((time_us % MINUTE_US).into(), 3),
@@ -214,6 +219,22 @@ fn extract(a: &Arguments) -> Outcome<Value> {
         _ => (of_date(&name, a.local(1).date()).ok_or_else(|| unknown_unit(a.text(0)))?.into(), 0),
     };
     Value::Numeric(values::Numeric::new(digits, scale)).cast(a.result, a.zone)
+}
+
+/// For these results of `date_part`, PostgreSQL adds floats, which can change the last digit.
+fn sum_of_floats(unit: &str, value: &Value, time_us: i64) -> Option<f64> {
+    let (seconds, micros) =
+        ((time_us % MINUTE_US / SECOND_US) as f64, (time_us % SECOND_US) as f64);
+    match (unit, value) {
+        ("second", _) => Some(seconds + micros / 1e6),
+        ("millisecond", _) => Some(seconds * 1e3 + micros / 1e3),
+        ("epoch", Value::Interval(it)) => {
+            let days =
+                [365.25 * (it.months / 12) as f64, 30.0 * (it.months % 12) as f64, it.days as f64];
+            Some(days.into_iter().fold(time_us as f64 / 1e6, |sum, days| sum + days * 86_400.0))
+        }
+        _ => None,
+    }
 }
 
 fn of_date(unit: &str, date: NaiveDate) -> Option<i64> {

@@ -7,6 +7,7 @@ select id from t where closed - at < interval '1 day'
 select count(*) from t where now() + interval '100 years' - at > interval '7 days'
 select interval '25 hours' > interval '1 day', interval '1 month' = interval '30 days', interval '1 year' > '364 days'
 select id, extract(hour from closed - at), extract(day from closed - at), extract(epoch from closed - at) from t
+select id, date_part('epoch', interval '1 day -23:00:00.015433' * n), date_part('second', interval '1.000007 s' * id), date_part('milliseconds', at + interval '1.000007 s' * id) from t
 select count(distinct v) from (values (interval '1 day'), (interval '24 hours'), (interval '2 days')) l(v)
 select interval '1' day, interval '-2' hour, interval '1.5 months', interval '0.3 years', interval '-1 day +2:30', interval '1d2h'
 select interval '1 week 2 days ago', interval '100:00:00.000001', interval '0 s', interval '-1 mon 1 day -1 ms', '3 h'::interval
@@ -258,7 +259,7 @@ select n, (select count(*) from u where u.n = t.n) from t group by n
 select n from t group by n having count(*) > (select count(*) from u where u.n = t.n)
 
 -- Syntax and simplifications
-select id, n=-1, n*-1, n<-1, n>=-2, n- -1, n/-2, n+-1, n<> -1 from t
+select id, n=-1, n*-1, n<-1, n>=-2, n- -1, n/-2, n+-1, n<>-1 from t
 select 2::bigint as k, max(n), '1'::bigint as l from t group by k, l
 select id, not n = 1, n = 1 is true, not b is null, s || 'a' like 'a%', n between 1 and 3 and b, n + 1 & 2, - n::text::int from t
 select id, n between 1 and 3 = b, b = n in (1, 2), b = s like 'a%', b = not b, n is null = b, s ~ 'a' = b from t
