@@ -94,6 +94,23 @@ fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
 }
 
 #[test]
+fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_no_fault() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    for name in ["events", "_system"] {
+        db.collection(name).checkpoint().unwrap();
+    }
+    let reader = read_only(&shell.path("data"));
+    db.rotate_key_with(&Default::default(), std::time::Duration::ZERO).unwrap();
+    events.insert(doc! {}).unwrap();
+    events.checkpoint().unwrap();
+    let report = verify(&reader);
+    assert!(report.is_clean(), "{report:?}");
+    assert!(report.not_checked.iter().any(|it| it.contains("key is not recorded")), "{report:?}");
+}
+
+#[test]
 fn a_writer_that_begins_after_a_read_only_open_causes_no_fault_and_hides_no_damage() {
     let shell = Shell::new();
     shell.ok("blockdb create events && blockdb create other && blockdb insert other '{}'");

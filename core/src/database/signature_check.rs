@@ -14,6 +14,7 @@ use crate::database::keyring::{KeyPair, Keyring, verifier_lines};
 use crate::database::verify::{Fault, VerifyOptions, VerifyReport, add_error, of_error};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{StoredLeaf, VerifySummary, hash_leaves};
+use crate::proof::checkpoint::NO_KNOWN_SIGNER;
 use crate::proof::{self, BlockHeader, Frontier, Hash, LeafKind, VerifiedCheckpoint, VerifierKeys};
 use crate::shard::pending;
 use crate::shard::restart::RestartPoint;
@@ -78,7 +79,7 @@ pub(super) struct SignatureCheck {
     unsigned: Span,
     /// Whether files can be newer than the leaves and signatures that are visible here.
     is_behind: bool,
-    /// On a node of a cluster: the number of leaves that the leader has signed.
+    /// The number of leaves that are signed without a valid checkpoint here, for example by the leader of a cluster.
     agreed_size: u64,
 }
 
@@ -188,6 +189,18 @@ impl Database {
             match self.verified(view, &note.text, keys) {
                 Ok(_) => check.note = Some(note.signed),
                 Err(_) if keys.unreadable && !keys.are_pinned => {}
+                // The writer may have rotated the key, and the record of that is not visible here yet.
+                Err(error)
+                    if self.shard.env.beside_writer
+                        && !keys.are_pinned
+                        && error.detail().starts_with(NO_KNOWN_SIGNER) =>
+                {
+                    check.agreed_size = note.signed.size;
+                    report.not_checked.push(format!(
+                        "{}: its key is not recorded in the closed blocks; verify again, or name the verifier key",
+                        path.display()
+                    ));
+                }
                 Err(error) => faults.push(Fault::of_file(
                     view,
                     path.clone(),

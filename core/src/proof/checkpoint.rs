@@ -15,6 +15,9 @@ use super::text::{decimal, hash_from_base64, to_base64};
 use super::{Hash, empty_root, violation};
 use crate::error::{Code, Error, Result};
 
+/// The beginning of the error for a checkpoint that only unknown keys have signed.
+pub(crate) const NO_KNOWN_SIGNER: &str = "no configured key has signed the checkpoint";
+
 /// The state of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -167,7 +170,7 @@ impl VerifiedCheckpoint {
                     checkpoint.size
                 ),
                 None => format!(
-                    "no configured key has signed the checkpoint of {origin}; if the operator has rotated the \
+                    "{NO_KNOWN_SIGNER} of {origin}; if the operator has rotated the \
                      signing key, confirm the new verifier key with them and add it"
                 ),
             }));
