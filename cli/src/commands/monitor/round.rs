@@ -237,6 +237,21 @@ impl Running<'_> {
         Ok(None)
     }
 
+    /// Copies collections. The error names all reserved ones that fail, because only the copy follows them. So after a
+    /// restore, one round shows all logs that the auditor has to accept.
+    fn copy_each(&mut self, infos: &[CollectionInfo]) -> Result<()> {
+        let (mut of_reserved, mut of_others) = (None::<Error>, None);
+        for info in infos {
+            let Err(error) = self.verify(info) else { continue };
+            match (info.name.starts_with('_'), of_reserved.take()) {
+                (true, None) => of_reserved = Some(error),
+                (true, Some(first)) => of_reserved = Some(first.note(error.detail())),
+                (false, first) => (of_reserved, of_others) = (first, of_others.or(Some(error))),
+            }
+        }
+        of_reserved.or(of_others).map_or(Ok(()), Err)
+    }
+
     /// Copies the reserved collections. `_system` describes all others, so it must be the last one.
     fn finish_copy(&mut self) -> Result<Option<BackupReport>> {
         for _ in 0..COPY_PASSES_MAX {
@@ -250,9 +265,7 @@ impl Running<'_> {
             reserved.retain(|info| info.name != SYSTEM_NAME);
             missing.append(&mut reserved);
             missing.push(self.db.collection(SYSTEM_NAME).describe()?);
-            for info in &missing {
-                self.verify(info)?;
-            }
+            self.copy_each(&missing)?;
             let Some(copy) = &mut self.copy else { return Ok(None) };
             let of_group = format!("{SYSTEM_NAME}.");
             for info in missing.iter().filter(|info| info.name.starts_with(&of_group)) {

@@ -16,7 +16,7 @@ use blockdb::host::simulated::Dice;
 
 use crate::life::Life;
 use crate::model::{History, Model};
-use crate::outcome::{Failure, Outcome, require};
+use crate::outcome::{Outcome, require};
 use crate::sites::{Site, Way};
 
 /// One party that remembers logs.
@@ -28,6 +28,9 @@ pub trait Defence {
 
 /// The messages of a defence, by the names of the collections that it has refused.
 pub type Refusals = BTreeMap<String, String>;
+
+/// The name in [`Refusals`] for the logs of the database itself, such as `_system`.
+const RESERVED: &str = "_";
 
 /// A database that is shown to a defence.
 pub struct Shown<'a> {
@@ -102,8 +105,13 @@ pub fn look_all(life: &mut Life) -> Outcome {
 pub fn look(life: &mut Life, at: usize) -> Outcome {
     let who = life.watches[at].defence.name();
     life.note(format!("{who} looks"));
+    let follows_loss = life.watches[at].losses != life.losses;
     let refusals = show(life, at)?;
     let watch = &mut life.watches[at];
+    if let Some(why) = refusals.get(RESERVED) {
+        require!(follows_loss, "a false alarm of {who}: {why}");
+        watch.accepted += &advised_lines(why)?;
+    }
     for (name, log) in &life.model.logs {
         let seen = watch.seen.insert(name.clone(), (log.history(), life.losses));
         let is_contained = seen.as_ref().is_none_or(|(seen, _)| log.history().contains(seen));
@@ -113,7 +121,7 @@ pub fn look(life: &mut Life, at: usize) -> Outcome {
             None => require!(is_contained, "{who} accepts another history of {name}"),
             Some(why) => {
                 require!(may_differ, "a false alarm of {who} about {name}: {why}");
-                watch.accepted += &advised_line(why)?;
+                watch.accepted += &advised_lines(why)?;
             }
         }
     }
@@ -139,14 +147,14 @@ fn show(life: &mut Life, at: usize) -> Outcome<Refusals> {
     })
 }
 
-/// The line `accept ORIGIN` in a message.
-fn advised_line(message: &str) -> Outcome<String> {
+/// The lines `accept ORIGIN` in a message.
+fn advised_lines(message: &str) -> Outcome<String> {
     let is_end = |letter: char| letter.is_whitespace() || "`\"'\\,;".contains(letter);
-    let mut words = message.split("accept ").skip(1).filter_map(|rest| rest.split(is_end).next());
-    match words.find(|word| word.contains('/')) {
-        Some(origin) => Ok(format!("accept {origin}\n")),
-        None => Err(Failure(format!("the message names no next step: {message}"))),
-    }
+    let words = message.split("accept ").skip(1).filter_map(|rest| rest.split(is_end).next());
+    let origins = words.filter(|word| word.contains('/'));
+    let lines: String = origins.flat_map(|origin| ["accept ", origin, "\n"]).collect();
+    require!(!lines.is_empty(), "the message names no next step: {message}");
+    Ok(lines)
 }
 
 /// Shows a cheater's database to all defences. Each has seen a record of `name` that this database lacks.

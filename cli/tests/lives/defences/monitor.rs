@@ -14,7 +14,7 @@ use blockdb::proof::LogName;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Defence, Refusals, Shown};
+use super::{Defence, RESERVED, Refusals, Shown};
 use crate::checks;
 use crate::life::NAMES;
 use crate::model::{Fate, Model};
@@ -67,6 +67,10 @@ impl Monitor {
             // A refused log also stops the copy. The alarm about the log is judged.
             let is_cause = |other: &Value| other != alarm && other["detail"] == alarm["detail"];
             if subject == "the copy" && alarms().any(is_cause) {
+                continue;
+            }
+            if subject == "the copy" {
+                refusals.insert(RESERVED.to_owned(), alarm["detail"].to_string());
                 continue;
             }
             let name = LogName::of(subject).name.rsplit('/').next().unwrap_or_default();

@@ -17,6 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::disk::encryption::EncryptedVfs;
 use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::disk::{Access, Vfs};
 use blockdb::host::Host;
 use blockdb::host::simulated::{SimClock, SimRandom};
 use blockdb::{Db, MasterKey, Options};
@@ -128,7 +129,13 @@ impl Machine {
             return Ok(disk);
         }
         let random = Arc::new(SimRandom::new(0));
-        let vfs = EncryptedVfs::new(Arc::new(disk), random, master_key(&self.masters));
+        let vfs = EncryptedVfs::new(Arc::new(disk.clone()), random, master_key(&self.masters));
+        // A power loss can tear the key of a temporary file. Then its content is lost for everyone.
+        for path in disk.files() {
+            if path.extension() == Some("tmp".as_ref()) && vfs.open(&path, Access::Read).is_err() {
+                disk.unlink(&path)?;
+            }
+        }
         Ok(SimDisk::load_from(&vfs, Path::new(folder))?)
     }
 
