@@ -28,7 +28,7 @@ use crate::sharing::Shares;
 use crate::transactions::Transactions;
 
 /// The state of a server for one caller; cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct App {
     /// The database, with the rights of the caller.
     pub db: Db,

@@ -35,7 +35,7 @@ pub enum Phase {
 }
 
 /// The shared state of a running server.
-#[derive(Debug)]
+#[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Running {
     /// Access to the database for requests.
     pub app: App,

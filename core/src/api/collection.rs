@@ -38,7 +38,7 @@ use crate::proof::{self, ConsistencyProof, Note, VerifiedCheckpoint};
 use crate::shard::read::KeyRange;
 
 /// A handle to a collection. It is cheap to clone and can be used from any thread.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct Collection {
     pub(crate) engine: Arc<dyn Engine>,
     trust: Arc<Trust>,

@@ -43,7 +43,7 @@ use crate::shard::environment::Durability;
 /// db.close()?;
 /// # Ok::<(), blockdb::Error>(())
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct Db {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) trust: Arc<Trust>,

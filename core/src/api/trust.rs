@@ -84,6 +84,7 @@ const NO_KEY: &str = "no verifier key is configured, so nothing can be proven: s
 /// assert!(trust.held(origin).is_some());
 /// # Ok::<(), blockdb::Error>(())
 /// ```
+#[derive(blockdb_derive::ThreadSafe)]
 pub struct Trust {
     keys: VerifierKeys,
     memory: RwLock<HashMap<String, Remembered>>,

@@ -87,7 +87,7 @@ use spent::Spent;
 const CLOSING_STEP_US_MAX: u64 = 250_000;
 
 /// An open database.
-#[derive(Debug)]
+#[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Database {
     /// The database has exactly one shard.
     pub shard: Arc<Shard>,

@@ -32,6 +32,7 @@ pub(super) struct Replica {
 }
 
 /// One node of a cluster with all its groups.
+#[derive(blockdb_derive::ThreadSafe)]
 pub struct Hub {
     /// The number of this node.
     pub(super) node: u64,

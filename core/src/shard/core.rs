@@ -109,7 +109,7 @@ pub struct Flushing {
 }
 
 /// The state of one collection at run time.
-#[derive(Debug)]
+#[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Core {
     /// Id of the collection.
     pub id: CollectionId,

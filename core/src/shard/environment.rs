@@ -100,7 +100,7 @@ impl Tuning {
 }
 
 /// Resources shared by all collections of a shard.
-#[derive(Debug)]
+#[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Environment {
     /// File system, clock and random numbers.
     pub host: Host,

@@ -121,6 +121,7 @@ use crate::shard::table_workers::TableWorkers;
 use crate::shard::two_phase::{Machinery, Participant, Readers};
 
 /// One sequence of log entries and its collections.
+#[derive(blockdb_derive::ThreadSafe)]
 pub struct Shard {
     /// Resources shared by all collections of the shard.
     pub env: Arc<Environment>,

@@ -23,7 +23,7 @@ use crate::shard::signed::Signed;
 use crate::shard::two_phase::TwoPhase;
 
 /// A collection as of one applied entry.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct View {
     /// State at run time, shared by all views of the collection.
     pub core: Arc<Core>,
@@ -86,7 +86,7 @@ impl View {
 }
 
 /// All collections of the shard as of one applied entry.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct ShardState {
     /// Index of the last applied entry.
     pub applied: u64,

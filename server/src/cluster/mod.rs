@@ -91,6 +91,7 @@ pub enum Leader {
 }
 
 /// A running node in one group.
+#[derive(blockdb_derive::ThreadSafe)]
 pub struct Cluster {
     identity: Identity,
     node: Node<TypeConfig>,

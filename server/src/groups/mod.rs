@@ -70,7 +70,7 @@ pub fn databases(root: &Db, replicas: &Replicas) -> Vec<Db> {
 }
 
 /// The groups of a running node.
-#[derive(Debug)]
+#[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Groups {
     hub: Arc<Hub>,
     /// This node in group 0.
