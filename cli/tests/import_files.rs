@@ -150,7 +150,7 @@ fn every_event_is_stored_once_however_its_file_is_rotated() {
         shell.write("logs/app.log", "");
         check(15);
         // A new file has copies of several lengths, before and after it.
-        for (name, end) in [("a", 17), ("app.log", 40), ("b", 40), ("c", 18), ("d", 30)] {
+        for (name, end) in [("a", 19), ("app.log", 40), ("b", 40), ("c", 20), ("d", 30)] {
             shell.write(&format!("logs/{name}"), text(15..end));
         }
         check(40);
@@ -254,6 +254,7 @@ fn a_renamed_table_keeps_its_types_and_is_not_stored_again_with_other_options() 
     let shell = Shell::new();
     shell.write("a.csv", "n,price\n1,1.5\n2,2.5\n");
     import(&shell, "prices a.csv --state s", 0);
+    shell.ok("mv a.csv b.csv");
     shell.write("b.csv", "n,price\n1,1.5\n2,2.5\n3,3.5\n");
     let ran = shell.run("blockdb import prices b.csv --state s --type price=text");
     assert!(ran.status == 1 && ran.stderr.contains("options for tables"), "{ran:?}");
@@ -312,4 +313,52 @@ fn a_file_that_is_not_a_state_is_not_overwritten() {
     assert_eq!(shell.read("b.jsonl"), b"{\"n\":2}");
     let ran = shell.run("cat a.jsonl | blockdb import events - --state s");
     assert!(ran.status == 2 && ran.stderr.contains("--state needs files"), "{ran:?}");
+}
+
+#[test]
+fn a_few_equal_documents_do_not_make_a_copy_of_a_file_that_is_still_there() {
+    let shell = Shell::new();
+    shell.ok("mkdir logs");
+    for (name, numbers, inserted) in [
+        ("january", &[1][..], 1),
+        ("february", &[1, 2, 3], 3),
+        ("march", &[1, 2], 2),
+        ("april", &[1], 1),
+        ("january.1", &[1], 0),
+        ("copy", &[1, 2, 3], 0),
+        ("april", &[1, 4], 1),
+    ] {
+        shell.write(&format!("logs/{name}"), lines(numbers.iter().copied()));
+        assert_eq!(import(&shell, "events logs --state s", 0), [inserted, 0], "{name}");
+    }
+}
+
+#[test]
+fn a_short_log_with_the_same_first_lines_is_new_if_the_old_one_is_next_to_it() {
+    for input in ["logs", "logs/app.log"] {
+        let shell = Shell::new();
+        shell.ok("mkdir logs");
+        for numbers in [[0, 1, 2, 3, 4], [0, 1, 2, 55, 66]] {
+            shell.write("logs/app.log", lines(numbers));
+            assert_eq!(import(&shell, &format!("events {input} --state s"), 0), [5, 0]);
+            shell.ok("mv logs/app.log logs/app.log.1");
+        }
+    }
+}
+
+#[test]
+fn cents_can_follow_whole_amounts() {
+    let shell = Shell::new();
+    shell.ok("mkdir logs");
+    shell.write("logs/a.csv", "n,amount\n1,10\n2,20\n");
+    import_logs(&shell);
+    shell.write("logs/a.csv", "n,amount\n1,10\n2,20\n3,19.90\n");
+    shell.write("logs/b.csv", "n,amount\n4,10.5\n5,20.25\n6,19.90\n");
+    assert_eq!(import_logs(&shell), [1, 2, 3, 4, 5, 6]);
+    assert_eq!(shell.ok("blockdb count events '{\"amount\":19.9}'"), "2\n");
+    shell.write("logs/c.csv", "n,amount\n7,$5\n8,6\n");
+    let ran = shell.run("blockdb import events logs --state s");
+    assert!(ran.status == 1 && ran.stderr.contains("from a new file"), "{ran:?}");
+    shell.write("logs/d.csv", "n,amount\n7,$5\n");
+    assert_eq!(import(&shell, "events logs --state s --type amount=float", 0), [1, 0]);
 }

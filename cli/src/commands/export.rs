@@ -13,7 +13,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::collection::query::Filter;
+use blockdb::collection::query::{FieldPath, Filter, Reached};
 use blockdb::{Code, Error, LogBound, Record, Result};
 use clap::Args;
 use flate2::write::GzEncoder;
@@ -234,7 +234,48 @@ impl Export {
         }
     }
 
+    /// The field that marks ended records, if the export can have some, and has no setup that names the field.
+    fn ended_field(&self, selected: &Selected, layout: &Layout) -> Result<Option<FieldPath>> {
+        if selected.is_state() || matches!(layout, Layout::Lines { setup: Some(_), .. }) {
+            return Ok(None);
+        }
+        match selected.collection.describe() {
+            Ok(info) => info.settings.ended_field.as_deref().map(FieldPath::parse).transpose(),
+            Err(error) if self.skip_damaged || error.code() == Code::PermissionDenied => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes the records, and reports ended ones that a copy would not recognise.
     fn write(
+        &self,
+        selected: &Selected,
+        records: &mut impl Iterator<Item = Result<Record>>,
+        layout: Layout,
+        clock: Stopwatch,
+        output: &mut Output,
+    ) -> Outcome {
+        let (field, mut has_ended) = (self.ended_field(selected, &layout)?, false);
+        let mut records = records.map(|record| -> Result<Record> {
+            let record = record?;
+            if !has_ended && let Some(field) = &field {
+                has_ended =
+                    !Reached::in_object(&record.document.try_to_object()?, field).is_missing();
+            }
+            Ok(record)
+        });
+        self.write_and_report(selected, &mut records, layout, clock, output)?;
+        if let Some(field) = field.filter(|_| has_ended) {
+            let sentence = format!(
+                "the export has ended records; --newest leaves them out, and a copy needs: blockdb configure NAME \
+                 ended_field={field}"
+            );
+            note(output.format(), &sentence);
+        }
+        Ok(())
+    }
+
+    fn write_and_report(
         &self,
         selected: &Selected,
         records: &mut impl Iterator<Item = Result<Record>>,
@@ -345,14 +386,21 @@ fn note_columns(layout: &Layout, written: &Written, output: &Output) {
     }
 }
 
-/// Reports a filter that matches nothing, and its fields that no record has.
+/// Reports a filter that matches nothing, its fields that no record has, and its operands of another type.
 fn note_filter(selected: &Selected, written: &Written, output: &Output) -> Result<()> {
-    if written.count == 0 && !selected.filter.is_empty() {
+    if selected.filter.is_empty() {
+        return Ok(());
+    }
+    if written.count == 0 {
         note(output.format(), "no record matches the filter");
         for sentence in similar::unknown_fields(&selected.collection, &selected.filter)? {
             note(output.format(), &sentence);
         }
     }
+    let find = selected.collection.find(selected.filter.clone())?;
+    let find =
+        if selected.is_state() { find.as_of(selected.until) } else { find.all_revisions(true) };
+    similar::note_types(&find, written.count > 0, output.format());
     Ok(())
 }
 

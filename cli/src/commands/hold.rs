@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::args::Cli;
 use crate::commands::find::parse_filter;
-use crate::commands::similar;
+use crate::commands::{other_types, similar};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -88,11 +88,19 @@ impl Hold {
                     let holds = db.collection(name).holds()?;
                     let records =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
-                    if let Some((filter, records)) = filter.clone().zip(records) {
-                        let find = db.collection(name).find(filter)?.all_revisions(true);
-                        // Records may be protected by their keys alone.
-                        let has_matches = records > 0 && keys.is_empty();
-                        similar::note_types(&find, has_matches, output.format());
+                    if let Some(filter) = filter.as_ref().filter(|_| records.is_some()) {
+                        let (collection, filter) = (db.collection(name), filter.try_to_object()?);
+                        // Each condition is checked, even if keys or other conditions protect records.
+                        let find = collection.find(filter.clone())?.all_revisions(true);
+                        similar::note_types(&find, false, output.format());
+                        let failed = |error| {
+                            Some(format!("the types in the filter could not be checked: {error}"))
+                        };
+                        if let Some(sentence) =
+                            other_types::missed(&collection, &keys, &filter).unwrap_or_else(failed)
+                        {
+                            note(output.format(), &sentence);
+                        }
                     }
                     Ok(records)
                 })?;

@@ -25,6 +25,7 @@ mod journald;
 mod keys;
 mod missing;
 mod mongodb;
+mod neighbours;
 mod parse;
 mod pass;
 mod position;
@@ -181,6 +182,10 @@ pub struct Import {
 /// Added to the error that ends an import before the setup of the exported collection is applied.
 const SETUP_LEFT_OUT: &str =
     "the new collection has not got the settings, the schema and the indexes of the exported one";
+
+/// The advice for rejected documents in an import with a state file.
+const NOT_TRIED_AGAIN: &str = "--state does not read rejected lines of a stored file again, even with other options; \
+                               import them from a new file, in a table with its header";
 
 /// What to do with a rejected document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -396,11 +401,13 @@ impl Import {
         let setup = first.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
         begun.rest.reports_pauses =
             store.existing.as_ref().is_some_and(|existing| existing.may_wait);
+        let mut has_marks = false;
         for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
             let written = batch.and_then(|mut batch| {
                 if batch.is_empty() {
                     store.settle()?;
                 }
+                has_marks = has_marks || missing::has_marks(&batch);
                 if let Some(missing) = &mut missing {
                     missing.add(&batch);
                 }
@@ -430,9 +437,15 @@ impl Import {
         }
         if let Some(state) = &mut state {
             state.finish()?;
+            if store.rejected.count() > 0 {
+                store.rejected.note(NOT_TRIED_AGAIN);
+            }
         }
         if let Some(setup) = setup {
             self.apply(&setup, &mut store)?;
+        }
+        if has_marks {
+            self.note_marks(&mut store)?;
         }
         Ok(store)
     }

@@ -39,6 +39,7 @@ pub mod key;
 pub mod manual;
 #[cfg(feature = "server")]
 pub mod monitor;
+mod other_types;
 pub mod prove;
 mod published;
 pub mod read;

@@ -24,7 +24,8 @@ const BINARY: [(&[u8], &str, &str); 14] = [
     (
         b"PAR1",
         "a Parquet file",
-        "write it as JSON lines, with DuckDB: COPY 'FILE' TO 'out.jsonl' (FORMAT json)",
+        "if BlockDB has written it, export the collection again without --format, or use read_parquet in Python; \
+         write another file as JSON lines, with DuckDB: COPY 'FILE' TO 'out.jsonl' (FORMAT json)",
     ),
     (b"ARROW1", "an Arrow file", "write it as JSON lines first"),
     (b"Obj\x01", "an Avro file", "write it as JSON lines first, with avro-tools tojson"),

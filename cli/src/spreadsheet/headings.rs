@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use blockdb::collection::query::FieldPath;
+use blockdb::collection::query::{FieldPath, Reached};
 use blockdb::{Object, Value};
 
 /// The column with the key.
@@ -25,12 +25,16 @@ pub struct Headings {
     names: Vec<Names>,
     /// The same fields. No other column finds them.
     claimed: HashSet<Names>,
+    /// The path of each heading that can lead through an array.
+    paths: Vec<Option<FieldPath>>,
 }
 
 impl Headings {
     pub fn new(texts: Vec<String>) -> Self {
         let names: Vec<Names> = texts.iter().map(|text| names_of(text)).collect();
-        Headings { claimed: names.iter().cloned().collect(), names, texts }
+        let path = |text: &String| FieldPath::parse(text).ok().filter(FieldPath::is_nested);
+        let paths = texts.iter().map(path).collect();
+        Headings { claimed: names.iter().cloned().collect(), names, paths, texts }
     }
 
     /// The headings as they are written.
@@ -57,6 +61,12 @@ impl Headings {
         let mut found = Names::new();
         let value = self.search(object, text, &mut found)?;
         Some((Cow::Owned(found), value))
+    }
+
+    /// The list of the values of a column, if its heading leads through an array of objects.
+    pub fn in_arrays(&self, column: usize, object: &Object) -> Option<Value> {
+        let reached = Reached::in_object(object, self.paths[column].as_ref()?);
+        matches!(reached, Reached::Many(_)).then(|| reached.into_value().into_owned())
     }
 
     /// Finds a field whose names, joined by dots, are `text`. `names` lead to `object`, and afterwards to the field.

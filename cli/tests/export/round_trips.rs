@@ -295,3 +295,67 @@ fn a_row_continues_an_ended_record_only_in_a_complete_input() {
     assert_eq!(revise(&shell, "both.csv --mark-missing").0, [0, 1, 1, 0]);
     assert_eq!(stored(&shell, "q"), json!({ "id": "q", "n": 2 }));
 }
+
+#[test]
+fn a_table_that_was_converted_to_json_is_refused() {
+    let blocked = json!({ "id": "p", "role": "blocked" });
+    let shell = with(&[json!({ "id": "p", "role": "admin" }), blocked.clone()]);
+    let row = json!({ "$key": "p", "$seq": 1, "$revision": 1, "$actor": null, "id": "p", "role": "admin" });
+    shell.write("rows", row.to_string());
+    let ran = shell.run("blockdb import a rows --on-existing revise");
+    assert!(ran.status == 2 && ran.stderr.contains("converted to JSON"), "{ran:?}");
+    assert_eq!(stored(&shell, "p"), blocked);
+    shell.ok("blockdb import b rows --as-is");
+}
+
+#[test]
+fn digits_in_a_text_are_not_replaced_by_their_rounding() {
+    let document =
+        json!({ "id": "p", "account": "12345678901234567890", "sum": "12345678901234567.89" });
+    let shell = with(std::slice::from_ref(&document));
+    for table in [
+        "$key,account\np,1.23457E+19\n",
+        "$key,sum\np,12345678901234500\n",
+        "id,account\np,1.23457E+19\n",
+    ] {
+        shell.write("a.csv", table);
+        let (counts, messages) = revise(&shell, "a.csv");
+        assert!(counts == [0, 0, 0, 1] && messages.contains("had rounded it"), "{messages}");
+    }
+    assert_eq!(stored(&shell, "p"), document);
+    shell.write("a.csv", "$key,account\np,12345678901234567891\n");
+    assert_eq!(revise(&shell, "a.csv").0, [0, 1, 0, 0]);
+}
+
+#[test]
+fn an_older_table_does_not_bring_back_an_erased_revision() {
+    let shell = with(&[json!({ "id": "p", "secret": "x" })]);
+    shell.ok("blockdb export a a.csv --format csv --fields '$key,secret'");
+    shell.ok("blockdb put a p '{\"id\":\"p\"}' && blockdb erase a p --revision 1 --reason r --yes");
+    let (counts, messages) = revise(&shell, "a.csv");
+    assert!(counts == [0, 0, 0, 1] && messages.contains("has erased revisions"), "{messages}");
+    assert_eq!(stored(&shell, "p"), json!({ "id": "p" }));
+}
+
+#[test]
+fn an_amount_in_a_text_keeps_its_decimal_point() {
+    let shell = with(&[json!({ "id": "p", "sum": "12.50" }), json!({ "id": "q", "sum": "1.10" })]);
+    shell.write("a.csv", "id;sum\np;12,50\nq;2,20\nr;70,00\n");
+    let (counts, messages) = revise(&shell, "a.csv --decimal comma");
+    assert!(counts == [1, 1, 1, 0] && messages.contains("keeps its comma"), "{messages}");
+    assert_eq!(stored(&shell, "q")["sum"], "2.20");
+    let ran = shell.run("blockdb count a '{\"sum\":{\"$gt\":50}}'");
+    assert!(ran.stderr.contains("\"70,00\"; store amounts as numbers"), "{ran:?}");
+}
+
+#[test]
+fn a_column_through_an_array_has_a_list_and_a_reading_is_refused() {
+    let shell = with(&[json!({ "id": "p", "items": [{ "n": 1 }, {}, { "n": 2 }] })]);
+    shell.ok("blockdb export a a.csv --format csv --fields '$key,items.n'");
+    assert_eq!(shell.read("a.csv"), "\u{FEFF}$key,items.n\np,\"[1,2]\"\n".as_bytes());
+    assert_eq!(revise(&shell, "a.csv").0, [0, 0, 1, 0]);
+    edit(&shell, "a.csv", &[("2]", "3]")]);
+    assert_eq!(revise(&shell, "a.csv").0, [0, 0, 0, 1]);
+    let ran = shell.run("blockdb export a --format csv --fields '$number(id)'");
+    assert!(ran.status == 2 && ran.stderr.contains("only stored values"), "{ran:?}");
+}

@@ -74,3 +74,29 @@ fn a_table_has_the_revision_and_the_transaction_of_each_record() {
         shell.ok("blockdb export a --newest --format csv --fields '$revision,$transaction,$actor'");
     assert!(table.ends_with(&format!("\n2,{},\n", transaction.as_str().unwrap())), "{table}");
 }
+
+#[test]
+fn a_copy_without_the_settings_gets_the_command_that_ends_its_records() {
+    for options in ["--format csv", "--since 1h"] {
+        let shell = Shell::new();
+        fill(&shell);
+        for command in [&*format!("export a file {options}"), "import b file"] {
+            let ran = shell.run(&format!("blockdb {command}"));
+            assert!(ran.status == 0 && ran.stderr.contains(" ended_field=_ended"), "{ran:?}");
+        }
+        shell.ok("blockdb configure b ended_field=_ended");
+        assert_eq!(shell.ok("blockdb count b"), "2\n");
+        let ran = shell.run("blockdb export a | blockdb import c -");
+        assert!(ran.status == 0 && !ran.stderr.contains("ended_field"), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_filter_gets_the_notes_about_types() {
+    let shell = Shell::new();
+    fill(&shell);
+    for options in ["", "--newest", "--newest --format csv"] {
+        let ran = shell.run(&format!("blockdb export a --filter '{{\"id\":\"3\"}}' {options}"));
+        assert!(ran.stderr.contains("write the operand as 3"), "{ran:?}");
+    }
+}

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use blockdb::collection::query::FieldPath;
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
 use super::cell::cell;
@@ -122,6 +123,14 @@ impl Columns {
 
     /// The columns that the user has chosen.
     pub fn chosen(names: &[String]) -> Result<Columns> {
+        // An import of the table would store the converted values.
+        let is_reading =
+            |name: &&String| FieldPath::parse(name).is_ok_and(|it| it.reading().is_some());
+        if let Some(name) = names.iter().find(is_reading) {
+            return Err(Error::invalid(format!(
+                "--fields contains {name:?}, but an export has only stored values; name the field alone"
+            )));
+        }
         let mut seen = std::collections::HashSet::new();
         match names.iter().find(|name| !seen.insert(name.as_str())) {
             Some(name) => Err(Error::invalid(format!("--fields contains {name:?} twice"))),
@@ -150,7 +159,15 @@ impl Columns {
         let document = record.document.try_to_object()?;
         let mut written = 0;
         for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
-            let Some((_, value)) = self.fields.locate(field, &document) else { continue };
+            let Some((_, value)) = self.fields.locate(field, &document) else {
+                if self.is_chosen
+                    && let Some(listed) = self.fields.in_arrays(field, &document)
+                {
+                    *is_found = true;
+                    cells[*column] = cell(&listed);
+                }
+                continue;
+            };
             if self.is_chosen || with_columns(value).is_none() {
                 *is_found = true;
                 cells[*column] = cell(value);
@@ -169,9 +186,10 @@ impl Columns {
     pub fn select(&mut self, record: &Record) -> Result<blockdb::Document> {
         let (document, mut selected) = (record.document.try_to_object()?, Object::new());
         for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
-            if let Some((_, value)) = self.fields.locate(field, &document) {
+            let value = self.fields.locate(field, &document).map(|(_, value)| value.clone());
+            if let Some(value) = value.or_else(|| self.fields.in_arrays(field, &document)) {
                 *is_found = true;
-                selected.insert(self.headings[*column].as_str(), value.clone());
+                selected.insert(self.headings[*column].as_str(), value);
             }
         }
         selected.try_into()

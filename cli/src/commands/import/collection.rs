@@ -5,6 +5,7 @@ use std::path::Path;
 use blockdb::{Code, CollectionInfo, Db, Error, Result};
 
 use super::existing::{Existing, OnExisting};
+use super::missing::ENDED_FIELD;
 use super::store::Store;
 use super::{Import, SETUP_LEFT_OUT};
 use crate::commands::setup::Setup;
@@ -46,6 +47,18 @@ impl Import {
             store.rejected.note(&format!(
                 "retention periods are not copied, because a minimum can never be lowered; to set them: \
                  blockdb configure {} {retention}",
+                self.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reports that the marks of ended records have no effect, unless the collection has an `ended_field`.
+    pub(super) fn note_marks(&self, store: &mut Store) -> Result<()> {
+        if store.collection.describe()?.settings.ended_field.is_none() {
+            store.rejected.note(&format!(
+                "some documents have the field {ENDED_FIELD}, but are not ended records in this collection; to end \
+                 them: blockdb configure {} ended_field={ENDED_FIELD}",
                 self.name
             ));
         }

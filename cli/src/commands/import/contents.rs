@@ -7,6 +7,8 @@
 //! | ends within a content | it is an older copy, and has nothing new |
 //! | begins like the content that its name had, but differs later | it was changed |
 //! | any other | it is a new content |
+//!
+//! A few equal documents prove little. Then `neighbours.rs` looks at the other files.
 
 use std::collections::{HashMap, HashSet};
 
@@ -177,7 +179,12 @@ impl Content {
     /// Whether a file with this head has the same beginning: all of the head, or most documents of a shorter content. Many logs
     /// begin with the same line, so a few equal documents are not enough.
     pub fn begins_like(&self, head: &[u64]) -> bool {
-        let equal = self.head.iter().zip(head).take_while(|(own, other)| own == other).count();
+        let equal = self.shared(head);
         equal == HEAD_DOCUMENTS || equal as u64 * 2 > self.sent.documents
+    }
+
+    /// Number of documents at the beginning of this head that the content has, too.
+    pub fn shared(&self, head: &[u64]) -> usize {
+        self.head.iter().zip(head).take_while(|(own, other)| own == other).count()
     }
 }

@@ -23,6 +23,8 @@ pub enum Kind {
     Bulk,
     /// Blocks of a QLDB journal.
     Journal,
+    /// Rows of a table that `export` has written, which another program has converted to JSON.
+    Converted,
     /// Hits of a search in Elasticsearch, as elasticdump writes them. The document is in `_source`.
     Hits,
     /// Rows of a CouchDB view with `include_docs`. The document is in `doc`.
@@ -71,6 +73,9 @@ impl Kind {
         if has(&["blockAddress", "transactionId", "blockTimestamp"]) {
             return Kind::Journal;
         }
+        if is_converted_row(&fields) {
+            return Kind::Converted;
+        }
         if has(&["_index", "_id", "_source"]) {
             return Kind::Hits;
         }
@@ -105,6 +110,7 @@ impl Kind {
             Kind::Records => "an export of BlockDB",
             Kind::Bulk => "a bulk request to Elasticsearch",
             Kind::Journal => "an Amazon QLDB journal",
+            Kind::Converted => "a table of BlockDB as JSON",
             Kind::Hits => "an export of Elasticsearch",
             Kind::Rows => "a view of CouchDB",
             Kind::Entries => "a FHIR bundle",
@@ -117,7 +123,7 @@ impl Kind {
     /// A message that tells the user how the input is converted.
     pub fn note(self) -> Option<&'static str> {
         match self {
-            Kind::Documents | Kind::Journal | Kind::Systemd | Kind::Table => None,
+            Kind::Documents | Kind::Journal | Kind::Converted | Kind::Systemd | Kind::Table => None,
             Kind::MongoDb => Some(
                 "the input is MongoDB Extended JSON: its types are converted; --as-is stores it unchanged",
             ),
@@ -153,6 +159,25 @@ pub fn journal() -> Error {
     Error::invalid(
         "the input is an Amazon QLDB journal, whose blocks contain many revisions; extract the documents \
          first: jq -c '.revisions[]?.data // empty' FILE | blockdb import NAME - (jq 1.7 or later)",
+    )
+}
+
+/// Whether an object has two of the columns for a record's own values. Documents of other programs can have `$key` alone.
+fn is_converted_row(fields: &Fields<'_>) -> bool {
+    let text = |name: &str| fields.get(name).map(|value| value.get());
+    let texts = ["$key", "$time"].into_iter().filter_map(text).filter(|it| it.starts_with('"'));
+    let numbers =
+        ["$seq", "$revision"].into_iter().filter_map(text).filter(|it| it.parse::<u64>().is_ok());
+    texts.count() + numbers.count() >= 2
+}
+
+/// The error for a table of `export` as JSON. Its rows would replace newer documents, and lose types.
+pub fn converted_table() -> Error {
+    Error::invalid(
+        "the input is a table of BlockDB that was converted to JSON, so columns such as $key would become fields, \
+         and old rows could take back later changes; export the collection again without --format, or convert the \
+         table to CSV, which has no lists and objects, with DuckDB: COPY 'FILE' TO 'out.csv'; --as-is stores the \
+         lines unchanged",
     )
 }
 

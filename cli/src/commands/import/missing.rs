@@ -15,7 +15,7 @@ use super::seen::SeenKeys;
 use crate::commands::rejected::{Rejected, is_about_item};
 
 /// The field that marks ended records, if the collection has no other.
-const ENDED_FIELD: &str = "_ended";
+pub const ENDED_FIELD: &str = "_ended";
 /// The name of the index on this field.
 const ENDED_INDEX: &str = "ended";
 /// Maximum number of records, and of their bytes, that are marked together.
@@ -54,6 +54,12 @@ pub fn prepare(collection: &Collection) -> Result<String> {
             collection.name()
         ))),
     }
+}
+
+/// Whether a document of the batch has the mark that `--mark-missing` sets by default.
+pub fn has_marks(batch: &Batch) -> bool {
+    let is_marked = |document: &Document| matches!(document.get(ENDED_FIELD), Ok(Some(mark)) if !mark.is_null());
+    batch.items.iter().any(|item| is_marked(&item.document))
 }
 
 impl Missing {

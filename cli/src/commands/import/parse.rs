@@ -205,7 +205,8 @@ enum Content {
     Action(Option<String>),
     /// An object around an empty list of documents.
     Nothing,
-    Journal,
+    /// The input has a format that is not read, for this reason.
+    Refused(Error),
 }
 
 impl Reading {
@@ -318,7 +319,7 @@ impl Reading {
         let is_numbered = matches!(parsed.content, Content::Record { .. });
         let is_partial = matches!(parsed.content, Content::Record { is_partial: true, .. });
         let (key, revision, document, rounded) = match parsed.content {
-            Content::Journal => return Err(exports::journal()),
+            Content::Refused(error) => return Err(error),
             Content::Nothing => return Ok(()),
             Content::Action(key) => {
                 self.action = Some(key);
@@ -375,7 +376,8 @@ impl Reading {
         let kind = self.kind.unwrap_or_else(|| Kind::of(text));
         let content = match kind {
             Kind::Records => self.record(text)?,
-            Kind::Journal => Content::Journal,
+            Kind::Journal => Content::Refused(exports::journal()),
+            Kind::Converted => Content::Refused(exports::converted_table()),
             Kind::Hits | Kind::Rows => {
                 let (key, document) = exports::wrapped(kind, text)?;
                 self.converted(key, document.get().as_bytes())?

@@ -151,6 +151,7 @@ fn decide_rows(equality: &Equality, history: &[Record], items: &[Item]) -> Vec<V
         let advice = "export the table with --newest and the column $revision, and edit this one";
         Verdict::Rejected(Error::new(Code::PreconditionFailed, format!("{detail}; {advice}")))
     };
+    let has_erased = history.last().is_some_and(|newest| newest.revision > history.len() as u64);
     let mut verdicts = Vec::new();
     // Rows are in the order of their revisions, so the search continues at the last match.
     let mut start = 0;
@@ -172,6 +173,9 @@ fn decide_rows(equality: &Equality, history: &[Record], items: &[Item]) -> Vec<V
             Some(at) if at + 1 < history.len() => refused(format!(
                 "the row equals revision {} of key {key:?}, so it would take back a later change",
                 history[at].revision
+            )),
+            None if has_erased => refused(format!(
+                "key {key:?} has erased revisions, so the row could bring back erased values"
             )),
             _ => Verdict::New,
         });

@@ -6,6 +6,7 @@ use blockdb::{Code, Error, Result};
 
 use super::contents::{Content, Contents};
 use super::inputs::Inputs;
+use super::neighbours::Neighbours;
 use super::parse::Parse;
 use super::pass::{Pass, Text};
 use super::position::{HEAD_DOCUMENTS, Position};
@@ -54,8 +55,20 @@ pub fn resume(
     // With keys, a file that repeats an older one can take back the changes of the files between them.
     let is_same =
         |place: &usize| !parse.repeats || contents.is_same_file(*place, name, source.stamp);
-    let found = search.found().find(is_same);
     let end = search.agreed;
+    let neighbours = Neighbours { inputs, parse, path: Path::new(name) };
+    let mut by_chance = None;
+    let mut is_copy = |place: &usize| {
+        let content = contents.get(*place);
+        let shared = content.sent.documents.min(end.documents);
+        let is_equal = next.is_none() && content.sent.documents == end.documents;
+        let is_chance = !parse.repeats && neighbours.is_chance(content, shared, is_equal);
+        if is_chance {
+            by_chance = content.paths.last().cloned();
+        }
+        !is_chance
+    };
+    let found = search.found().filter(is_same).find(&mut is_copy);
     let is_at_end = found.is_some_and(|place| contents.get(place).sent.documents >= end.documents);
     let longer = contents.longest(pass.head_to(end)).filter(|place| {
         next.is_none()
@@ -63,8 +76,12 @@ pub fn resume(
             && !parse.repeats
             && contents.get(*place).sent.documents > end.documents
     });
+    let longer = longer.filter(is_copy);
     let named = contents.named(name).filter(|place| contents.get(*place).sent.documents > 0);
-    let is_part = longer.map(|place| is_part(inputs, parse, name, contents.get(place), end));
+    let is_rotated =
+        |own: &Content| own.shared(&pass.head) < HEAD_DOCUMENTS && neighbours.is_rotated(own);
+    let is_part =
+        longer.map(|place| is_part(neighbours.inputs, parse, name, contents.get(place), end));
     let relation = match (longer.zip(is_part), found, named.map(|place| contents.get(place))) {
         (Some((place, Some(true))), ..) => Relation::Known(place),
         (Some((place, None)), ..) => Relation::Changed(format!(
@@ -73,10 +90,10 @@ pub fn resume(
             contents.get(place).sent.documents
         )),
         (_, Some(place), _) => Relation::Known(place),
-        _ if pass.documents.has_other_options() => {
+        _ if by_chance.is_none() && pass.documents.has_other_options() => {
             Relation::Changed("its rows have changed with the options for tables".to_owned())
         }
-        (_, None, Some(own)) if own.begins_like(&pass.head) => {
+        (_, None, Some(own)) if own.begins_like(&pass.head) && !is_rotated(own) => {
             Relation::Changed(format!("its first {} documents have changed", own.sent.documents))
         }
         _ => Relation::New,
@@ -100,7 +117,11 @@ pub fn resume(
             let note = format!(
                 "{shown} begins with other documents than before, so it is imported as a new file"
             );
-            (contents.add(), (named.is_some() && pass.position.documents > 0).then_some(note))
+            let note = (named.is_some() && pass.position.documents > 0).then_some(note);
+            let alike = by_chance.map(|other| {
+                format!("{shown} begins like {other}, but too few documents are equal for a copy, so all of it is stored")
+            });
+            (contents.add(), alike.or(note))
         }
     };
 

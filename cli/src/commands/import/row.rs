@@ -141,6 +141,10 @@ impl Sheet {
         value: Value,
     ) -> Result<Option<Value>> {
         let value = match (stored, value) {
+            // An amount that is stored as text keeps its point.
+            (Value::String(old), Value::String(new)) if is_decimal(old) && old.contains('.') => {
+                Value::String(column.with_point(&new).unwrap_or(new))
+            }
             (_, value) if column.is_declared => value,
             // Spreadsheets write 12.0 as 12.
             (Value::Float(_), Value::Int(new)) if new.unsigned_abs() <= 1 << 53 => {
@@ -153,29 +157,44 @@ impl Sheet {
             }
             (_, value) => value,
         };
-        match stored {
-            _ if value == *stored => Ok(None),
-            Value::Int(old) if self.is_export && is_rounded(*old, cell) => {
-                let name = column.name.as_deref().unwrap_or_default();
-                Err(Error::invalid(format!(
-                    "the column {name:?} has {cell} instead of {old}, as if a spreadsheet had rounded it; \
-                     remove the column from the table, or change the record with blockdb put"
-                )))
-            }
-            _ => Ok(Some(value)),
+        if value == *stored {
+            return Ok(None);
         }
+        let may_be_rounded = match stored {
+            Value::Int(_) => self.is_export,
+            Value::String(old) => {
+                let is_shown = value.as_str().is_some() && cell.contains("E+");
+                (self.is_export || is_shown) && is_decimal(old)
+            }
+            _ => false,
+        };
+        if may_be_rounded && is_rounded(&text(stored), cell) {
+            let (name, old) = (column.name.as_deref().unwrap_or_default(), text(stored));
+            return Err(Error::invalid(format!(
+                "the column {name:?} has {cell} instead of {old}, as if a spreadsheet had rounded it; \
+                 remove the column from the table, or change the record with blockdb put"
+            )));
+        }
+        Ok(Some(value))
     }
 }
 
-/// Whether a cell has the first digits of an integer that is too long for a spreadsheet.
-fn is_rounded(stored: i64, cell: &str) -> bool {
+/// Whether a text has only digits, with a sign and a decimal point at most.
+fn is_decimal(text: &str) -> bool {
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text).replacen('.', "", 1);
+    !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Whether a cell has the first digits of a number that is too long for a spreadsheet.
+fn is_rounded(stored: &str, cell: &str) -> bool {
     let digits = |text: &str| {
         let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
-        mantissa.replace(['-', '.', ','], "").trim_matches('0').len()
+        mantissa.replace(['-', '+', '.', ','], "").trim_matches('0').len()
     };
-    let is_near = |new: f64| (new / stored as f64 - 1.0).abs() < SHOWN_ERROR_MAX;
+    let is_near =
+        |new: f64| stored.parse().is_ok_and(|old: f64| (new / old - 1.0).abs() < SHOWN_ERROR_MAX);
     let is_cut = cell.contains("E+")
-        || (digits(&stored.to_string()) > SPREADSHEET_DIGITS && digits(cell) <= SPREADSHEET_DIGITS);
+        || (digits(stored) > SPREADSHEET_DIGITS && digits(cell) <= SPREADSHEET_DIGITS);
     is_cut && cell.trim().replace(',', ".").parse().is_ok_and(is_near)
 }
 
@@ -271,7 +290,10 @@ impl Row {
                 continue;
             }
             let Some((names, stored)) = &found[field] else {
-                edits.extend(self.addition(field, cell.unwrap_or_default(), examples)?);
+                let listed = sheet.headings.in_arrays(field, object);
+                if listed.is_none_or(|listed| cell != Some(&*text(&listed))) {
+                    edits.extend(self.addition(field, cell.unwrap_or_default(), examples)?);
+                }
                 continue;
             };
             let Some(cell) = cell else {

@@ -8,7 +8,7 @@ use blockdb::{Timestamp, Value};
 
 use super::Table;
 use super::known::Types;
-use super::number::Decimal;
+use super::number::{self, Decimal};
 use super::options::TableOptions;
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 use super::structure::Structure;
@@ -138,6 +138,12 @@ fn exported_number(cell: &str) -> Option<Value> {
 }
 
 impl Column {
+    /// The number in a cell with a decimal point, if the cell and its table have a decimal comma.
+    pub fn with_point(&self, cell: &str) -> Option<String> {
+        let has_comma = self.decimal == Decimal::Comma && cell.contains(',');
+        number::any(cell.trim(), Decimal::Comma).filter(|_| has_comma)
+    }
+
     /// The number in a cell, if `export` would write it in this way, and the table has decimal points.
     pub fn exported_number(&self, cell: &str) -> Option<Value> {
         exported_number(cell).filter(|_| self.decimal == Decimal::Point || !cell.contains('.'))

@@ -12,6 +12,9 @@ use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
 use super::types::{Column, Places, Type, is_missing, read_bool, shown, type_option};
 
+/// The decimals of cents, which can follow in a column of whole numbers.
+const CENTS: Places = Places::Fixed(2);
+
 /// The first value of a kind, and its line.
 type Example = Option<(u64, String)>;
 
@@ -164,7 +167,7 @@ impl Numbers {
     /// The decimals of the column. `None` if numbers would not print the same again: 1.10 among 1.9 is a version.
     fn places(&self) -> Option<Places> {
         match self.places {
-            None => Some(Places::Shortest),
+            None => Some(CENTS),
             Some(places) if !self.differs => Some(Places::Fixed(places)),
             Some(_) => self.padded.is_none().then_some(Places::Shortest),
         }
@@ -212,7 +215,17 @@ pub fn infer(
             }
             kind
         });
-        let places = evidence.numbers(decimal).places().unwrap_or(Places::Shortest);
+        let places = evidence.numbers(decimal).places().unwrap_or(Places::Any);
+        let commas = evidence.only_numbers(Decimal::Comma).and_then(|it| it.proof.as_ref());
+        if let (Type::Text, Some(Decimal::Comma), Some((_, value))) =
+            (kind, options.decimal, commas)
+        {
+            notes.push(format!(
+                "the column {field:?} is text, so a new value such as {value:?} keeps its comma, and queries do \
+                 not read it as a number; with {}, it has numbers",
+                type_option(field, Type::Float)
+            ));
+        }
         if evidence.currencies.len() > 1 {
             let currencies = Vec::from_iter(evidence.currencies.iter().copied()).join(", ");
             notes.push(format!(

@@ -47,6 +47,8 @@ pub enum Places {
     Fixed(usize),
     /// As few decimals as necessary, as in 12.5 and 0.125.
     Shortest,
+    /// Any decimals, as in 12.5 and 19.90. Only a column that is known to have numbers can have both.
+    Any,
 }
 
 /// A column of a table.
@@ -109,6 +111,7 @@ impl Column {
         let is_kept = match self.places {
             Places::Fixed(places) => !found.has_padding || found.decimals == places,
             Places::Shortest => !found.has_padding,
+            Places::Any => true,
         };
         is_kept.then(|| number::json(value, self.decimal))
     }

@@ -232,6 +232,18 @@ impl Subject<'_> {
         let others: Vec<Value> = others.collect();
         let written = |other: &Value| format!("write the operand as {}", json(other));
 
+        // A text as operand would compare such amounts by their characters.
+        let has_comma = |value: &&Value| {
+            let text = value.as_str().filter(|text| text.contains(','));
+            text.is_some_and(|text| Decimal::parse(&text.replace(['.', ','], "")).is_some())
+        };
+        if matches!(test, Test::Side(_, Value::Int(_) | Value::Float(_)))
+            && let Some(value) = self.values.iter().find(has_comma)
+        {
+            let advice = "store amounts as numbers, or as texts with a decimal point and no comma";
+            return Some((value, advice.to_owned()));
+        }
+
         // Another form of the operand finds a value.
         for other in &others {
             let Some(changed) = with_operand(test, other) else { continue };
