@@ -231,6 +231,7 @@ impl<'a> Connection<'a> {
         };
         self.session.admit(command)?;
         let watch = self.watch();
+        self.session.check_token(&watch).await?;
         let count = match formats {
             Some(formats) => {
                 cursor.columns = cursor.columns_as(formats)?;
@@ -386,6 +387,9 @@ impl<'a> Connection<'a> {
             (Some(command), Some(cursor)) => {
                 self.session.admit(command)?;
                 let watch = self.watch();
+                if cursor.has_begun {
+                    self.session.check_token(&watch).await?;
+                }
                 let sent = cursor.send(self.socket, rows_max.unwrap_or(usize::MAX), &watch).await?;
                 match Some(sent) == rows_max {
                     true => Backend::PortalSuspended(PortalSuspended::new()),

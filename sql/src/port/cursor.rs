@@ -63,12 +63,19 @@ pub struct Cursor {
     pub columns: Arc<Vec<FieldInfo>>,
     /// The rows of the current batch that were not sent yet. Each fetch can ask for another format.
     pending: RecordBatch,
+    /// Whether rows were requested.
+    pub has_begun: bool,
 }
 
 impl Cursor {
     pub fn new(rows: Rows, codes: &[i16]) -> Outcome<Cursor> {
         let columns = Arc::new(columns(&rows.schema(), codes)?);
-        Ok(Cursor { pending: RecordBatch::new_empty(rows.schema()), rows, columns })
+        Ok(Cursor {
+            pending: RecordBatch::new_empty(rows.schema()),
+            rows,
+            columns,
+            has_begun: false,
+        })
     }
 
     /// The columns in these formats.
@@ -78,6 +85,7 @@ impl Cursor {
 
     /// The next rows, at most `rows_max`. `None` if it is 0, or at the end.
     async fn take(&mut self, rows_max: usize, watch: &Watch) -> Outcome<Option<RecordBatch>> {
+        self.has_begun = true;
         while rows_max > 0 && self.pending.num_rows() == 0 {
             let Some(batch) = self.rows.next(watch).await? else { break };
             self.pending = batch;

@@ -71,24 +71,27 @@ impl Command {
     }
 }
 
-/// Splits the sign off an operator, as in `n>=-2` and `tags->>-1`. sqlparser reads both as one unknown operator.
-fn without_sign(whole: TokenWithSpan) -> impl Iterator<Item = TokenWithSpan> {
-    let operator = match &whole.token {
-        Token::CustomBinaryOperator(symbol) if symbol == ">=-" => Some(Token::GtEq),
-        Token::CustomBinaryOperator(symbol) if symbol == "<>-" => Some(Token::Neq),
-        Token::CustomBinaryOperator(symbol) if symbol == "->-" => Some(Token::Arrow),
-        Token::CustomBinaryOperator(symbol) if symbol == "->>-" => Some(Token::LongArrow),
-        _ => None,
+/// Splits the signs off an operator, as in `n>-2` and `tags->>-1`. sqlparser reads each as one unknown operator. The rule is
+/// in the PostgreSQL manual, section 4.1.3.
+fn without_signs(whole: TokenWithSpan) -> Vec<TokenWithSpan> {
+    let Token::CustomBinaryOperator(symbol) = &whole.token else { return vec![whole] };
+    // Two minus signs begin a comment.
+    if symbol.contains("--") || !symbol.chars().all(|it| "+-*/<>=".contains(it)) {
+        return vec![whole];
+    }
+    let (operator, signs) = symbol.split_at(symbol.trim_end_matches(['+', '-']).len());
+    let Ok(operator) = Tokenizer::new(&PostgreSqlDialect {}, operator).tokenize() else {
+        return vec![whole];
     };
-    let sign = operator.is_some().then(|| TokenWithSpan::new(Token::Minus, whole.span));
-    [TokenWithSpan::new(operator.unwrap_or(whole.token), whole.span)].into_iter().chain(sign)
+    let signs = signs.chars().map(|sign| if sign == '-' { Token::Minus } else { Token::Plus });
+    operator.into_iter().chain(signs).map(|token| TokenWithSpan::new(token, whole.span)).collect()
 }
 
 /// Parses all statements of `text`.
 pub fn parse(text: &str) -> Outcome<Vec<Command>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.map_err(|error| Failure::new(state::SYNTAX, error.to_string()))?;
-    let tokens: Vec<_> = tokens.into_iter().flat_map(without_sign).collect();
+    let tokens: Vec<_> = tokens.into_iter().flat_map(without_signs).collect();
     let is_word = |token: &Token| {
         !matches!(
             token,

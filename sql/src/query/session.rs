@@ -26,7 +26,7 @@ use crate::query::settings::Settings;
 use crate::query::system::{Change, Changes, register_changes};
 use crate::query::watch::Watch;
 use crate::source::Database;
-use crate::tables::{Catalog, Collections, Snapshot, check_mixed_columns};
+use crate::tables::{Catalog, Collections, Snapshot, check_text_columns};
 
 /// The result of a statement.
 pub enum Answer {
@@ -138,6 +138,13 @@ impl Session {
             return Err(Failure::new(state::FAILED_TRANSACTION, message));
         }
         Ok(())
+    }
+
+    /// Fails if the server no longer accepts the token. The rows of an open result may be in memory already.
+    pub async fn check_token(&self, watch: &Watch) -> Outcome<()> {
+        let collections = self.collections.clone();
+        let checked = tokio::task::spawn_blocking(move || collections.database.check_token());
+        watch.wait(async { checked.await? }).await
     }
 
     /// The types of the parameters without a type, by their names such as `$1`, as far as their uses show them.
@@ -267,7 +274,7 @@ impl Session {
             let (types, values): (Vec<_>, Vec<_>) =
                 parameters.into_iter().map(|it| (Some(it.sql_type), it.value)).unzip();
             let mut plan = plan(&state, query.with_types(&types)).await?;
-            check_mixed_columns(&plan)?;
+            check_text_columns(&plan)?;
             if !values.is_empty() {
                 plan = plan.with_param_values(values)?;
             }

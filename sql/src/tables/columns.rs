@@ -55,6 +55,8 @@ pub struct Column {
     pub name: String,
     pub origin: Origin,
     pub kind: Kind,
+    /// Whether it is text, all sampled values are decimal numbers, and one has a point. Without one, they are often codes.
+    pub is_decimal: bool,
 }
 
 const WHOLE: Kind = Kind::Integer { fits_float: true };
@@ -191,10 +193,39 @@ pub fn schema_of(columns: &[Column], time_zone: &Arc<str>) -> SchemaRef {
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
 }
 
+/// What is known of the values of a field.
+#[derive(Clone, Copy, Debug)]
+struct Values {
+    kind: Kind,
+    /// Whether a text is a number with a decimal point.
+    has_point: bool,
+    /// Whether a text is not a number.
+    has_words: bool,
+}
+
+impl Values {
+    fn new(kind: Kind) -> Values {
+        Values { kind, has_point: false, has_words: false }
+    }
+
+    fn add(&mut self, kind: Kind, text: Option<&str>) {
+        self.kind = self.kind.with(kind);
+        // Forms and spreadsheets write an empty text for a missing amount.
+        if let Some(text) = text.filter(|text| !self.has_words && !text.is_empty()) {
+            self.has_words = text.parse::<f64>().is_err();
+            self.has_point |= text.contains('.');
+        }
+    }
+
+    fn is_decimal(self) -> bool {
+        self.kind == Kind::Text && self.has_point && !self.has_words
+    }
+}
+
 /// The fields that were found in a collection so far.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
-    fields: BTreeMap<String, Kind>,
+    fields: BTreeMap<String, Values>,
     /// The size of the log at the last update.
     end_seq: u64,
     /// Whether records were left out.
@@ -212,7 +243,7 @@ impl Sample {
     ) -> Outcome<()> {
         let schema = info.schema.as_ref().and_then(|it| it.source["properties"].as_object());
         for (name, schema) in schema.into_iter().flatten() {
-            self.add(name, Kind::declared(schema));
+            self.add(name, Kind::declared(schema), None);
         }
         if info.size <= self.end_seq {
             return Ok(());
@@ -239,7 +270,7 @@ impl Sample {
                 }
                 first_seq = record.seq + 1;
                 for (name, value) in record.document.try_to_object()?.iter() {
-                    self.add(name, Kind::of(value));
+                    self.add(name, Kind::of(value), value.as_str());
                 }
             }
         }
@@ -248,25 +279,32 @@ impl Sample {
         Ok(())
     }
 
-    fn add(&mut self, name: &str, kind: Kind) {
+    fn add(&mut self, name: &str, kind: Kind, text: Option<&str>) {
         if let Some(known) = self.fields.get_mut(name) {
-            *known = known.with(kind);
+            known.add(kind, text);
             return;
         }
         // Other fields are only in the column with the document.
         let is_taken = name == DOCUMENT || ATTRIBUTES.iter().any(|(taken, ..)| *taken == name);
         let is_name = !name.is_empty() && !name.contains(char::is_control);
         if is_name && !is_taken && self.fields.len() < COLUMNS_MAX {
-            self.fields.insert(name.to_owned(), kind);
+            self.fields.entry(name.to_owned()).or_insert(Values::new(kind)).add(kind, text);
         }
     }
 
     /// All columns of the table. The fields are ordered by name.
     pub fn columns(&self) -> Vec<Column> {
-        let fields = self.fields.iter().map(|(name, kind)| (name.as_str(), Origin::Field, *kind));
-        let all = ATTRIBUTES.into_iter().chain(fields);
-        all.chain([(DOCUMENT, Origin::Document, Kind::Json)])
-            .map(|(name, origin, kind)| Column { name: name.to_owned(), origin, kind })
+        let fields =
+            self.fields.iter().map(|(name, values)| (name.as_str(), Origin::Field, *values));
+        let own = ATTRIBUTES.map(|(name, origin, kind)| (name, origin, Values::new(kind)));
+        let all = own.into_iter().chain(fields);
+        all.chain([(DOCUMENT, Origin::Document, Values::new(Kind::Json))])
+            .map(|(name, origin, values)| Column {
+                name: name.to_owned(),
+                origin,
+                kind: values.kind,
+                is_decimal: values.is_decimal(),
+            })
             .collect()
     }
 }

@@ -17,7 +17,7 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_expr::projection::ProjectionExprs;
 use datafusion::physical_expr::{
-    EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, expressions,
+    EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, ScalarFunctionExpr, expressions,
 };
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
@@ -106,6 +106,9 @@ impl TableProvider for Table {
     }
 }
 
+/// The name of the function by which floats are sorted. It turns negative zero into zero, and `find` orders them so too.
+pub const FLOAT_KEY: &str = "float_key";
+
 /// The records of a table that match a filter.
 #[derive(Clone, Debug)]
 struct Scan {
@@ -114,14 +117,18 @@ struct Scan {
     /// The columns of `schema`, followed by those that are only checked.
     columns: Vec<Column>,
     filters: Vec<Object>,
-    /// Each expression is a column with a path.
+    /// Each expression is a column with a path, or its [`FLOAT_KEY`].
     order: Vec<PhysicalSortExpr>,
     limit: Option<usize>,
 }
 
 impl Scan {
     fn column_of(&self, key: &PhysicalSortExpr) -> Option<&Column> {
-        let column = key.expr.downcast_ref::<expressions::Column>()?;
+        let sorted = match key.expr.downcast_ref::<ScalarFunctionExpr>() {
+            Some(call) if call.name() == FLOAT_KEY => call.args().first()?,
+            _ => &key.expr,
+        };
+        let column = sorted.downcast_ref::<expressions::Column>()?;
         self.columns.get(column.index()).filter(|column| column.compared_path().is_some())
     }
 

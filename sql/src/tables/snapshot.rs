@@ -18,7 +18,7 @@ use crate::tables::state::{State, TableName};
 /// fields are only for clients that may read them.
 #[derive(Debug)]
 pub struct Collections {
-    database: Database,
+    pub database: Database,
     sample_records: u64,
     /// By the name of the table, with the id of its collection.
     samples: Mutex<HashMap<String, (String, Sample)>>,
@@ -108,11 +108,10 @@ impl Snapshot {
         tokio::task::spawn_blocking(move || work(&snapshot, &mut snapshot.seen.lock())).await?
     }
 
-    /// A folder that is open for reading shows the state of its opening, so each statement opens it again.
     fn db(&self, seen: &mut Seen) -> Outcome<Db> {
         let db = match seen.db.take().or_else(|| self.collections.fresh.lock().take()) {
             Some(db) => db,
-            None => self.collections.database.db.refreshed()?,
+            None => self.collections.database.current()?,
         };
         Ok(seen.db.insert(db).clone())
     }
@@ -121,9 +120,10 @@ impl Snapshot {
         if let Some(table) = seen.tables.get(name) {
             return Ok(table.clone());
         }
-        let Collections { database, sample_records, samples, .. } = &*self.collections;
+        let Collections { sample_records, samples, .. } = &*self.collections;
         let parts = TableName::parse(name);
-        let collection = self.db(seen)?.collection(parts.collection);
+        let db = self.db(seen)?;
+        let collection = db.collection(parts.collection);
         let info = seen.infos.get(parts.collection).cloned();
         let info = info.map_or_else(|| collection.describe(), Ok)?;
         seen.infos.insert(parts.collection.to_owned(), info.clone());
@@ -136,7 +136,7 @@ impl Snapshot {
             state,
             columns: sample.columns().into(),
             has_gaps: sample.has_gaps,
-            is_remote: database.is_remote,
+            is_remote: !db.is_embedded(),
             time_zone: self.time_zone.clone(),
         };
         // A client can name any number of moments.

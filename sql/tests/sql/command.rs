@@ -1,5 +1,7 @@
 //! One statement on the command line, for a server or a folder.
 
+use blockdb::{Db, doc};
+
 use crate::site::{Port, Site, given, printed, rows};
 
 #[test]
@@ -59,4 +61,33 @@ fn a_folder_is_read_while_others_write_to_it() {
     assert_eq!(rows(&mut client, "select sum(n) from notes"), ["1"]);
     blockdb(r#"insert notes {"n":2}"#);
     assert_eq!(rows(&mut client, "select sum(n) from notes"), ["3"]);
+}
+
+#[test]
+fn a_shared_folder_has_all_acknowledged_writes() {
+    let site = Site::new();
+    let sql = || {
+        let mut command = site.command(env!("CARGO_BIN_EXE_blockdb-sql"));
+        command.args(["--db", "data"]);
+        command
+    };
+    let port = Port::start(&mut sql());
+    let mut client = port.connect("").unwrap();
+    let count = "select count(*), sum(cents) from events";
+    assert_eq!(rows(&mut client, count), ["5|2350"]);
+    site.db.collection("events").insert(doc! { "cents": 1 }).unwrap();
+    assert_eq!(rows(&mut client, count), ["6|2351"]);
+    let ran = sql().arg(count).output().unwrap();
+    assert_eq!((&ran.stdout[..], &ran.stderr[..]), (&b"6\t2351\n"[..], &b""[..]));
+}
+
+#[test]
+fn a_note_says_that_records_of_an_unshared_folder_can_be_missing() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path().join("data")).unwrap();
+    db.create_collection("notes", Default::default()).unwrap();
+    let mut sql = crate::site::command(env!("CARGO_BIN_EXE_blockdb-sql"), folder.path());
+    let ran = sql.args(["--db", "data", "select 1"]).output().unwrap();
+    let note = String::from_utf8(ran.stderr).unwrap();
+    assert!(ran.status.success() && note.contains("only records in closed blocks"), "{note}");
 }

@@ -66,9 +66,11 @@ fn explain_shows_what_find_does() {
             r#"{"cents":{"$eq":null}} then {"#,
             "SortExec",
         ),
+        ("_key from events order by rate desc, _key limit 2", "sort=-rate,$key", "SortExec"),
+        ("_key from events where state::text = 'paid'", r#"{"$eq":"paid"}"#, "FilterExec"),
         ("count(*) from events where state = 'paid'", "count=events", "FilterExec"),
         // BlockDB would match the elements of the array, and does not compute.
-        ("_key from events where tags = 'a'", "FilterExec", "$eq"),
+        ("_key from events where tags::text = 'a'", "FilterExec", "$eq"),
         ("_key from events where cents % 2 = 0 limit 1", "FilterExec", "limit=1"),
         ("_key from events order by state, cents limit 1", "SortExec", "sort="),
     ];
@@ -80,7 +82,7 @@ fn explain_shows_what_find_does() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert_eq!(rows(&mut client, "select _key from events where tags = 'a'"), [""; 0]);
+    assert_eq!(rows(&mut client, "select _key from events where tags::text = 'a'"), [""; 0]);
 }
 
 #[test]

@@ -76,6 +76,25 @@ fn only_a_valid_token_is_a_password() {
 }
 
 #[test]
+fn an_open_result_has_no_further_rows_after_its_token_is_revoked() {
+    let site = Site::new();
+    let (port, mut client) = site.client(&[]);
+    let query = "select _key from events order by upper(_key)";
+    rows(&mut client, &format!("declare keys cursor with hold for {query}"));
+    assert_eq!(rows(&mut client, "fetch 1 from keys"), ["k0"]);
+    let mut other = port.connect(&site.reader).unwrap();
+    let mut transaction = other.transaction().unwrap();
+    let portal = transaction.bind(query, &[]).unwrap();
+    for _ in 0..2 {
+        assert_eq!(transaction.query_portal(&portal, 1).unwrap().len(), 1);
+    }
+
+    site.admin("token revoke reader");
+    refusal(&mut client, "fetch 1 from keys", "28000");
+    assert_eq!(reason(transaction.query_portal(&portal, 1)).0, "28000");
+}
+
+#[test]
 fn the_port_has_no_token_of_its_own_and_insists_on_tls() {
     let site = Site::new();
     let mut with_token = site.sql();

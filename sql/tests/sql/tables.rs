@@ -295,3 +295,59 @@ fn days_begin_in_the_time_zone_of_the_connection() {
     assert_eq!(rows(&mut client, sums), ["2026-03-02 01:00:00|15:30:00"]);
     refusal(&mut client, "set time zone 'Mars/Olympus'", "22023");
 }
+
+#[test]
+fn decimal_text_is_ordered_only_with_a_cast() {
+    let site = Site::new();
+    let document = |(a, code)| format!(r#"{{"a": "{a}", "code": "{code}"}}"#);
+    site.fill("paid", &[("9.50", "9"), ("100.00", "10"), ("20", "007")].map(document));
+    let (_port, mut client) = site.client(&[]);
+    for query in [
+        "select max(a) from paid",
+        "select a from paid order by 1",
+        "select a from paid where a > '10'",
+        "select a from paid where a between '1' and '3'",
+        "select a from paid where a > any(array['10'])",
+        "select a from paid where '10' < all(select a from paid)",
+        "select distinct on (code) a from paid order by code, a",
+        "select coalesce(a, '0') from paid group by 1 order by 1",
+        "select max(case when code <> '9' then a end) from paid",
+        "select 1 from (select lag(a) over (order by _seq) as last from paid) l where last > '10'",
+        "select 1 where (select a from paid limit 1) > '10'",
+        "select 1 from paid p where exists (select 1 from events where state > p.a)",
+    ] {
+        assert!(refusal(&mut client, query, "42804").contains("::numeric"), "{query}");
+    }
+    let extremes = "select max(a::numeric), max(a::text), max(code), sum(a) from paid";
+    assert_eq!(rows(&mut client, extremes), ["100.00|9.50|9|129.50"]);
+    assert_eq!(rows(&mut client, "select a from paid order by a::text"), ["100.00", "20", "9.50"]);
+    assert_eq!(rows(&mut client, "select a from paid where a::text > '3'"), ["9.50"]);
+    assert_eq!(rows(&mut client, "select code from paid where a = '9.50'"), ["9"]);
+}
+
+#[test]
+fn json_is_compared_and_joined_only_with_a_cast() {
+    let site = Site::new();
+    let (_port, mut client) = site.client(&[]);
+    let equal = r#"select _key from events where tags = '["a", "b"]'"#;
+    assert!(refusal(&mut client, equal, "42804").contains("::jsonb"));
+    assert_eq!(rows(&mut client, &equal.replace("tags", "tags::jsonb")), ["k0"]);
+    let joined = "select tags || '!' from events where rush";
+    assert!(refusal(&mut client, joined, "42804").contains("::text"));
+    assert_eq!(rows(&mut client, &joined.replace("tags", "tags::text")), [r#"["a","b"]!"#]);
+}
+
+#[test]
+fn a_stored_negative_zero_equals_zero() {
+    let site = Site::new();
+    site.fill("zeros", &[r#"{"f": 0.0}"#, r#"{"f": -0.0}"#, r#"{"f": 0.0}"#]);
+    let (_port, mut client) = site.client(&[]);
+    for order in ["f, _key", "f, upper(_key)", "f desc, _key limit 3"] {
+        let query = format!("select _key, f from zeros order by {order}");
+        assert_eq!(rows(&mut client, &query), ["k0|0", "k1|-0", "k2|0"], "{order}");
+    }
+    let first = "select distinct on (f) _key from zeros order by f, _key";
+    assert_eq!(rows(&mut client, first), ["k0"]);
+    let distinct = "select count(distinct f), array_agg(distinct f) from zeros";
+    assert_eq!(rows(&mut client, distinct), ["1|{0}"]);
+}

@@ -19,6 +19,7 @@ use crate::query::builtin::{self, Arguments, Body};
 use crate::query::typed::binder::{Binder, Operand, array_type, common, exactly, types};
 use crate::query::typed::decimal_sum::DECIMAL_SUM;
 use crate::query::typed::unsupported;
+use crate::query::typed::window_list::window_list;
 use crate::values::{Interval, Numeric, Type, Value};
 
 pub const NAMES: [&str; 18] = [
@@ -65,6 +66,8 @@ impl Clauses {
                 (call.func, call.params.args) = (function, vec![argument]);
             }
             Expr::WindowFunction(call) => {
+                let function =
+                    if function.name() == "array_agg" { window_list() } else { function };
                 (call.fun, call.params.args) = (function.into(), vec![argument])
             }
             _ => unreachable!("lowering passes a call of array_agg"),
@@ -123,7 +126,10 @@ impl Binder {
         // Beyond PostgreSQL, decimal text is added up as well.
         let is_number = first.widens_to(Type::Float) || first == Type::Text;
         match (name, first) {
-            ("count", _) if clauses.is_distinct() => Ok(clauses.count(self.key(value, first))),
+            ("count", _) if clauses.is_distinct() => Ok(clauses.count(self.sort_key(value, first))),
+            ("array_agg", Type::Float) if clauses.is_distinct() => {
+                Ok(clauses.apply(array_agg_udaf(), self.sort_key(value, first)))
+            }
             ("count", _) => Ok(clauses.count(value)),
             ("array_agg", _) => array_type(first).map(|_| clauses.apply(array_agg_udaf(), value)),
             ("bool_and" | "every", Type::Boolean) => Ok(clauses.apply(min_udaf(), value)),
@@ -144,7 +150,6 @@ impl Binder {
             check_range(&it.params, schema)?;
         }
         let is_window = matches!(call, Expr::WindowFunction(_));
-        let is_distinct = matches!(&call, Expr::AggregateFunction(it) if it.params.distinct);
         let (keys, filter): (Vec<&mut Expr>, _) = match &mut call {
             Expr::AggregateFunction(it) => {
                 (sorted(&mut it.params.order_by).collect(), &mut it.params.filter)
@@ -157,8 +162,7 @@ impl Binder {
         };
         for key in keys {
             let Operand { expr, of } = Operand::new(std::mem::take(key), schema)?;
-            // With `DISTINCT`, DataFusion requires that the order is that of the argument.
-            *key = if is_distinct { self.key(expr, of) } else { self.sort_key(expr, of) };
+            *key = self.sort_key(expr, of);
             // DataFusion's windows cannot be ordered by bytes.
             if is_window && (of.needs_key() || of == Type::Bytes) {
                 *key = self

@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 
 use crate::failure::{Failure, Outcome, state};
 use crate::query::builtin::{self, ANY_ARRAY, Arguments, Body};
-use crate::query::typed::call::{CAST, Call};
+use crate::query::typed::call::{AS_TEXT, CAST, Call};
 use crate::query::typed::step::Step;
 use crate::query::typed::unsupported;
+use crate::tables::FLOAT_KEY;
 use crate::values::{Numeric, Type, Value, Zone, array_of, too_large};
 
 /// An expression and its type.
@@ -244,11 +245,11 @@ impl Binder {
         }
     }
 
-    /// Like [`Binder::key`], for sorting. DataFusion would sort negative zero before zero.
+    /// Like [`Binder::key`], for sorting and for `DISTINCT` in aggregates. There, DataFusion tells negative zero from zero.
     pub fn sort_key(&self, expr: Expr, of: Type) -> Expr {
         match of {
             Type::Float => {
-                self.call("key", of, |a| Ok(Value::Float(a.float(0) + 0.0))).on(vec![expr])
+                self.call(FLOAT_KEY, of, |a| Ok(Value::Float(a.float(0) + 0.0))).on(vec![expr])
             }
             _ => self.key(expr, of),
         }
@@ -264,6 +265,9 @@ impl Binder {
         let value = match operand.expr {
             // A literal with the type text must differ from one without a type.
             Expr::Literal(..) if to == Type::Text => self.conversion(to).on(vec![operand.expr]),
+            _ if (operand.of, to) == (Type::Text, Type::Text) => {
+                self.call(AS_TEXT, to, |a| Ok(a.value(0).clone())).on(vec![operand.expr])
+            }
             _ => self.convert(operand, to)?,
         };
         Ok(match (to, numbers) {

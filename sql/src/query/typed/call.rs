@@ -1,24 +1,29 @@
 //! A function whose types are decided, as DataFusion calls it.
 
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, Datum};
+use datafusion::arrow::array::{ArrayRef, AsArray, Datum};
 use datafusion::arrow::compute::cast_with_options;
 use datafusion::arrow::compute::kernels::numeric;
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
 use crate::failure::Outcome;
 use crate::query::builtin::{Arguments, Body};
+use crate::tables::FLOAT_KEY;
 use crate::values::{Type, Value, Zone, array_of, read};
 
 /// The name of the function that returns its argument. DataFusion's simplifier cannot look through it.
 pub const OPAQUE: &str = "as_written";
+/// The name of a cast from text to text. It tells `check_text_columns` that the text is meant, and the simplifier removes it.
+pub const AS_TEXT: &str = "as_text";
 /// The name of a cast begins with this.
 pub const CAST: &str = "cast_to_";
 
@@ -95,6 +100,12 @@ impl Call {
         let to = self.result.data_type(&self.zone);
         Ok(Some(match arguments {
             [only] if self.name == OPAQUE => only.to_array(rows)?,
+            [only] if self.name == FLOAT_KEY && only.data_type() == to => {
+                let floats = only.to_array(rows)?;
+                Arc::new(
+                    floats.as_primitive::<Float64Type>().unary::<_, Float64Type>(|it| it + 0.0),
+                )
+            }
             [only]
                 if self.name.starts_with(CAST)
                     && only.data_type().is_integer()
@@ -152,6 +163,13 @@ impl ScalarUDFImpl for Call {
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
         Ok(self.result.data_type(&self.zone))
+    }
+
+    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
+        Ok(match self.name == AS_TEXT {
+            true => ExprSimplifyResult::Simplified(args.remove(0)),
+            false => ExprSimplifyResult::Original(args),
+        })
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -36,18 +36,6 @@ fn has_keyed(all: &[Expr], schema: &DFSchema) -> Outcome<bool> {
     all.iter().try_fold(false, |found, it| Ok(found || keyed_type(it, schema)?.is_some()))
 }
 
-/// Whether an expression is a column of a table.
-fn is_stored(expr: &Expr, input: &LogicalPlan) -> bool {
-    let Expr::Column(column) = expr.clone().unalias() else { return false };
-    let Some(place) = input.schema().maybe_index_of_column(&column) else { return false };
-    match input {
-        LogicalPlan::Projection(it) => is_stored(&it.expr[place], &it.input),
-        LogicalPlan::Filter(it) => is_stored(expr, &it.input),
-        LogicalPlan::SubqueryAlias(it) => is_stored(&columns(it.input.schema())[place], &it.input),
-        other => matches!(other, LogicalPlan::TableScan(_)),
-    }
-}
-
 fn check_branches(left: &LogicalPlan, right: &LogicalPlan) -> Outcome<()> {
     for (left, right) in left.schema().fields().iter().zip(right.schema().fields()) {
         let (left, right) = (left.data_type(), right.data_type());
@@ -64,12 +52,9 @@ fn check_branches(left: &LogicalPlan, right: &LogicalPlan) -> Outcome<()> {
 }
 
 impl Binder {
-    /// A stored float needs no key, so that `find` can sort by it.
     fn set_key(&self, expr: &mut Expr, input: &LogicalPlan) -> Outcome<()> {
-        match Type::of(&expr.get_type(input.schema())?) {
-            Some(Type::Float) if is_stored(expr, input) => {}
-            Some(of) => *expr = self.sort_key(std::mem::take(expr).unalias(), of),
-            None => {}
+        if let Some(of) = Type::of(&expr.get_type(input.schema())?) {
+            *expr = self.sort_key(std::mem::take(expr).unalias(), of);
         }
         Ok(())
     }

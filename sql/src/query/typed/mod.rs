@@ -17,6 +17,7 @@ mod keys;
 mod lowering;
 mod step;
 mod subqueries;
+mod window_list;
 
 use std::sync::Arc;
 

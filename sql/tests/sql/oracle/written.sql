@@ -321,3 +321,41 @@ select current_date::text = to_char(now(), 'YYYY-MM-DD'), user = current_user
 select 1e22::float, 1e23::float, 5e-324::float, 9007199254740993::float, 0.3::float - 0.1::float, 1234567890123456.5::float::numeric
 select 'Ⅷǅ' ~* 'ⅷ', 'K' ~* 'k', 'ſ' ~* 's', upper('ǆᾀ'), 'a]' ~ '[]a]+$', 'a-' ~ '[a-]', 'a{' ~ 'a{', 'ab' ~ 'a{1}b', '&' ~ '[a&&b]'
 select interval '1 day' / 3, interval '1 mon' * 0.33, interval '-1 day 1 hour' * -1.5, interval '1 year' / 7
+
+-- Windows in opposite orders
+select id, string_agg(id::text, ',') over (order by id), row_number() over (order by id desc) from u
+select id, row_number() over (order by id), array_agg(n) over (order by id desc), array_agg(s) over (order by id) from u
+select id, array_agg(id) over (order by id rows between 2 preceding and 1 following) from (select id from u order by id desc) l
+select id, string_agg(s, '') over (partition by b order by id), lag(id) over (partition by b order by id desc) from u
+select id, array_agg(id) filter (where b) over (order by id rows between current row and unbounded following) from u order by id desc
+select id, array_agg(id) over (order by id rows between 3 preceding and 2 preceding), rank() over (order by id desc) from u
+select id, first_value(n) over w, last_value(n) over w, nth_value(n, 2) over w, lead(n, 2) over w, min(n) over w, sum(n) over w from (select id, n from u order by id desc) l window w as (order by id rows between 2 preceding and 1 following)
+select id, nth_value(n, 3) over (order by id), nth_value(n, 2) over (order by id desc), ntile(3) over (order by id desc) from u
+select array_agg(id order by id), string_agg(id::text, ',' order by id desc) from (select id from u order by id desc) l
+
+-- Negative zero
+select count(distinct round(x / 10000)), count(distinct x * 0), count(*) from t
+select b, count(distinct x * 0) from t group by b
+select cardinality(array_agg(distinct x * 0)), cardinality(array_agg(distinct x * 0 order by x * 0 desc)) from t
+select count(*) from t group by x * 0
+select count(*) from (select distinct x * 0, b from t) l
+select id, rank() over (order by x * 0), count(*) over (partition by x * 0) from t
+select id from t order by x * 0, id
+
+-- Signs after operators
+select id, n>-1, n<-1, n>=-1, n<=-1, n<>-1, n=-1, n>+1, n>=+1, n<>+1, n-+1, n*-1, n>-+1, n>+-1, tags->-1 from t
+select id from t where n%-2 = 0 -- invalid
+
+-- Decimal text and JSON need a cast
+select max(amount) from t -- refused
+select id from t where amount > '10' -- refused
+select max(amount::text), min(amount::numeric), count(*) filter (where amount::text > '10') from t
+select amount::text, count(*) from t group by amount order by amount::text
+select amount::text, s::text, s from t order by 1, 2
+select id from t where tags = '["a", "b"]' -- refused
+select id from t where tags in ('[]', '["a"]') -- refused
+select id from t where tags is distinct from '[ ]' -- refused
+select id from t where tags = any(array['[ ]'::jsonb]) or tags = '[ "a" ]'::jsonb
+select id, nullif(tags, '[ ]') from t -- refused
+select id from t order by tags, id -- refused
+select tags || '["z"]' from t -- refused
