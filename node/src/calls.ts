@@ -4,7 +4,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { inspect } from 'node:util'
 import { AbortError, BlockDBError } from './errors.js'
-import { checkSource, overdue, Pieces, WAIT_MS_MAX } from './import.js'
+import { checkSource, overdue, Pieces } from './import.js'
 import {
   changed,
   contentOf,
@@ -20,6 +20,7 @@ import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
+import { takeSlowly } from './stream.js'
 import type { Transaction } from './transaction.js'
 import type { Written } from './writer.js'
 
@@ -300,35 +301,9 @@ async function insertMany(
     await give(pieces.take())
     if (mayPause) await give(written('pause'))
   }
-  const takeAsync = async (source: AsyncIterable<unknown>) => {
-    let timer: NodeJS.Timeout | undefined
-    let pausing: Promise<void> | undefined
-    const onTime = () => {
-      pausing = pause()
-      // The error is thrown when the source has its next item, or ends.
-      pausing.catch(() => {})
-    }
-    try {
-      for await (const item of source) {
-        if (pausing !== undefined) {
-          await pausing
-          timer = pausing = undefined
-        }
-        if (pieces.add(item)) {
-          clearTimeout(timer)
-          timer = undefined
-          await give(pieces.take())
-        }
-        if (pieces.isOver) break
-        timer ??= setTimeout(onTime, WAIT_MS_MAX)
-      }
-    } finally {
-      clearTimeout(timer)
-      await pausing
-    }
-  }
   const takeAll = async () => {
-    if (Symbol.asyncIterator in items) return takeAsync(items)
+    if (Symbol.asyncIterator in items)
+      return takeSlowly(items, pieces, { push: () => give(pieces.take()), pause, signal })
     const isOverdue = overdue(items)
     for (const item of items) {
       if (pieces.add(item)) await give(pieces.take())

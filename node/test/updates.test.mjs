@@ -109,3 +109,20 @@ test('the items of a stream are stored while it waits', async t => {
     ['duplicate_key 1', 'identical 1', 'invalid_argument 1', 'too_large 1'],
   )
 })
+
+test('a refused item or a signal ends an insert whose stream is quiet', async t => {
+  const db = await open(':memory:')
+  t.after(() => db.close())
+  const log = await db.createCollection('log')
+  await log.insert({}, { key: 'a' })
+  async function* quietAfter(item) {
+    yield item
+    await new Promise(() => {})
+  }
+  // The timers of a quiet insert do not keep a program alive.
+  const alive = setInterval(() => {}, 1000)
+  t.after(() => clearInterval(alive))
+  await assert.rejects(log.insertMany(quietAfter(['a', { n: 1 }])), { code: 'duplicate_key' })
+  const signal = AbortSignal.timeout(50)
+  await assert.rejects(log.insertMany(quietAfter({}), { signal }), { name: 'AbortError' })
+})

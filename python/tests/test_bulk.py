@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
@@ -73,8 +74,11 @@ def test_an_asynchronous_generator_is_a_source() -> None:
         async with aio.open(":memory:") as db:
             events = await db.create_collection("events")
             assert (await events.insert_many(numbers(2500, False))).inserted == 2500
-            with pytest.raises(LookupError, match="the source has failed"):
-                await events.insert_many(numbers(1, True))
+            with pytest.raises(LookupError, match="the source has failed") as raised:
+                await events.insert_many(numbers(1001, True))
+            if sys.version_info >= (3, 11):
+                stored = await events.count() - 2500
+                assert raised.value.__notes__ == [f"{stored} items were inserted before"]
 
     asyncio.run(main())
 

@@ -183,3 +183,16 @@ def test_a_filter_takes_the_values_of_an_object(db: blockdb.Database) -> None:
     alarms.insert_many(both)
     for name, value in both[1]:
         assert [record.document for record in alarms.find({name: {"$in": [value]}})] == both[1:]
+
+
+class Account(pydantic.BaseModel):
+    blocked: bool = pydantic.Field(False, serialization_alias="isBlocked")
+
+
+class Team(pydantic.BaseModel):
+    accounts: list[Account]
+
+
+def test_a_field_that_the_model_writes_but_does_not_read_is_refused(db: blockdb.Database) -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="Account writes the field 'isBlocked'"):
+        db.collection("default", Team).insert(Team(accounts=[Account(blocked=True)]))

@@ -123,7 +123,14 @@ impl Bulk {
         match (drawn, done) {
             // The error of the writing thread concerns earlier items.
             (_, Err(error)) => Err(raise(py, &error)),
-            (Err(Stop::Raised(error)), _) => Err(error),
+            (Err(Stop::Raised(error)), Ok(done)) => {
+                // Before Python 3.11, exceptions have no notes.
+                if error.value(py).hasattr("add_note")? {
+                    let note = format!("{} items were inserted before", done.inserted);
+                    error.value(py).call_method1("add_note", (note,))?;
+                }
+                Err(error)
+            }
             (Err(Stop::Refused(error)), Ok(done)) => {
                 let place = format!(
                     "it is item {}, {} items were inserted before",

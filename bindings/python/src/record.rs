@@ -47,7 +47,12 @@ impl Model {
         // What an update without a change would store. `None` if it would be refused, for example because of a secret.
         let updated = |document: &Document| -> PyResult<Option<Document>> {
             let read = convert.bind(py).call1((value::dict(py, document)?,))?;
-            Ok(value::document(&read).ok())
+            let again = value::document(&read).ok();
+            if again.as_ref().is_some_and(|again| again != document) {
+                let refuse = py.import("blockdb.models")?.getattr("refuse_unread")?;
+                refuse.call1((read, value::dict(py, document)?))?;
+            }
+            Ok(again)
         };
         // The model may complete or correct a document once.
         let Some(once) = updated(document)?.filter(|once| once != document) else { return Ok(()) };

@@ -57,6 +57,24 @@ def fields(value: Any) -> dict[str, Any] | None:
     return None
 
 
+def refuse_unread(read: Any, stored: Any) -> None:
+    """Raises an error if a pydantic model in `read` has ignored a field that it writes itself."""
+    if isinstance(read, (list, tuple)) and isinstance(stored, list):
+        for each, value in zip(read, stored, strict=False):
+            refuse_unread(each, value)
+    elif isinstance(read, Mapping) and isinstance(stored, dict):
+        refuse_unread(list(read.values()), [stored.get(name) for name in read])
+    elif hasattr(type(read), "model_dump") and isinstance(stored, dict):
+        for name, described in type(read).model_fields.items():
+            written = described.serialization_alias or name
+            if written in stored and name not in read.model_fields_set:
+                raise InvalidArgument(
+                    f"the model {type(read).__name__} writes the field {written!r} but does not "
+                    f"read it; give {name!r} the same alias for both, with Field(alias=...)"
+                )
+            refuse_unread(getattr(read, name), stored.get(written))
+
+
 def operand(value: Any) -> Any:
     """Returns what a model stores for an operand of a filter; `None` for other values."""
     if isinstance(value, (UUID, date, IPv4Address, IPv6Address, PurePath)):
