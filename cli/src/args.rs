@@ -275,13 +275,13 @@ It needs no database and removes its temporary files.")]
     Insert(write::Insert),
     /// Append a revision of a key, or insert the key if it is new
     Put(write::Put),
-    /// Import JSON documents, plain or compressed with gzip or zstd
+    /// Import JSON, CSV and the exports of other databases, also compressed
     Import(import::Import),
-    /// Export all records as JSON, one per line, in sequence order
+    /// Export records as JSON lines, CSV or Parquet
     Export(export::Export),
     /// Show a record by its key
     Get(read::Get),
-    /// Show who wrote what: all revisions of a key, a collection or the database, oldest first
+    /// Show who wrote what: the revisions of a key, a collection or the database
     History(read::History),
     /// Show what changed between two revisions or two moments, field by field
     Diff(diff::Diff),

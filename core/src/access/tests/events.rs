@@ -183,8 +183,9 @@ fn events_name_the_folder_of_a_backup_and_the_index() {
     events.drop_index("by_n").unwrap();
     let folder = served.dir.as_ref().unwrap().path().join("backup");
     db.backup(&folder).unwrap();
-    assert_eq!(served.events_with("index", "by_n").len(), 2);
-    assert_eq!(served.events_with("object", folder.to_str().unwrap()).len(), 1);
+    // Each operation has an event for its start, and one for its end.
+    assert_eq!(served.events_with("index", "by_n").len(), 4);
+    assert_eq!(served.events_with("object", folder.to_str().unwrap()).len(), 2);
 }
 
 #[test]
