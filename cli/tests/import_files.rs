@@ -359,6 +359,6 @@ fn cents_can_follow_whole_amounts() {
     shell.write("logs/c.csv", "n,amount\n7,$5\n8,6\n");
     let ran = shell.run("blockdb import events logs --state s");
     assert!(ran.status == 1 && ran.stderr.contains("from a new file"), "{ran:?}");
-    shell.write("logs/d.csv", "n,amount\n7,$5\n");
-    assert_eq!(import(&shell, "events logs --state s --type amount=float", 0), [1, 0]);
+    shell.write("d.csv", "n,amount\n7,$5\n");
+    assert_eq!(import(&shell, "events d.csv --type amount=float", 0), [1, 0]);
 }

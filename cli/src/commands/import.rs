@@ -185,7 +185,7 @@ const SETUP_LEFT_OUT: &str =
 
 /// The advice for rejected documents in an import with a state file.
 const NOT_TRIED_AGAIN: &str = "--state does not read rejected lines of a stored file again, even with other options; \
-                               import them from a new file, in a table with its header";
+                               import them without --state from a new file outside the input, in a table with its header";
 
 /// What to do with a rejected document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
