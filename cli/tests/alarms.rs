@@ -94,6 +94,22 @@ fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
 }
 
 #[test]
+fn an_index_that_a_writer_has_just_dropped_is_no_fault() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb index create events by_user user");
+    shell.ok("blockdb insert events '{\"user\":\"ada\"}' && blockdb repair");
+    let db = Db::open(shell.path("data")).unwrap();
+    db.collection("events").drop_index("by_user").unwrap();
+    let reader = read_only(&shell.path("data"));
+    let report = verify(&reader);
+    assert!(report.is_clean(), "{report:?}");
+    assert_eq!(
+        reader.collection("events").find(doc! { "user": "ada" }).unwrap().count().unwrap(),
+        1
+    );
+}
+
+#[test]
 fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_no_fault() {
     let shell = Shell::new();
     let db = Db::open(shell.path("data")).unwrap();

@@ -29,16 +29,17 @@ pub(super) struct IndexCheck {
 }
 
 /// Creates the checks for a collection's indexes. The caller must prevent changes of the manifest
-/// meanwhile.
-pub(super) fn checks(view: &View, manifest: &Manifest) -> Vec<IndexCheck> {
+/// meanwhile. A reader `beside_writer` can still know an index whose tables the writer has dropped.
+pub(super) fn checks(view: &View, manifest: &Manifest, beside_writer: bool) -> Vec<IndexCheck> {
     let indexes = view.core.indexes.load();
+    let is_stored = |index: &Index| manifest.indexes.iter().any(|stored| stored.id == index.id);
     let one = |index: &Arc<Index>| IndexCheck {
         index: index.clone(),
         tables: index.tables.load_full(),
         built_seq: manifest.index(index.id).built_seq,
         watermark_seq: manifest.watermark_seq,
         expected: Fingerprint::default(),
-        unreadable: false,
+        unreadable: beside_writer && !is_stored(index),
         is_outdated: index.is_outdated(),
         erasures: view.core.erasures.load_full(),
     };

@@ -6,8 +6,11 @@
 //! Signatures are verified with the caller's keys or, without any, with the keys in the system
 //! collection.
 
+mod span;
+
 use std::path::PathBuf;
 
+use self::span::{Span, length_us};
 use crate::collection::Status;
 use crate::database::Database;
 use crate::database::keyring::{KeyPair, Keyring, verifier_lines};
@@ -81,43 +84,6 @@ pub(super) struct SignatureCheck {
     is_behind: bool,
     /// The number of leaves that are signed without a valid checkpoint here, for example by the leader of a cluster.
     agreed_size: u64,
-}
-
-/// The time span of leaves that no checkpoint covers although a key existed, in microseconds since
-/// 1970.
-#[derive(Clone, Copy, Debug)]
-struct Span {
-    since_us: i64,
-    leaves: Option<(i64, i64)>,
-    /// The current run of blocks that followed each other within the signing interval. After a
-    /// longer gap the process may not have been running, or the clock was changed.
-    busy: Option<(i64, i64)>,
-    /// The length of the longest run so far.
-    busy_us_max: u64,
-}
-
-impl Span {
-    fn since(since_us: i64) -> Self {
-        Span { since_us, leaves: None, busy: None, busy_us_max: 0 }
-    }
-
-    fn add(&mut self, leaf: &StoredLeaf) {
-        let at_us = leaf.time_us;
-        if at_us < self.since_us {
-            return;
-        }
-        let (first, last) = self.leaves.unwrap_or((at_us, at_us));
-        self.leaves = Some((first.min(at_us), last.max(at_us)));
-        if leaf.kind == LeafKind::BlockHeader {
-            let busy = self.busy.filter(|(_, last)| last.abs_diff(at_us) <= SIGN_INTERVAL_US);
-            self.busy = Some((busy.map_or(at_us, |(first, _)| first), at_us));
-            self.busy_us_max = self.busy_us_max.max(length_us(self.busy));
-        }
-    }
-}
-
-fn length_us(span: Option<(i64, i64)>) -> u64 {
-    span.map_or(0, |(first, last)| last.abs_diff(first))
 }
 
 impl Database {

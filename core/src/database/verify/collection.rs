@@ -32,7 +32,7 @@ impl Database {
         signatures.promised(run.held.roots(view, &run.keys, report));
         let (mut key_check, mut index_checks, mut erasures) = {
             let work = core.table_work.lock();
-            let checks = index_check::checks(view, &work.manifest);
+            let checks = index_check::checks(view, &work.manifest, self.shard.env.beside_writer);
             let watermark_seq = work.manifest.watermark_seq;
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
