@@ -29,8 +29,8 @@ pub(super) struct IndexCheck {
 }
 
 /// Creates the checks for a collection's indexes. The caller must prevent changes of the manifest
-/// meanwhile. A reader `beside_writer` can still know an index whose tables the writer has dropped.
-pub(super) fn checks(view: &View, manifest: &Manifest, beside_writer: bool) -> Vec<IndexCheck> {
+/// meanwhile. A state that `is_behind` the files can still have an index whose tables were dropped.
+pub(super) fn checks(view: &View, manifest: &Manifest, is_behind: bool) -> Vec<IndexCheck> {
     let indexes = view.core.indexes.load();
     let is_stored = |index: &Index| manifest.indexes.iter().any(|stored| stored.id == index.id);
     let one = |index: &Arc<Index>| IndexCheck {
@@ -39,7 +39,7 @@ pub(super) fn checks(view: &View, manifest: &Manifest, beside_writer: bool) -> V
         built_seq: manifest.index(index.id).built_seq,
         watermark_seq: manifest.watermark_seq,
         expected: Fingerprint::default(),
-        unreadable: beside_writer && !is_stored(index),
+        unreadable: is_behind && !is_stored(index),
         is_outdated: index.is_outdated(),
         erasures: view.core.erasures.load_full(),
     };

@@ -43,6 +43,7 @@ __all__ = [
     "forked",
     "mapping",
     "open",
+    "operands",
     "operations",
     "repair",
     "restore",

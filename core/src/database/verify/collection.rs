@@ -30,9 +30,10 @@ impl Database {
         // which they refer.
         let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
         signatures.promised(run.held.roots(view, &run.keys, report));
+        let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
         let (mut key_check, mut index_checks, mut erasures) = {
             let work = core.table_work.lock();
-            let checks = index_check::checks(view, &work.manifest, self.shard.env.beside_writer);
+            let checks = index_check::checks(view, &work.manifest, is_behind);
             let watermark_seq = work.manifest.watermark_seq;
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
