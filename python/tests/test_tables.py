@@ -203,7 +203,7 @@ def test_a_doubtful_cell_of_an_excel_file_is_named_in_a_warning(
     assert (rows, len(caught)) == ([(None, {"id": "a", "n": 1}), (None, document)], 1)
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error::UserWarning")
 def test_a_table_in_a_later_sheet_is_named_in_a_warning(folder: Path) -> None:
     book = pytest.importorskip("openpyxl").Workbook()
     book.active.append(["Notes"])

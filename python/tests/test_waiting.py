@@ -112,7 +112,7 @@ def test_ctrl_c_ends_a_wait(db: blockdb.Database, locked: blockdb.Collection) ->
         "for a lock, in a transaction": lambda: db.begin()["events"].insert({}, key="e-3"),
         "for news": lambda: next(locked.watch()),
         "for news of all": lambda: next(db.watch()),
-        "for a program's own items": lambda: locked.insert_many(slowly()),
+        "for a program's own items": lambda: locked.insert_many(slowly(), batch=1000),
     }
     took = {name: interrupted(call) for name, call in waits.items()}
     assert max(took.values()) < 0.1, took
