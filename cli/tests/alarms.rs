@@ -94,7 +94,7 @@ fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
 }
 
 #[test]
-fn an_index_that_a_writer_has_just_dropped_is_no_fault() {
+fn an_index_that_a_writer_has_just_dropped_is_not_a_fault() {
     let shell = Shell::new();
     shell.ok("blockdb create events && blockdb index create events by_user user");
     shell.ok("blockdb insert events '{\"user\":\"ada\"}' && blockdb repair");
@@ -110,7 +110,7 @@ fn an_index_that_a_writer_has_just_dropped_is_no_fault() {
 }
 
 #[test]
-fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_no_fault() {
+fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_not_a_fault() {
     let shell = Shell::new();
     let db = Db::open(shell.path("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();

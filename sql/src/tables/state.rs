@@ -85,7 +85,7 @@ fn moment(text: &str, time_zone: &str) -> Outcome<Place> {
         .or_else(|_| string_to_datetime(&zone, &format!("{text}:00")))
         .map_err(|_| {
             let message = format!(
-                "{text:?} after the @ in the name of the table is no single moment; use a sequence \
+                "{text:?} after the @ in the name of the table is not a single moment; use a sequence \
                  number, or a time such as 2026-03-03 12:00+01"
             );
             Failure::new(state::INVALID_PARAMETER, message)

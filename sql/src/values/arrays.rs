@@ -89,7 +89,9 @@ pub fn array_of(values: Vec<Value>, of: Type, zone: &Zone) -> Outcome<ArrayRef> 
             let item = |value| match value {
                 Value::Null => Ok(None),
                 Value::$variant($name) => $item.map(Some).ok_or_else(|| too_large(of)),
-                other => Err(Failure::new(state::INTERNAL, format!("{other:?} is no {of}"))),
+                other => {
+                    Err(Failure::new(state::INTERNAL, format!("{other:?} is not of type {of}")))
+                }
             };
             values.into_iter().map(item).collect::<Outcome<$array>>()?
         }};

@@ -54,7 +54,7 @@ fn array(a: &Arguments) -> Outcome<Vec<Node>> {
 fn is_no(wanted: &str, found: &Node) -> Failure {
     let found = found.type_name();
     invalid(format!(
-        "a JSON {found} is no {wanted}; select the rows with jsonb_typeof(x) = '{wanted}'"
+        "a JSON {found} is not a JSON {wanted}; select the rows with jsonb_typeof(x) = '{wanted}'"
     ))
 }
 

@@ -185,7 +185,7 @@ fn translate(pattern: &str, is_text_used: bool, case: Case) -> Outcome<String> {
 
 /// The meaning of a character after a backslash, also in brackets.
 fn escaped(c: char) -> Option<String> {
-    // The C library has no other digits than those of ASCII, and the spaces that do not break are no spaces.
+    // The C library has no other digits than those of ASCII, and it does not count spaces that do not break.
     let members = match c.to_ascii_lowercase() {
         'd' => "0-9",
         's' => r"\s--[\x{85}\x{a0}\x{2007}\x{202f}]",

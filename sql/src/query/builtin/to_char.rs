@@ -1,4 +1,4 @@
-//! `to_char` for times (PostgreSQL manual, section 9.8). Letters that are no supported pattern are refused.
+//! `to_char` for times (PostgreSQL manual, section 9.8). Letters that are not a supported pattern are refused.
 
 use chrono::{Datelike, NaiveDateTime, Timelike};
 
