@@ -6,7 +6,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
-#[path = "../../storage/tests/moto/mod.rs"]
+#[path = "../../libs/storage/tests/moto/mod.rs"]
 mod moto;
 mod shell;
 

@@ -11,7 +11,7 @@ use crate::workspace::word;
 
 /// Installs moto, and returns its Python interpreter.
 pub fn python() -> anyhow::Result<PathBuf> {
-    python_with("storage", &workspace::root().join("storage/tests/moto/requirements.txt"))
+    python_with("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
 }
 
 /// Runs the tests.
