@@ -186,7 +186,10 @@ fn step(dice: &mut Dice, model: &Model) -> Step {
         87 => Step::Jump { seconds: dice.below(7_200) as i64 - 3_600 },
         88..91 => Step::Create { name, settings: settings(dice, true) },
         91..94 => Step::Configure { name, settings: settings(dice, false) },
-        94..96 => Step::Drop { name, purge: dice.chance(1, 2) },
+        // The model forgets dropped collections, which can still be purged.
+        94..96 => {
+            Step::Drop { purge: dice.chance(1, 2) && model.collections.contains_key(&name), name }
+        }
         96..98 => Step::Reopen,
         _ => Step::Kill,
     }
