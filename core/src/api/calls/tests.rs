@@ -127,8 +127,9 @@ fn a_transaction_outlives_a_cancelled_wait_and_takes_its_calls_in_turn() {
         let tx = tx.clone();
         place.start(move || tx.collection("notes").put(key, doc! {}, None))
     };
-    let ((first, cancelled), (_, second)) = (put("a"), put("b"));
+    let (first, cancelled) = put("a");
     place.until_waiting(1);
+    let (_, second) = put("b");
     assert!(second.recv_timeout(Duration::from_millis(50)).is_err(), "one call at a time");
     first.cancel();
     assert!(cancelled.recv_timeout(PATIENCE).unwrap().is_err());
