@@ -44,7 +44,7 @@ impl Moto {
     pub fn start() -> Self {
         let python = std::env::var("BLOCKDB_MOTO_PYTHON").expect(NEEDS);
         let mut process = Command::new(python)
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../libs/storage/tests/moto/serve.py"))
+            .args(["-c", include_str!("serve.py")])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
