@@ -1,4 +1,4 @@
-# A BlockDB server with TLS and tokens. docs/deployment.md shows how to create the certificates in ./certs first.
+# A BlockDB server with TLS and tokens. docs/operate/deployment.md shows how to create the certificates in ./certs first.
 name: blockdb
 
 services:

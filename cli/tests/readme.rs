@@ -141,12 +141,8 @@ fn the_commands_of_the_readme_run_as_printed() {
 #[test]
 fn the_commands_of_all_pages_have_valid_options() {
     let mut script = "blockdb() { command blockdb \"$@\" --help > /dev/null; }\n".to_owned();
-    for entry in std::fs::read_dir(root().join("docs")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            continue;
-        }
-        for line in read(path).replace("\\\n", " ").lines() {
+    for path in glob::glob(&format!("{}/docs/**/*.md", root().display())).unwrap() {
+        for line in read(path.unwrap()).replace("\\\n", " ").lines() {
             let command = line.split_once("$ ").map_or(line, |(_, command)| command);
             // A command in `$(…)` would need its files.
             if command.starts_with("blockdb ") && !command.contains("$(") {

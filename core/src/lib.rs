@@ -24,7 +24,7 @@
 //!
 //! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases. All
 //! other modules are internal, and can change at any time. The feature `internals` shows them in this documentation, and
-//! `docs/architecture.md` describes them.
+//! `docs/internals/architecture.md` describes them.
 
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod access;

@@ -1,4 +1,4 @@
-//! Runs the Rust examples of README.md and docs/transactions.md. The functions contain copies of them, and the test
+//! Runs the Rust examples of README.md and docs/concepts/transactions.md. The functions contain copies of them, and the test
 //! compares these copies with the pages.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads pages and changes its folder.
@@ -28,7 +28,7 @@ fn readme() -> blockdb::Result<()> {
     Ok(())
 }
 
-/// The example of docs/transactions.md.
+/// The example of docs/concepts/transactions.md.
 fn transactions() -> blockdb::Result<()> {
     use blockdb::{CollectionOptions, Db, Value, doc};
 
@@ -57,7 +57,7 @@ fn flat(text: &str) -> String {
 fn the_examples_run_as_printed() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let examples: [(&str, Example); 2] =
-        [("README.md", readme), ("docs/transactions.md", transactions)];
+        [("README.md", readme), ("docs/concepts/transactions.md", transactions)];
     for (page, example) in examples {
         let text = std::fs::read_to_string(root.join(page)).unwrap();
         let (_, printed) = text.split_once("```rust\n").unwrap();

@@ -1,4 +1,4 @@
-# A cluster of three BlockDB nodes. docs/deployment.md shows how to found it with found.yaml first, and how to create the
+# A cluster of three BlockDB nodes. docs/operate/deployment.md shows how to found it with found.yaml first, and how to create the
 # secret with its certificates.
 
 # For clients: the nodes that are ready.
@@ -152,7 +152,7 @@ spec:
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
-          # See "Memory and disk" in docs/operations.md.
+          # See "Memory and disk" in docs/operate/monitoring.md.
           resources:
             requests:
               cpu: 500m

@@ -492,7 +492,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#perform('configure', options, () => ({ changes: settingsOf(settings) }))
   }
 
-  /** Sets the JSON Schema for new documents (see `docs/schema.md`). Returns its version. */
+  /** Sets the JSON Schema for new documents (see `docs/guides/schema.md`). Returns its version. */
   setSchema(schema: object, options: Waiting = {}): Answer<M, number> {
     return this.#perform('set_schema', options, () => ({ schema: new Encoded(schema) }), 'version')
   }

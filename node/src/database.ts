@@ -46,7 +46,7 @@ import { type Argument, Encoded } from './writer.js'
 
 /** Settings and schema of a new collection. */
 export interface CollectionOptions extends Settings {
-  /** JSON Schema for new documents, see `docs/schema.md`. */
+  /** JSON Schema for new documents, see `docs/guides/schema.md`. */
   schema?: object
   /** Accept an existing collection with the same settings. */
   ifNotExists?: boolean

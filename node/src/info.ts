@@ -96,7 +96,7 @@ export interface TlogExport {
   bytes: number
 }
 
-/** Statistics; `docs/operations.md` explains them. */
+/** Statistics; `docs/operate/monitoring.md` explains them. */
 export type Stats = { [figure: string]: any }
 
 /** Decodes a report. */

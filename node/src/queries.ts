@@ -32,7 +32,7 @@ export type Field<D extends object = Document> = string extends keyof D
   ? string
   : Path<D> | Read<Path<D>> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
 
-/** The conditions of a query, for example `{ user: 'u1', size: { $gte: 1000 } }`; see `docs/queries.md`. */
+/** The conditions of a query, for example `{ user: 'u1', size: { $gte: 1000 } }`; see `docs/guides/queries.md`. */
 export type Filter<D extends object = Document> = string extends keyof D
   ? { [fieldOrOperator: string]: unknown }
   : { [F in Field<D>]?: unknown } & {

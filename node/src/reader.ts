@@ -1,4 +1,4 @@
-// Decodes responses: a sequence of CBOR items. Documents have their stored encoding (docs/format/document.md), except
+// Decodes responses: a sequence of CBOR items. Documents have their stored encoding (docs/internals/format/document.md), except
 // that field names are replaced by shapes (`shapes.ts`), and longer texts are stored separately.
 // `bindings/node/src/answer.rs` encodes responses.
 

@@ -1,4 +1,4 @@
-// Encodes requests: a sequence of CBOR items. Documents get their canonical encoding (docs/format/document.md), so
+// Encodes requests: a sequence of CBOR items. Documents get their canonical encoding (docs/internals/format/document.md), so
 // they are encoded only once, and these bytes are stored and hashed. `bindings/node/src/request.rs` decodes requests.
 
 import { types } from 'node:util'

@@ -1,4 +1,4 @@
-// Tests the example application of docs/node.md, and that the guide shows its current code.
+// Tests the example application of docs/guides/node.md, and that the guide shows its current code.
 
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
@@ -14,7 +14,7 @@ import { after, folder } from './support/after.mjs'
 const example = name => fileURLToPath(new URL(`../examples/${name}`, import.meta.url))
 
 test('the guide shows the example as it is', async () => {
-  const guide = await readFile(new URL('../../docs/node.md', import.meta.url), 'utf8')
+  const guide = await readFile(new URL('../../docs/guides/node.md', import.meta.url), 'utf8')
   for (const name of ['audit-trail.mjs', 'auditor.mjs']) {
     assert.ok(guide.includes(await readFile(example(name), 'utf8')), name)
   }

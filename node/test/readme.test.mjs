@@ -23,13 +23,13 @@ async function run(t, page, pattern) {
   return stdout
 }
 
-for (const page of ['README.md', 'node/README.md', 'docs/node.md']) {
+for (const page of ['README.md', 'node/README.md', 'docs/guides/node.md']) {
   test(`the example of ${page} runs as printed`, async t => {
     assert.match(await run(t, page, /^```js\n(.*?)^```/ms), /user: 'u1', amountCents: 1200/)
   })
 }
 
 test('the test in the guide passes', async t => {
-  const printed = await run(t, 'docs/node.md', /^```js\n(\/\/ orders\.test\.mjs\n.*?)^```/ms)
+  const printed = await run(t, 'docs/guides/node.md', /^```js\n(\/\/ orders\.test\.mjs\n.*?)^```/ms)
   assert.match(printed, /pass 1\n/)
 })

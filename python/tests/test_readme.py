@@ -12,7 +12,7 @@ from conftest import CHECKOUT
 
 import blockdb
 
-PAGES = [CHECKOUT / "README.md", CHECKOUT / "python/README.md", CHECKOUT / "docs/python.md"]
+PAGES = [CHECKOUT / "README.md", CHECKOUT / "python/README.md", CHECKOUT / "docs/guides/python.md"]
 
 
 def programs(page: Path) -> list[str]:
@@ -34,7 +34,7 @@ def test_the_examples_run_as_printed(
 
 
 def test_the_tests_of_the_guide_run_as_printed(folder: Path) -> None:
-    text = (CHECKOUT / "docs/python.md").read_text(encoding="utf-8")
+    text = (CHECKOUT / "docs/guides/python.md").read_text(encoding="utf-8")
     files = re.findall(r"^```python\n# (\w+\.py)\n(.*?)^```", text, re.M | re.S)
     assert [name for name, _ in files] == ["conftest.py", "test_orders.py"]
     for name, program in files:

@@ -1,5 +1,5 @@
 //! All settings of a server in one typed structure, with their names, meanings and defaults. `sources.rs` applies
-//! files, environment variables and flags to the defaults. The table in `docs/configuration.md` is generated from this
+//! files, environment variables and flags to the defaults. The table in `docs/reference/configuration.md` is generated from this
 //! list.
 
 pub mod hosts;
@@ -118,14 +118,14 @@ settings! {
         /// PEM file with the private key of `node_certificate`.
         live node_key: String = String::new();
     }
-    /// Encryption of the database's files. See `docs/security.md`. Every node of a cluster has its own settings.
+    /// Encryption of the database's files. See `docs/operate/security.md`. Every node of a cluster has its own settings.
     encryption: EncryptionSettings {
         /// File with the master key. It replaces the one in `BLOCKDB_MASTER_KEY`.
         start master_key: String = String::new();
         /// Program that prints the master key. It replaces the one in `BLOCKDB_MASTER_KEY_COMMAND`.
         start master_key_command: String = String::new();
     }
-    /// Who may use the server. See `docs/security.md`.
+    /// Who may use the server. See `docs/operate/security.md`.
     auth: AuthSettings {
         /// Whether every client needs a token. The first start creates an administrator.
         start required: bool = false;
@@ -142,7 +142,7 @@ settings! {
         /// The claim that contains roles, such as `writer` or `writer@acme.*`.
         live jwt_roles_claim: String = "roles".to_owned();
     }
-    /// A node of a cluster. See `docs/cluster.md`.
+    /// A node of a cluster. See `docs/operate/cluster.md`.
     cluster: ClusterSettings {
         /// Interval at which the leader contacts the other nodes. All nodes need the same value. Further groups do
         /// not use it: their interval is two fifths of their `election_ms`.
@@ -162,7 +162,7 @@ settings! {
         /// the node has to copy all data again.
         start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
     }
-    /// Witnesses, which cosign the checkpoints of all collections. See `docs/verification.md`.
+    /// Witnesses, which cosign the checkpoints of all collections. See `docs/audit/verification.md`.
     witness: WitnessSettings {
         /// URLs and verifier keys of witnesses, as `["https://w1.example.com w1.example.com+20324abe+BCms…"]`.
         live witnesses: Vec<String> = Vec::new();
@@ -172,7 +172,7 @@ settings! {
         /// Time limit for an answer of a witness. Writes and reads never wait for it.
         live timeout_ms: u32 = 5000;
     }
-    /// Copies of signed checkpoints outside of the server. See `docs/verification.md`.
+    /// Copies of signed checkpoints outside of the server. See `docs/audit/verification.md`.
     publish: PublishSettings {
         /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none. The
         /// credentials of a bucket are in `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
@@ -188,7 +188,7 @@ settings! {
         /// Time limit for an answer of the storage. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;
     }
-    /// Scheduled backups. See `docs/backup.md`.
+    /// Scheduled backups. See `docs/operate/backup.md`.
     backup: BackupSettings {
         /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`. Empty to make none.
         live place: String = String::new();
@@ -209,7 +209,7 @@ settings! {
         /// For how many months it also keeps the last state of each.
         live keep_monthly: u32 = 12;
     }
-    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/verification.md`.
+    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/verification.md`.
     timestamp: TimestampSettings {
         /// URL of the authority, as `https://tsa.example.com/tsr`. Without it, no time stamps are requested.
         live url: String = String::new();
@@ -505,9 +505,12 @@ mod tests {
 
     #[test]
     fn the_documentation_lists_every_setting_as_it_is() {
-        let page = include_str!("../../docs/configuration.md");
+        let page = include_str!("../../docs/reference/configuration.md");
         let table = to_markdown();
-        assert!(page.contains(&table), "docs/configuration.md needs this table:\n{table}");
+        assert!(
+            page.contains(&table),
+            "docs/reference/configuration.md needs this table:\n{table}"
+        );
     }
 
     #[test]

@@ -530,7 +530,7 @@ fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own()
     // The system collection is one of the two largest.
     assert!(of("_system").is_some() && of("(others)").is_some() && of("small").is_none());
     let there = names(&figures);
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate");
     for file in ["alerts.yml", "dashboard.json"] {
         let text = std::fs::read_to_string(format!("{folder}/{file}")).unwrap();
         for name in names(&text) {

@@ -1,4 +1,4 @@
-//! A second verifier for everything in `docs/format/proof.md`. It was written from that document and the RFCs it cites,
+//! A second verifier for everything in `docs/internals/format/proof.md`. It was written from that document and the RFCs it cites,
 //! and shares no code with the engine's module `proof`. Both must reach the same verdict.
 //!
 //! | file | scope and specification |

@@ -1,4 +1,4 @@
-//! Tile folders as `docs/format/proof.md` specifies them, built from parts of the engine: bundles of leaves, tiles of
+//! Tile folders as `docs/internals/format/proof.md` specifies them, built from parts of the engine: bundles of leaves, tiles of
 //! hashes, and the signed checkpoint. One folder is exported by a real database.
 
 use std::collections::BTreeMap;

@@ -6,8 +6,8 @@ FOLDER is `tests/draft2020-12` in a copy of https://github.com/json-schema-org/J
 The program prints the number of cases per outcome, and the reasons of refusals with their cases:
 
     passed   the server accepts or refuses the instance as the suite expects
-    differs  the answer is not the expected one, and docs/schema.md explains why
-    refused  the server cannot use the schema, and docs/schema.md explains why
+    differs  the answer is not the expected one, and docs/guides/schema.md explains why
+    refused  the server cannot use the schema, and docs/guides/schema.md explains why
     wrong    any other answer
 
 It fails if a case is wrong.
@@ -22,7 +22,7 @@ import urllib.parse
 from collections import Counter
 from typing import Any
 
-MANUAL = pathlib.Path(__file__).parents[2] / "docs/schema.md"
+MANUAL = pathlib.Path(__file__).parents[2] / "docs/guides/schema.md"
 
 # The sentence of the manual that explains why a case differs, by the description of the case.
 DIFFERENCES = {
@@ -53,7 +53,7 @@ OUTCOMES = ("passed", "differs", "refused", "wrong")
 
 
 class Manual:
-    """The explanations in docs/schema.md."""
+    """The explanations in docs/guides/schema.md."""
 
     def __init__(self) -> None:
         text = MANUAL.read_text("utf-8")
@@ -115,7 +115,7 @@ def refused(manual: Manual, title: str, error: Any, cases: int) -> Counter[str]:
     reasons = {violation["rule"] for violation in error.get("errors", [])}
     if reasons and all(map(manual.explains_refusal, reasons)):
         return Counter(dict.fromkeys(["refused", *sorted(reasons)], cases))
-    print(f"WRONG: {title}: docs/schema.md does not explain this refusal: {error['detail']}")
+    print(f"WRONG: {title}: docs/guides/schema.md does not explain this refusal: {error['detail']}")
     return Counter(wrong=cases)
 
 

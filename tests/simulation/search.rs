@@ -1,4 +1,4 @@
-//! Searches files for a text, byte by byte. Compressed frames are unpacked first; `docs/format` describes their layout.
+//! Searches files for a text, byte by byte. Compressed frames are unpacked first; `docs/internals/format` describes their layout.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

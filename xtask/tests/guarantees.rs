@@ -1,4 +1,4 @@
-//! `docs/guarantees.md` names a test for each promise: a file in backquotes, and then the names of its tests.
+//! `docs/concepts/guarantees.md` names a test for each promise: a file in backquotes, and then the names of its tests.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
@@ -34,7 +34,7 @@ fn has_test(source: &str, name: &str) -> bool {
 
 #[test]
 fn each_promise_has_its_limits_and_a_test_that_exists() {
-    let page = read("docs/guarantees.md");
+    let page = read("docs/concepts/guarantees.md");
     let mut sections = page.split("\n### ");
     let mut tests = named_tests(sections.next().unwrap());
     for section in sections {

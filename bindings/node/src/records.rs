@@ -67,7 +67,7 @@ impl Records {
         }
     }
 
-    /// Writes a document (docs/format/document.md). If not all of its shapes can be registered, the document is
+    /// Writes a document (docs/internals/format/document.md). If not all of its shapes can be registered, the document is
     /// copied unchanged.
     pub fn document(&mut self, document: &[u8], out: &mut Vec<u8>) {
         let (start, texts) = (out.len(), self.texts.len());

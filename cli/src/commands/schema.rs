@@ -18,7 +18,7 @@ Example:
   blockdb schema show packages
 
 Schemas are written in JSON Schema 2020-12. Schemas of pydantic and zod models are accepted. An
-unsupported keyword is refused by name. docs/schema.md lists all supported ones.")]
+unsupported keyword is refused by name. docs/guides/schema.md lists all supported ones.")]
 pub struct SchemaCommand {
     #[command(subcommand)]
     act: Act,

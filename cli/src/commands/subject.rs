@@ -102,7 +102,7 @@ fn incomplete(damaged: &[&str], cli: &Cli) -> Error {
     let (names, program) = (damaged.join(", "), &cli.program);
     let detail = format!(
         "damaged leaves of {names} could not be searched, and may be about the person; run `{program} repair`, and repeat \
-         the command. If the damage remains, see \"Damaged files\" in docs/troubleshooting.md"
+         the command. If the damage remains, see \"Damaged files\" in docs/operate/troubleshooting.md"
     );
     Error::new(Code::Corrupt, detail)
 }

@@ -98,7 +98,7 @@ fn a_backup_of_any_node_becomes_a_cluster_again() {
     events.insert(("later", doc! {})).unwrap();
     // All cluster metrics in the Prometheus alert rules must exist.
     let figures = shell.ok(&format!("curl -s {}/metrics", cluster.url(cluster.leader())));
-    let rules = include_str!("../../../docs/operations/alerts.yml");
+    let rules = include_str!("../../../docs/operate/alerts.yml");
     let names = rules.split(|c: char| !c.is_alphanumeric() && c != '_');
     for name in names.filter(|name| name.starts_with("blockdb_cluster_")) {
         assert!(figures.contains(name), "there is no {name}: {figures}");

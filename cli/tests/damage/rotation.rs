@@ -1,4 +1,4 @@
-//! Which folder keys the files have after a change of the master key. `docs/format/encryption.md` describes the bytes.
+//! Which folder keys the files have after a change of the master key. `docs/internals/format/encryption.md` describes the bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -193,7 +193,7 @@ impl Collection {
         }
     }
 
-    /// Creates a query for the records that match `filter` (see `docs/queries.md`). Errors:
+    /// Creates a query for the records that match `filter` (see `docs/guides/queries.md`). Errors:
     /// `invalid_argument`, which names the field, the operator and what was expected.
     pub fn find(&self, filter: impl IntoFilter) -> Result<Find> {
         let query = FindQuery::new(filter.into_filter()?)?;
@@ -474,7 +474,7 @@ impl Collection {
         self.perform(&Configure { collection: self.name.clone(), changes })
     }
 
-    /// Sets the schema that new documents must match, and returns its version. `docs/schema.md` lists the
+    /// Sets the schema that new documents must match, and returns its version. `docs/guides/schema.md` lists the
     /// supported subset of JSON Schema. Errors: `invalid_argument` names the fault in the schema;
     /// `schema_violation` lists its incompatibilities with existing documents.
     pub fn set_schema(&self, schema: &Document) -> Result<u32> {

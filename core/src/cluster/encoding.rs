@@ -1,4 +1,4 @@
-//! Encoding of Raft entries and Raft state in log frames. `docs/format/raft.md` describes the same format.
+//! Encoding of Raft entries and Raft state in log frames. `docs/internals/format/raft.md` describes the same format.
 //!
 //! Payload of an entry: `0x81, kind u8`, then the content. A blank entry has no content. A normal one is the entry that
 //! the shard has proposed, which includes the first two bytes. A membership is `configs u16`, then per configuration `count u16` and the node ids `u64` in

@@ -1,6 +1,6 @@
 //! Replication with Raft (feature `cluster`). openraft implements the protocol. This module provides its storage, which
 //! is a write-ahead log, and its state machine, which is a shard ([`Replica`], [`consensus`]). A log can hold several Raft
-//! groups. A server opens one for each replica (`docs/decisions.md`).
+//! groups. A server opens one for each replica (`docs/internals/decisions.md`).
 //!
 //! ```text
 //!   Raft of group 0 ── append, save_vote, truncate ──► LogStore ─┐

@@ -141,7 +141,7 @@ impl CollectionOptions {
         self
     }
 
-    /// Checks new documents against this JSON Schema (the subset of `docs/schema.md`).
+    /// Checks new documents against this JSON Schema (the subset of `docs/guides/schema.md`).
     pub fn schema(mut self, schema: Object) -> Self {
         self.schema = Some(schema);
         self

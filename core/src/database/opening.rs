@@ -82,7 +82,7 @@ impl RecoveryReport {
                 true => format!("{file} was damaged ({what}) and has been repaired; check the disk and the memory"),
                 false => format!(
                     "{file} is damaged: {what}. Its collection is read-only, or in part unreadable. See \"Damaged \
-                     files\" in docs/troubleshooting.md"
+                     files\" in docs/operate/troubleshooting.md"
                 ),
             }
         }));
@@ -135,7 +135,7 @@ pub fn times_apart(ahead_ms: i64) -> Option<String> {
             "commit times are {span} ahead of this machine's clock: new records are dated one microsecond \
              apart until the clock has caught up. Their age counts from that date. If the clock is behind, correct it \
              before you write, or their retain_min_days ends early. If it is right, they expire {span} late. See \"A \
-             wrong clock\" in docs/troubleshooting.md"
+             wrong clock\" in docs/operate/troubleshooting.md"
         ),
         false => format!(
             "this machine's clock is {span} ahead of commit times, which follow its jump slowly. Correct the \

@@ -17,7 +17,7 @@
 //! - **Limits.** A document has at most [`DOCUMENT_BYTES_MAX`] bytes and [`DOCUMENT_DEPTH_MAX`]
 //!   levels of arrays and objects, including the document itself. No decoder recurses deeper.
 //!
-//! This module uses no clocks, files or threads. `docs/format/document.md` describes every byte.
+//! This module uses no clocks, files or threads. `docs/internals/format/document.md` describes every byte.
 
 mod borrowed;
 mod canonical;

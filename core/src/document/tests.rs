@@ -31,7 +31,7 @@ fn json_refused(text: &str) -> (Code, String) {
     refused(Document::from_json(text))
 }
 
-/// The test vector of `docs/format/document.md`, on which other CBOR libraries agree.
+/// The test vector of `docs/internals/format/document.md`, on which other CBOR libraries agree.
 const VECTOR: &str = "a960f66166f93e00616e1b00200000000000016269646261316362696e4300ff10636e6567
     3b7fffffffffffffff646e616d6566d090d0b4d0b0657468697264fb3fb999999999999a666e6573746564a26161f4
     6162830102f5";

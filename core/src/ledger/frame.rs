@@ -1,7 +1,7 @@
 //! The content of frames before compression. A leaf frame contains the fields of leaves that cannot
 //! be recomputed, and some commitments (`leaf_hashes.rs`). A body frame contains salts and documents,
 //! or the commitments that remain after an erasure. Both end with a table of offsets, so that a single
-//! entry can be read directly. Every offset is checked before it is used. `docs/format/ledger.md`
+//! entry can be read directly. Every offset is checked before it is used. `docs/internals/format/ledger.md`
 //! describes the byte layouts.
 //!
 //! Leaf frames never change after they are written. An erasure may rewrite body frames, so the

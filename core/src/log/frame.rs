@@ -1,5 +1,5 @@
 //! The frame: one log entry as bytes. Its layout, checksum and limits are defined only here;
-//! `docs/format/log.md` describes the same format. The decoder checks every length before it
+//! `docs/internals/format/log.md` describes the same format. The decoder checks every length before it
 //! slices, and the checksum before it uses any other field.
 
 use bytes::Bytes;

@@ -33,7 +33,7 @@
 //! - Random bytes, times and earlier checkpoints are passed as arguments. Secrets are wiped when
 //!   dropped.
 //!
-//! `docs/format/proof.md` describes every byte, with examples that the tests check.
+//! `docs/internals/format/proof.md` describes every byte, with examples that the tests check.
 
 pub(crate) mod batch;
 pub mod check;

@@ -17,7 +17,7 @@ use crate::shard::erase::orders_erasure;
 use crate::shard::requests::{MARK_BYTES, Mark};
 use crate::shard::stage::Staged;
 
-/// The first bytes of every entry: the format version and the kind of the entry (`docs/format/raft.md`). So the log and the
+/// The first bytes of every entry: the format version and the kind of the entry (`docs/internals/format/raft.md`). So the log and the
 /// messages to other nodes contain an entry as it was proposed, and do not copy it.
 pub const ENTRY_HEAD: [u8; 2] = [0x81, 1];
 

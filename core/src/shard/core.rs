@@ -283,7 +283,7 @@ impl Core {
     /// Notes that damage hides some keys.
     pub fn lose_keys(&self, error: Error) {
         let remark = "some keys of this collection are unknown, so it accepts no writes; see \
-                      \"Damaged files\" in docs/troubleshooting.md";
+                      \"Damaged files\" in docs/operate/troubleshooting.md";
         self.lost_keys.get_or_init(|| error.note(remark));
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Only entries that the node knows to be committed are applied, because the other nodes may have replaced later ones. A
 //! node stores the last committed entry when it stops, and otherwise together with its next write. Raft itself is not
-//! needed for this. `docs/format/raft.md` describes the frames.
+//! needed for this. `docs/internals/format/raft.md` describes the frames.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -33,7 +33,7 @@
 //! - A snapshot is a number: a reader at `end_seq` sees exactly the entries with `seq < end_seq`.
 //!
 //! A lookup in a table reads a filter page, the index and one data block. All are in the shared
-//! block cache and are read in place without an allocation. `docs/format/table.md` describes the
+//! block cache and are read in place without an allocation. `docs/internals/format/table.md` describes the
 //! format.
 
 mod batch_lookup;

@@ -234,7 +234,7 @@ pub(crate) fn finish_fields(
     Ok((fields.into(), arrays))
 }
 
-/// Reads a timestamp: a tag, and a map with seconds and microseconds (docs/format/document.md).
+/// Reads a timestamp: a tag, and a map with seconds and microseconds (docs/internals/format/document.md).
 fn timestamp_us(decoder: &mut Decoder<'_>) -> Result<i64, Malformed> {
     decoder.tag()?;
     decoder.map()?;

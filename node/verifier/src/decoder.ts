@@ -1,4 +1,4 @@
-// Decodes the answers of the native part: CBOR in the canonical encoding of documents (docs/format/document.md). The
+// Decodes the answers of the native part: CBOR in the canonical encoding of documents (docs/internals/format/document.md). The
 // values are those that `blockdb` returns (`node/src/reader.ts`), but bytes are a `Uint8Array`.
 
 import { Timestamp } from '../../src/timestamp.js'

@@ -1,4 +1,4 @@
-// Runs the page of docs/verification.md with a document that contains HTML.
+// Runs the page of docs/audit/verification.md with a document that contains HTML.
 
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
@@ -7,7 +7,7 @@ import test from 'node:test'
 const read = file => readFile(new URL(file, import.meta.url), 'utf8')
 
 test('the guide shows the page as it is', async () => {
-  const guide = await read('../../../docs/verification.md')
+  const guide = await read('../../../docs/audit/verification.md')
   for (const file of ['index.html', 'page.js']) {
     assert.ok(guide.includes(await read(`../example/${file}`)), file)
   }

@@ -150,7 +150,7 @@ pub struct WantLeadRequest {
 pub struct Entry {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<LogId>,
-    /// The payload as it is stored in the log (`docs/format/raft.md`).
+    /// The payload as it is stored in the log (`docs/internals/format/raft.md`).
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: ::prost::bytes::Bytes,
 }

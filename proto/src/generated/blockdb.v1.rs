@@ -186,7 +186,7 @@ pub struct Tombstone {
 pub struct SetSchemaRequest {
     #[prost(string, tag = "1")]
     pub collection: ::prost::alloc::string::String,
-    /// A JSON Schema. `docs/schema.md` lists the supported keywords.
+    /// A JSON Schema. `docs/guides/schema.md` lists the supported keywords.
     #[prost(message, optional, tag = "2")]
     pub schema: ::core::option::Option<Document>,
 }
@@ -470,7 +470,7 @@ pub struct ScanRequest {
 pub struct FindRequest {
     #[prost(string, tag = "1")]
     pub collection: ::prost::alloc::string::String,
-    /// The filter as an object (`docs/queries.md`). If absent, all records match.
+    /// The filter as an object (`docs/guides/queries.md`). If absent, all records match.
     #[prost(message, optional, tag = "2")]
     pub filter: ::core::option::Option<Document>,
     /// Dotted paths. A leading `-` means descending.
@@ -869,7 +869,7 @@ pub struct BackupRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManageAccessRequest {
-    /// The operation as JSON, such as `{"revoke_token": {"name": "app"}}`. `docs/security.md` lists all operations.
+    /// The operation as JSON, such as `{"revoke_token": {"name": "app"}}`. `docs/operate/security.md` lists all operations.
     #[prost(string, tag = "1")]
     pub act: ::prost::alloc::string::String,
     /// End the response before it exceeds 4 MiB, even if tokens, roles or tenants are missing. By default, it contains all
@@ -918,7 +918,7 @@ pub struct VerifyResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PerformRequest {
-    /// The object and the name of the operation in Rust, such as `collection.set_schema`. `docs/interfaces.md` lists all
+    /// The object and the name of the operation in Rust, such as `collection.set_schema`. `docs/reference/interfaces.md` lists all
     /// operations.
     #[prost(string, tag = "1")]
     pub operation: ::prost::alloc::string::String,
@@ -952,7 +952,7 @@ pub mod block_db_client {
     use tonic::codegen::http::Uri;
     /// The operations of a database on a server. They have the same names and errors as those of an embedded database.
     ///
-    /// Documents are sent as they are stored and hashed, in deterministic CBOR (`docs/format/document.md`). Clients without
+    /// Documents are sent as they are stored and hashed, in deterministic CBOR (`docs/internals/format/document.md`). Clients without
     /// a CBOR library can send JSON text instead. To get documents as JSON text, they send the metadata
     /// `blockdb-documents: json`.
     ///
@@ -2485,7 +2485,7 @@ pub mod block_db_server {
     }
     /// The operations of a database on a server. They have the same names and errors as those of an embedded database.
     ///
-    /// Documents are sent as they are stored and hashed, in deterministic CBOR (`docs/format/document.md`). Clients without
+    /// Documents are sent as they are stored and hashed, in deterministic CBOR (`docs/internals/format/document.md`). Clients without
     /// a CBOR library can send JSON text instead. To get documents as JSON text, they send the metadata
     /// `blockdb-documents: json`.
     ///

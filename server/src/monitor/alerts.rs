@@ -1,5 +1,5 @@
 //! Defines the alerts and when each is raised. [`judge`] is a pure function of measurements and thresholds.
-//! `docs/operations/alerts.yml` has the same rules for Prometheus.
+//! `docs/operate/alerts.yml` has the same rules for Prometheus.
 
 use std::time::Duration;
 

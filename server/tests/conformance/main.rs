@@ -148,7 +148,7 @@ fn every_operation_is_in_a_scenario() {
     assert!(scenarios.iter().all(claims), "each says what it shows");
 }
 
-/// The table of docs/interfaces.md: the name of each operation in every interface.
+/// The table of docs/reference/interfaces.md: the name of each operation in every interface.
 fn table() -> String {
     let camel = |name: &str| {
         let mut words = name.split('_');
@@ -180,14 +180,17 @@ fn table() -> String {
 
 #[test]
 fn the_documentation_lists_every_operation() {
-    let path = folder().join("../../docs/interfaces.md");
+    let path = folder().join("../../docs/reference/interfaces.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let begin = text.find("| on |").unwrap();
     let documented = text[..begin].to_owned() + &table();
     if std::env::var_os("BLOCKDB_WRITE_SCENARIOS").is_some() {
         std::fs::write(&path, &documented).unwrap();
     }
-    assert!(text == documented, "docs/interfaces.md is old; BLOCKDB_WRITE_SCENARIOS=1 updates it");
+    assert!(
+        text == documented,
+        "docs/reference/interfaces.md is old; BLOCKDB_WRITE_SCENARIOS=1 updates it"
+    );
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The type that a JSON Schema declares for a field (docs/schema.md), or `Null` if the values must show it.
+    /// The type that a JSON Schema declares for a field (docs/guides/schema.md), or `Null` if the values must show it.
     fn declared(schema: &serde_json::Value) -> Kind {
         match schema["format"].as_str() {
             Some("binary") => return Kind::Binary,

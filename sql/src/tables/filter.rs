@@ -1,4 +1,4 @@
-//! Translates conditions of SQL to filters of BlockDB (docs/queries.md).
+//! Translates conditions of SQL to filters of BlockDB (docs/guides/queries.md).
 //!
 //! A filter matches exactly the rows for which its condition is true, if the values fit their columns. SQL has a third
 //! truth value for null, so `NOT` is never translated to `$not`: each negative condition also requires a value.

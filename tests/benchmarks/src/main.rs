@@ -49,7 +49,7 @@ struct Arguments {
     /// Folder for the databases (default: next to the program)
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Write the complete report to FILE, in the format of docs/benchmarks.md
+    /// Write the complete report to FILE, in the format of docs/reference/benchmarks.md
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
     /// Write the results of every round to FILE as JSON

@@ -1,4 +1,4 @@
-//! Medians, ratios and tables in Markdown. They are printed at the end and form docs/benchmarks.md. In every ratio, a
+//! Medians, ratios and tables in Markdown. They are printed at the end and form docs/reference/benchmarks.md. In every ratio, a
 //! value above 1 means that BlockDB is better.
 
 use std::fmt::Write;
@@ -25,7 +25,7 @@ pub fn with_sections_of(mut document: String, replaced: &str) -> String {
 /// Returns the whole document except the manually written sections.
 pub fn document(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
     format!(
-        "# Benchmarks\n\n`cargo xtask bench --markdown docs/benchmarks.md` writes this page up to \
+        "# Benchmarks\n\n`cargo xtask bench --markdown docs/reference/benchmarks.md` writes this page up to \
          the section Transactions. Only the later sections are written by hand. `cargo xtask bench \
          --list` describes the workloads.\n\n{}\n{}\n{}\n{}",
         conditions(session, machine),

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The ledger of a notes app, as docs/kotlin.md explains it. `mvn compile exec:java` runs it in any folder, once
+<!-- The ledger of a notes app, as docs/guides/kotlin.md explains it. `mvn compile exec:java` runs it in any folder, once
      BlockDB is in the local repository. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">

@@ -1,5 +1,5 @@
 //! Writes records as a Parquet file. A column has one type, so all records are read twice: first for the types, then
-//! for the values. Memory is limited by one batch and one row group. `docs/import.md` describes the file for users.
+//! for the values. Memory is limited by one batch and one row group. `docs/guides/import.md` describes the file for users.
 
 use std::io::Write;
 

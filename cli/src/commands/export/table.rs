@@ -1,4 +1,4 @@
-//! Writes records as CSV (RFC 4180) in UTF-8. `docs/import.md` describes the file for users.
+//! Writes records as CSV (RFC 4180) in UTF-8. `docs/guides/import.md` describes the file for users.
 
 use std::io::Write;
 

@@ -20,7 +20,7 @@ pub struct ManageAccess {
     pub act: AccessRequest,
 }
 
-/// `docs/security.md` and the HTTP routes below `/v1/access` describe the operations.
+/// `docs/operate/security.md` and the HTTP routes below `/v1/access` describe the operations.
 impl JsonSchema for AccessRequest {
     fn schema_name() -> Cow<'static, str> {
         "AccessRequest".into()

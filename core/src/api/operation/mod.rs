@@ -8,7 +8,7 @@
 //!   Engine::perform ──┬── embedded: SetSchema::run        ├──▶ remote: whether a call may be repeated
 //!                     ├── guarded: checks, then the same  ├──▶ server: HTTP route, OpenAPI, gRPC `Perform`
 //!                     └── remote: gRPC `Perform`          ├──▶ bindings: `Db::perform_named`
-//!                                                         └──▶ api/catalogue.rs, docs/interfaces.md
+//!                                                         └──▶ api/catalogue.rs, docs/reference/interfaces.md
 //! ```
 //!
 //! To add an operation, write its struct and its `impl Operation` into the file of its family, add it to the list

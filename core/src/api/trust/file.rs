@@ -22,7 +22,7 @@ const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_OWNER: &str = "a client of BlockDB that stores a checkpoint\n";
 
 /// Stores two contradictory checkpoints of one log in a file next to `file`, for a witness. Returns its path. The format is
-/// in `docs/format/state.md`. Returns `too_large` if there are too many such files.
+/// in `docs/internals/format/state.md`. Returns `too_large` if there are too many such files.
 pub fn keep_evidence(vfs: Arc<dyn Vfs>, file: &Path, held: &str, shown: &str) -> Result<PathBuf> {
     StateFile::new(vfs, file.to_owned())?.keep_evidence(held, shown)
 }

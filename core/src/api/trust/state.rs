@@ -1,4 +1,4 @@
-//! The text format of state files and evidence files, see `docs/format/state.md`: a header line, the notes
+//! The text format of state files and evidence files, see `docs/internals/format/state.md`: a header line, the notes
 //! byte for byte, and an end line. A line before each note contains the number of its lines.
 //!
 //! The parser is strict, so that a truncated or changed file is not mistaken for one that never contained a

@@ -98,7 +98,7 @@ impl Filter {
         Filter(Node::all())
     }
 
-    /// Parses a filter; see `docs/queries.md`. Returns `invalid_argument` with all errors and their
+    /// Parses a filter; see `docs/guides/queries.md`. Returns `invalid_argument` with all errors and their
     /// positions, or `too_large` if nesting, conditions or values exceed their limit.
     pub fn parse(object: &Object) -> Result<Self> {
         parse::parse(object).map(Filter)

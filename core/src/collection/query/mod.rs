@@ -28,7 +28,7 @@
 //!
 //! An index entry consists of the encoded field values and its rank, which is the sequence number.
 //! Tables order ranks descending, so among equal values a forward scan returns the newest record
-//! first. `docs/queries.md` describes filters, `docs/format/index.md` the bytes of index keys.
+//! first. `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
 
 pub mod aggregate;
 pub mod cursor;

@@ -10,7 +10,7 @@
 //! field by field in canonical order, first by name and then by value. NaN, which documents cannot
 //! contain, is smaller than all numbers.
 //!
-//! An encoding consists of a tag and a payload (`docs/format/index.md`). No encoding is a prefix of
+//! An encoding consists of a tag and a payload (`docs/internals/format/index.md`). No encoding is a prefix of
 //! another, so concatenated encodings compare like tuples. The descending encoding is the
 //! complement of every byte, which preserves both properties.
 //!

@@ -1,5 +1,5 @@
 //! Readings: the number or the time that a value of another type stands for. `$number(PATH)` and `$time(PATH)` apply them
-//! to a field. Indexes store their results, so the rules are part of the format (`docs/format/index.md`).
+//! to a field. Indexes store their results, so the rules are part of the format (`docs/internals/format/index.md`).
 
 use std::ops::Range;
 

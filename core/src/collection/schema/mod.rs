@@ -10,7 +10,7 @@
 //!
 //! A schema is compiled once and is then immutable. Invariants:
 //! - **No validating keyword is ignored.** Unsupported keywords that affect validation are refused
-//!   when the schema is compiled. Only annotations are ignored. `docs/schema.md` lists the
+//!   when the schema is compiled. Only annotations are ignored. `docs/guides/schema.md` lists the
 //!   supported keywords.
 //! - **One node per value.** Schemas that apply together (`$ref` and `allOf` with other keywords)
 //!   are merged when compiled. So a check is one walk over the document, even for recursive

@@ -1,4 +1,4 @@
-//! The text of a file of erasures, as `docs/format/erasures.md` specifies it.
+//! The text of a file of erasures, as `docs/internals/format/erasures.md` specifies it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! An encrypted file. It is used like any other file, at any offset and in pieces of any length. `docs/format/encryption.md`
+//! An encrypted file. It is used like any other file, at any offset and in pieces of any length. `docs/internals/format/encryption.md`
 //! specifies its bytes.
 //!
 //! ```text

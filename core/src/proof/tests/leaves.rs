@@ -7,7 +7,7 @@ use super::{hash, hex, is_violation, unhex};
 use crate::error::Code;
 use crate::proof::*;
 
-/// The example in `docs/format/proof.md`.
+/// The example in `docs/internals/format/proof.md`.
 fn example_leaf(commitment: Hash) -> Leaf {
     Leaf {
         kind: LeafKind::Record,

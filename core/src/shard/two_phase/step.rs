@@ -1,4 +1,4 @@
-//! Log entries of two-phase commit and their encoding (`docs/format/shard.md`). All integers are little-endian.
+//! Log entries of two-phase commit and their encoding (`docs/internals/format/shard.md`). All integers are little-endian.
 //!
 //! - Prepare: `3, txn 16, attempt u32, home u32, own u32, time_us i64, participants u16 + u32 each, locks u32 + u64
 //!   each, has_request u8`, the request id (36 bytes, if there is one), and then a batch entry whose time and sequence

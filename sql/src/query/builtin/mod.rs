@@ -97,7 +97,7 @@ pub fn unknown(name: &str, types: &[Type]) -> Failure {
     let kind = if name.starts_with(char::is_alphabetic) { "function" } else { "operator" };
     let message = format!(
         "the {kind} {name} is not supported for ({types}); cast the arguments, or use one that \
-         docs/sql.md lists"
+         docs/guides/sql.md lists"
     );
     Failure::new(state::UNKNOWN_FUNCTION, message)
 }

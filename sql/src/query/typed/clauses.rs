@@ -299,7 +299,7 @@ impl Lowering {
         if name != "unnest" && !WITH_ROWS.contains(&name.as_str()) {
             return Err(unsupported(
                 format_args!("the function {name} in FROM"),
-                "see docs/sql.md",
+                "see docs/guides/sql.md",
             ));
         }
         let alias = alias_or(alias, &name);

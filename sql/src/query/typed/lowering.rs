@@ -334,7 +334,7 @@ impl Lowering {
                     format!("{other:?}").chars().take_while(char::is_ascii_alphabetic).collect();
                 return Err(unsupported(
                     format_args!("this form of {}", kind.to_uppercase()),
-                    "see docs/sql.md",
+                    "see docs/guides/sql.md",
                 ));
             }
         })
@@ -443,7 +443,7 @@ impl Lowering {
             return Ok(Expr::Function(call));
         }
         let refusal =
-            || unsupported(format_args!("this form of the function {name}"), "see docs/sql.md");
+            || unsupported(format_args!("this form of the function {name}"), "see docs/guides/sql.md");
         let mut list = match std::mem::replace(&mut call.args, FunctionArguments::None) {
             FunctionArguments::None => return Ok(self.call(&name, Vec::new())),
             FunctionArguments::Subquery(_) => return Err(refusal()),

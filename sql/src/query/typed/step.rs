@@ -100,7 +100,7 @@ impl Step {
             ("real" | "float4" | "float", _) => return Err(refusal("use double precision")),
             _ => {
                 return Err(refusal(
-                    "use text, numeric, timestamptz or another one that docs/sql.md lists",
+                    "use text, numeric, timestamptz or another one that docs/guides/sql.md lists",
                 ));
             }
         };

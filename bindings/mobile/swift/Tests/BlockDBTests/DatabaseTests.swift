@@ -195,7 +195,7 @@ final class DatabaseTests: XCTestCase {
         for code in errorCodes() { XCTAssertEqual(BlockDBError(code: code, detail: "why").code, code) }
     }
 
-    /// Tests the example application of docs/swift.md.
+    /// Tests the example application of docs/guides/swift.md.
     func testADeviceBringsItsNotesToTheServerOnceEach() async throws {
         try await temporary { folder in
             let server = try await Server(folder: folder)

@@ -23,7 +23,7 @@ fn verified_checkpoints_are_remembered_after_a_restart() {
 
 #[test]
 fn the_written_file_matches_the_documented_example() {
-    const DOCUMENT: &str = include_str!("../../../../../docs/format/state.md");
+    const DOCUMENT: &str = include_str!("../../../../../docs/internals/format/state.md");
     let example = DOCUMENT.split("```\n").nth(1).unwrap();
     let seed: [u8; 32] = std::array::from_fn(|n| 0x40 + n as u8);
     let shop = SigningKey::from_seed(DATABASE, KeyKind::Log, &seed).unwrap();

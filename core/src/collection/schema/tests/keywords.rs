@@ -270,7 +270,7 @@ fn all_violations_are_reported_at_once_with_the_values_found() {
 
 #[test]
 fn the_example_of_the_documentation_is_true() {
-    let text = include_str!("../../../../../docs/schema.md");
+    let text = include_str!("../../../../../docs/guides/schema.md");
     let schema = schema(text.split("```json").nth(1).unwrap().split("```").next().unwrap());
     let inline: Vec<&str> = text.split('`').filter(|code| code.starts_with("{\"")).collect();
     let written = Document::from_json(inline[1]).unwrap();

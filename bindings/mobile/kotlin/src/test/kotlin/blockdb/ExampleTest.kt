@@ -9,7 +9,7 @@ import kotlin.test.Test
 import kotlin.test.assertEquals
 import kotlin.test.assertTrue
 
-/** Tests the example application of docs/kotlin.md. */
+/** Tests the example application of docs/guides/kotlin.md. */
 class ExampleTest {
     @Test
     fun `a device brings its notes to the server, once each, whatever is interrupted`(): Unit = temporary { folder ->
@@ -44,7 +44,7 @@ class ExampleTest {
         fun shows(guide: String, example: String, from: String) {
             val source = Files.readString(sources.resolve("bindings/mobile/$example"))
             val shown = source.substring(source.indexOf(from)).trim()
-            assertTrue(shown in Files.readString(sources.resolve("docs/$guide")), "$guide does not show $example")
+            assertTrue(shown in Files.readString(sources.resolve("docs/guides/$guide")), "$guide does not show $example")
         }
         shows("kotlin.md", "kotlin/example/src/main/kotlin/notes/Ledger.kt", "@Serializable")
         shows("swift.md", "swift/Example/Ledger.swift", "public struct Note")

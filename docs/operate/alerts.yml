@@ -1,0 +1,103 @@
+# Alert rules for Prometheus: the alerts of the server (docs/operate/monitoring.md) with their default thresholds, and one for
+# a server that does not answer. The rate functions need a scrape interval below 1 minute.
+groups:
+  - name: blockdb
+    rules:
+      - alert: BlockDBDown
+        expr: up{job="blockdb"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} does not answer" }
+      - alert: BlockDBNodeFailure
+        expr: min by (instance) (blockdb_health_check{check=~"read|write"}) == 0
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} does not read or write; see /health/ready" }
+      - alert: BlockDBIntegrityFailure
+        expr: blockdb_health_check{check="verification"} == 0
+        labels: { severity: critical }
+        annotations: { summary: "stored data of {{ $labels.instance }} was damaged or changed; run blockdb verify" }
+      - alert: BlockDBRepairedDamage
+        expr: blockdb_alert{alert="repaired_damage"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "damaged files of {{ $labels.instance }} were repaired; check its disk and memory" }
+      - alert: BlockDBVerificationDelay
+        expr: blockdb_verification_age_seconds > 30 * 86400
+        labels: { severity: warning }
+        annotations: { summary: "a collection of {{ $labels.instance }} was not verified for {{ $value | humanizeDuration }}" }
+      - alert: BlockDBDiskSpace
+        expr: blockdb_disk_free_bytes < 1073741824
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left" }
+      - alert: BlockDBErrorRate
+        expr: >
+          sum by (instance) (rate(blockdb_requests_total{outcome="failed"}[5m]))
+          / sum by (instance) (rate(blockdb_requests_total[5m])) > 0.05
+        labels: { severity: critical }
+        annotations: { summary: "{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail" }
+      - alert: BlockDBLatency
+        expr: >
+          histogram_quantile(0.99,
+          sum by (instance, le) (rate(blockdb_request_seconds_bucket[5m]))) > 1
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "one request in a hundred to {{ $labels.instance }} takes over {{ $value }} s" }
+      - alert: BlockDBMemoryPressure
+        expr: >
+          blockdb_memtable_bytes / (blockdb_memory_bytes_max / 4) > 0.9
+          or blockdb_pending_bytes / (blockdb_memory_bytes_max / 8) > 0.9
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "writers to {{ $labels.instance }} will soon have to wait" }
+      - alert: BlockDBCompactionDelay
+        expr: blockdb_level0_tables_max > 16
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $value }} tables wait for compaction on {{ $labels.instance }}" }
+      - alert: BlockDBNetwork
+        expr: sum by (instance) (increase(blockdb_connections_lost_total[1m])) > 100
+        labels: { severity: warning }
+        annotations: { summary: "{{ $value }} connections to {{ $labels.instance }} were lost in a minute" }
+      - alert: BlockDBClock
+        expr: abs(blockdb_times_ahead_ms) > 60000 or blockdb_clock_doubt_ms > 2592000000
+        labels: { severity: warning }
+        annotations: { summary: "commit times or expiry of {{ $labels.instance }} are {{ $value }} ms away from its clock" }
+      - alert: BlockDBInsecure
+        expr: blockdb_alert{alert="insecure"} == 1
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} was started with --insecure and accepts everybody" }
+      - alert: BlockDBCertificate
+        expr: blockdb_alert{alert="certificate"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "a certificate of {{ $labels.instance }} expires soon, or its new one cannot be used" }
+      - alert: BlockDBWitness
+        expr: blockdb_alert{alert="witness"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "a witness refuses checkpoints of {{ $labels.instance }}, or does not answer; /health/ready names it" }
+      - alert: BlockDBOtherHistory
+        expr: blockdb_alert{alert="other_history"} == 1
+        labels: { severity: critical }
+        annotations: { summary: "a witness has signed another history than that of {{ $labels.instance }}; /health/ready says what to do" }
+      - alert: BlockDBPublish
+        expr: blockdb_alert{alert="publish"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} cannot copy its checkpoints to publish.place; /health/ready names the cause" }
+      - alert: BlockDBBackup
+        expr: max by (job) (blockdb_alert{alert="backup"}) == 1
+        annotations: { summary: "the next backup is late; /health/ready says why" }
+      - alert: BlockDBNoLeader
+        expr: blockdb_alert{alert="no_leader"} == 1
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} has no contact with a leader, so it cannot write" }
+      - alert: BlockDBNodeLost
+        expr: blockdb_alert{alert="node_lost"} == 1
+        labels: { severity: critical }
+        annotations: { summary: "a node does not answer the leader {{ $labels.instance }}; see blockdb cluster status" }
+      - alert: BlockDBCluster
+        expr: max by (job) (blockdb_cluster_problems) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "the cluster has {{ $value }} problems; run blockdb cluster status" }
+      - alert: BlockDBElections
+        expr: max by (job) (blockdb_alert{alert="elections"}) == 1
+        labels: { severity: warning }
+        annotations: { summary: "the cluster often elects a leader; the log of a node says how often" }
