@@ -38,7 +38,7 @@ pub use groups::Groups;
 pub use period::Period;
 
 /// What to compute from the records of a collection: the groups, and the values of each group. The number of records is
-/// always included. `docs/guides/queries.md` describes the result.
+/// always included. `docs/guides/aggregation.md` describes the result.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();
