@@ -15,11 +15,13 @@ mod exit;
     allow(dead_code, reason = "only commands for servers write files")
 )]
 mod files;
+#[path = "../../libs/transfer/src/input/mod.rs"]
 mod input;
 mod interrupt;
 mod open;
 mod output;
 mod period;
+#[path = "../../libs/transfer/src/spreadsheet/mod.rs"]
 mod spreadsheet;
 mod stopwatch;
 

@@ -23,7 +23,7 @@ use crate::values::{Type, Zone, array_of, read};
 
 /// Rows of one table on a terminal. A long result repeats the headings, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 100;
-/// The characters with which a spreadsheet begins a formula, as in `cli/src/spreadsheet.rs`.
+/// The characters with which a spreadsheet begins a formula, as in `libs/transfer/src/spreadsheet/mod.rs`.
 const FORMULA_STARTS: [char; 12] =
     ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
 

@@ -1,12 +1,17 @@
 //! `export`: writes the records of a collection in sequence order, by default with all revisions. The default format has one
 //! JSON object per line, which `import` reads. Other programs can get the documents alone, or a table in CSV or Parquet.
 
+#[path = "../../../libs/transfer/src/export/cell.rs"]
 mod cell;
+#[path = "../../../libs/transfer/src/export/columns.rs"]
 mod columns;
+#[path = "../../../libs/transfer/src/export/format.rs"]
 mod format;
 #[cfg(feature = "parquet")]
+#[path = "../../../libs/transfer/src/export/parquet.rs"]
 mod parquet;
 mod selection;
+#[path = "../../../libs/transfer/src/export/table.rs"]
 mod table;
 
 use std::fs::File;

@@ -9,37 +9,67 @@
 //! The first batch is read before the database or the collection is created, so that an unreadable input leaves
 //! nothing behind.
 
+#[path = "../../../libs/transfer/src/import/batches.rs"]
 mod batches;
+#[path = "../../../libs/transfer/src/import/collection.rs"]
 mod collection;
+#[path = "../../../libs/transfer/src/import/columns.rs"]
 mod columns;
+#[path = "../../../libs/transfer/src/import/state/contents.rs"]
 mod contents;
+#[path = "../../../libs/transfer/src/import/dots.rs"]
 mod dots;
+#[path = "../../../libs/transfer/src/import/exports/dynamodb.rs"]
 mod dynamodb;
+#[path = "../../../libs/transfer/src/import/equality.rs"]
 mod equality;
+#[path = "../../../libs/transfer/src/import/existing.rs"]
 mod existing;
+#[path = "../../../libs/transfer/src/import/exports/mod.rs"]
 mod exports;
+#[path = "../../../libs/transfer/src/import/state/generated.rs"]
 mod generated;
+#[path = "../../../libs/transfer/src/import/inputs.rs"]
 mod inputs;
+#[path = "../../../libs/transfer/src/import/state/interrupted.rs"]
 mod interrupted;
+#[path = "../../../libs/transfer/src/import/exports/journald.rs"]
 mod journald;
+#[path = "../../../libs/transfer/src/import/keys.rs"]
 mod keys;
+#[path = "../../../libs/transfer/src/import/missing.rs"]
 mod missing;
+#[path = "../../../libs/transfer/src/import/exports/mongodb.rs"]
 mod mongodb;
+#[path = "../../../libs/transfer/src/import/state/neighbours.rs"]
 mod neighbours;
+#[path = "../../../libs/transfer/src/import/parse.rs"]
 mod parse;
+#[path = "../../../libs/transfer/src/import/pass.rs"]
 mod pass;
+#[path = "../../../libs/transfer/src/import/state/position.rs"]
 mod position;
+#[path = "../../../libs/transfer/src/import/preview.rs"]
 mod preview;
 mod question;
+#[path = "../../../libs/transfer/src/import/repeats.rs"]
 mod repeats;
+#[path = "../../../libs/transfer/src/import/state/resume.rs"]
 mod resume;
+#[path = "../../../libs/transfer/src/import/row.rs"]
 mod row;
+#[path = "../../../libs/transfer/src/import/seen.rs"]
 mod seen;
+#[path = "../../../libs/transfer/src/import/sources.rs"]
 mod sources;
+#[path = "../../../libs/transfer/src/import/state/mod.rs"]
 mod state;
+#[path = "../../../libs/transfer/src/import/store.rs"]
 mod store;
 mod summary;
+#[path = "../../../libs/transfer/src/import/thread.rs"]
 mod thread;
+#[path = "../../../libs/transfer/src/import/times.rs"]
 mod times;
 
 use std::path::{Path, PathBuf};

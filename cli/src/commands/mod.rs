@@ -26,6 +26,7 @@ pub mod erasures;
 pub mod expire;
 pub mod export;
 pub mod export_tlog;
+#[path = "../../../libs/transfer/src/export/extended_json.rs"]
 mod extended_json;
 pub mod find;
 #[cfg(feature = "server")]
@@ -44,15 +45,19 @@ pub mod prove;
 mod published;
 pub mod read;
 pub mod receipt;
+#[path = "../../../libs/transfer/src/import/rejected.rs"]
 pub mod rejected;
 pub mod repair;
 pub mod restore;
+#[path = "../../../libs/transfer/src/export/salvage.rs"]
 mod salvage;
 pub mod schema;
 pub mod seal;
 #[cfg(feature = "server")]
 pub mod serve;
+#[path = "../../../libs/transfer/src/setup.rs"]
 mod setup;
+#[path = "../../../libs/transfer/src/similar.rs"]
 mod similar;
 pub mod sql;
 pub mod stats;
