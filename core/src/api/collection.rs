@@ -445,6 +445,9 @@ impl Collection {
         match self.engine.shared_folder() {
             Some(open_files) => {
                 self.checkpoint()?;
+                // The files name a new collection only after the system collection has ended its block.
+                let collection = crate::collection::SYSTEM_NAME.to_owned();
+                self.perform(&Checkpoint { collection, last: false })?;
                 export(&*open_files()?)
             }
             None => Err(Error::new(
