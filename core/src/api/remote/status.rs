@@ -88,6 +88,11 @@ pub fn error_of(status: &Status) -> Error {
         return match words.contains(MALFORMED) {
             // A repeated call would get the same answer.
             true => Error::new(Code::Internal, format!("the answer was malformed: {words}")),
+            false if words.contains(CUT_OFF) => Error::new(
+                own_code(status.code()),
+                "the connection ended during the call; the server, or the process that has the folder open, may have \
+                 stopped",
+            ),
             false => Error::new(own_code(status.code()), words),
         };
     };
@@ -122,6 +127,8 @@ pub fn is_of_server(status: &Status) -> bool {
 
 /// The text of the HTTP/2 library for an answer that violates the protocol.
 const MALFORMED: &str = "unspecific protocol error detected";
+/// The text of the HTTP library for an answer whose connection was lost.
+const CUT_OFF: &str = "error reading a body from connection";
 
 /// Returns the text of a status without a BlockDB code, with its causes.
 fn words(status: &Status) -> String {
@@ -322,6 +329,8 @@ mod tests {
         assert_eq!(error_of(&status_of(&corrupt)).to_string(), corrupt.to_string());
         let lost = error_of(&Status::unavailable("connection refused"));
         assert_eq!((lost.code(), lost.retryable()), (Code::Unavailable, true));
+        let cut = error_of(&Status::unknown(format!("h2 protocol error: {CUT_OFF}")));
+        assert!(cut.detail().starts_with("the connection ended during the call"), "{cut}");
         let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
         let malformed = error_of(&Status::internal(malformed));
         assert_eq!((malformed.code(), malformed.retryable()), (Code::Internal, false));
