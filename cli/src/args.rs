@@ -9,12 +9,14 @@ use blockdb::Reads;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::commands::{
-    access, aggregate, backup, bench, check, checkpoint, collections, configure, create, describe,
-    diff, drop, encrypt, erase, erasures, expire, export, export_tlog, find, hold, import, index,
-    key, manual, prove, read, receipt, repair, restore, schema, seal, sql, stats, top, txn,
-    verifier_key, verify, watch, write,
+use crate::commands::collection::{collections, configure, create, describe, drop, index, schema};
+use crate::commands::proofs::{
+    check, checkpoint, export_tlog, prove, receipt, seal, verifier_key, verify,
 };
+use crate::commands::protection::{access, encrypt, erase, erasures, expire, hold, key};
+use crate::commands::records::{aggregate, diff, find, read, sql, txn, watch, write};
+use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
+use crate::commands::{export, import};
 use crate::output::Format;
 
 /// Without the client, an address is refused before this option has an effect.
@@ -327,7 +329,7 @@ It needs no database and removes its temporary files.")]
     Tenant(access::Tenant),
     /// Create certificates for servers, nodes and clients
     #[cfg(feature = "server")]
-    Certs(crate::commands::certs::Certs),
+    Certs(crate::commands::protection::certs::Certs),
     /// Export a collection's log to a folder for transparency-log tools
     ExportTlog(export_tlog::ExportTlog),
     /// Re-hash all data and compare it with the stored hashes and signatures
@@ -346,19 +348,19 @@ It needs no database and removes its temporary files.")]
     Bench(bench::Bench),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
-    Serve(crate::commands::serve::Serve),
+    Serve(crate::commands::servers::serve::Serve),
     /// Ask a server whether it is ready
     #[cfg(feature = "server")]
-    Health(crate::commands::health::Health),
+    Health(crate::commands::servers::health::Health),
     /// Create and administer a cluster
     #[cfg(feature = "server")]
-    Cluster(crate::commands::cluster::Cluster),
+    Cluster(crate::commands::servers::cluster::Cluster),
     /// Run a cluster on this machine for tests and development
     #[cfg(feature = "server")]
-    Dev(crate::commands::dev::Dev),
+    Dev(crate::commands::servers::dev::Dev),
     /// Run a witness for logs, or ask witnesses to cosign checkpoints
     #[cfg(feature = "server")]
-    Witness(crate::commands::witness::Witness),
+    Witness(crate::commands::proofs::witness::Witness),
     /// Verify the logs of a server continuously from another machine, and raise an alarm
     #[cfg(feature = "server")]
     Monitor(crate::commands::monitor::Monitor),

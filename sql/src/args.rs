@@ -1,4 +1,4 @@
-//! The command line. `blockdb sql` passes its arguments on (`cli/src/commands/sql.rs`).
+//! The command line. `blockdb sql` passes its arguments on (`cli/src/commands/records/sql.rs`).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

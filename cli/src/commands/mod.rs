@@ -1,76 +1,28 @@
-//! The commands. Each file defines the options, the help text and the implementation of one command, or of a few
-//! related ones. A command opens the database, calls the engine and prints the result.
+//! The commands, in one folder for each heading of the help. Each file defines the options, the help text and the
+//! implementation of one command, or of a few related ones. A command opens the database, calls the engine and prints
+//! the result.
 
-pub mod access;
-pub mod aggregate;
-pub mod backup;
-pub mod bench;
-#[cfg(feature = "server")]
-pub mod certs;
-pub mod check;
-pub mod checkpoint;
-#[cfg(feature = "server")]
-pub mod cluster;
-pub mod collections;
-pub mod configure;
-pub mod create;
-pub mod demo;
-pub mod describe;
-#[cfg(feature = "server")]
-pub mod dev;
-pub mod diff;
-pub mod drop;
-pub mod encrypt;
-pub mod erase;
-pub mod erasures;
-pub mod expire;
+pub mod collection;
 pub mod export;
-pub mod export_tlog;
 #[path = "../../../libs/transfer/src/export/extended_json.rs"]
 mod extended_json;
-pub mod find;
-#[cfg(feature = "server")]
-mod groups;
-#[cfg(feature = "server")]
-pub mod health;
-pub mod hold;
 pub mod import;
-pub mod index;
-pub mod key;
-pub mod manual;
 #[cfg(feature = "server")]
 pub mod monitor;
-mod other_types;
-pub mod prove;
-mod published;
-pub mod read;
-pub mod receipt;
+pub mod proofs;
+pub mod protection;
+pub mod records;
 #[path = "../../../libs/transfer/src/import/rejected.rs"]
 pub mod rejected;
-pub mod repair;
-pub mod restore;
 #[path = "../../../libs/transfer/src/export/salvage.rs"]
 mod salvage;
-pub mod schema;
-pub mod seal;
 #[cfg(feature = "server")]
-pub mod serve;
+pub mod servers;
 #[path = "../../../libs/transfer/src/setup.rs"]
 mod setup;
 #[path = "../../../libs/transfer/src/similar.rs"]
 mod similar;
-pub mod sql;
-pub mod stats;
-mod subject;
-pub mod top;
-pub mod txn;
-pub mod verifier_key;
-pub mod verify;
-pub mod watch;
-#[cfg(feature = "server")]
-pub mod witness;
-mod witnessed;
-pub mod write;
+pub mod tools;
 
 use crate::args::{Cli, Command};
 use crate::exit::Outcome;
@@ -79,7 +31,7 @@ use crate::output::Output;
 /// Runs the chosen command.
 pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
     match &cli.command {
-        Command::Demo => demo::run(output),
+        Command::Demo => tools::demo::run(output),
         Command::Create(args) => args.run(cli, output),
         Command::Configure(args) => args.run(cli, output),
         Command::Collections(args) => args.run(cli, output),

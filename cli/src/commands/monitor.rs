@@ -32,7 +32,7 @@ use self::pace::Pace;
 use self::round::{Found, Task};
 use self::state::{Alarm, Kind, Round, State, VERSION};
 use crate::args::Cli;
-use crate::commands::verifier_key::trust;
+use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
 use crate::output::{Output, printable};
 use crate::{files, interrupt};

@@ -5,7 +5,7 @@ use blockdb::{Code, Collection, LogBound, Object, Record, Records, Result};
 use clap::Args;
 
 use crate::args::{Moment, parsed};
-use crate::commands::find::parse_filter;
+use crate::commands::records::find::parse_filter;
 use crate::period::Period;
 
 /// The options that choose records.

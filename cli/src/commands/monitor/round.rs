@@ -13,7 +13,7 @@ use blockdb::{
     BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,
 };
 
-use crate::commands::witnessed::Patience;
+use crate::commands::proofs::witnessed::Patience;
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;

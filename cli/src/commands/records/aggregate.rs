@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::args::{Cli, Moment, field_list, parsed};
 use crate::commands::export::{text_of, unwritten};
-use crate::commands::find::parse_filter;
+use crate::commands::records::find::parse_filter;
 use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};

@@ -8,7 +8,10 @@ use blockdb::collection::schema::Schema;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::schema::read_schema;
+use crate::commands::collection::schema::read_schema;
+use crate::commands::protection::subject;
+#[cfg(feature = "server")]
+use crate::commands::servers::groups;
 use crate::exit::Outcome;
 use crate::output::Output;
 
@@ -84,15 +87,15 @@ impl Create {
         let options = self.options()?;
         options.settings()?;
         #[cfg(feature = "server")]
-        self.group.map(|group| super::groups::check_exists(cli, group)).transpose()?;
+        self.group.map(|group| groups::check_exists(cli, group)).transpose()?;
         let info = cli.write_or_name(self.log_name.as_deref(), |db| {
             Ok(db.create_collection(&self.name, options)?.describe()?)
         })?;
         #[cfg(feature = "server")]
         if let Some(group) = self.group {
-            super::groups::move_collection(cli, &self.name, group, output.format())?;
+            groups::move_collection(cli, &self.name, group, output.format())?;
         }
-        super::subject::note_lasting_keys(&info, output)?;
+        subject::note_lasting_keys(&info, output)?;
         Ok(output.object(&info)?)
     }
 }

@@ -13,7 +13,7 @@ use blockdb::{
 use indicatif::HumanCount;
 use serde_json::json;
 
-use crate::commands::verify;
+use crate::commands::proofs::verify;
 use crate::exit::Outcome;
 use crate::files;
 use crate::input::Documents;
@@ -21,7 +21,7 @@ use crate::output::Output;
 use crate::stopwatch::Stopwatch;
 
 /// Packages of a Linux distribution, one per line; see cli/data/README.md.
-const SAMPLE: &[u8] = include_bytes!("../../data/packages-sample.jsonl.gz");
+const SAMPLE: &[u8] = include_bytes!("../../../data/packages-sample.jsonl.gz");
 const NAME: &str = "packages";
 const KEY: &str = "bash";
 

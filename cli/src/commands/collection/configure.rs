@@ -4,6 +4,7 @@ use blockdb::collection::settings::{CONFIRM, parse_change};
 use clap::Args;
 
 use crate::args::Cli;
+use crate::commands::protection::subject;
 use crate::exit::Outcome;
 use crate::output::Output;
 
@@ -34,7 +35,7 @@ impl Configure {
             changes.push((CONFIRM.to_owned(), true.into()));
         }
         let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
-        super::subject::note_lasting_keys(&info, output)?;
+        subject::note_lasting_keys(&info, output)?;
         Ok(output.object(&info)?)
     }
 }

@@ -10,7 +10,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::args::Cli;
-use crate::commands::{encrypt, verifier_key};
+use crate::commands::proofs::verifier_key;
+use crate::commands::protection::encrypt;
 use crate::exit::Outcome;
 use crate::open::key_source;
 use crate::output::{Output, note};

@@ -5,8 +5,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::commands::find::parse_filter;
-use crate::commands::{other_types, similar};
+use crate::commands::protection::other_types;
+use crate::commands::records::find::parse_filter;
+use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 

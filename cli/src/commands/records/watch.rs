@@ -8,7 +8,7 @@ use blockdb::{Error, LogBound, Record, Timestamp};
 use clap::Args;
 
 use crate::args::{Cli, parsed};
-use crate::commands::find::parse_filter;
+use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
 use crate::output::Output;
 use crate::period::Period;

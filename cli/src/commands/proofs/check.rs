@@ -12,9 +12,9 @@ use blockdb_server::timestamping::token::Authority;
 use clap::Args;
 
 use crate::args::quoted;
-use crate::commands::prove::read_checkpoint;
-use crate::commands::receipt;
-use crate::commands::verifier_key::trust;
+use crate::commands::proofs::prove::read_checkpoint;
+use crate::commands::proofs::receipt;
+use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
 #[cfg(feature = "server")]
 use crate::files;

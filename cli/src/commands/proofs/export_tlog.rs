@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::checkpoint::is_due;
+use crate::commands::proofs::checkpoint::is_due;
 use crate::exit::Outcome;
 use crate::output::{Output, progress_bar};
 

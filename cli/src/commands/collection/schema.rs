@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::protection::subject;
 use crate::exit::Outcome;
 use crate::input;
 use crate::output::Output;
@@ -52,7 +53,7 @@ impl SchemaCommand {
                     let collection = db.collection(name);
                     Ok((collection.set_schema(&schema)?, collection.describe()?))
                 })?;
-                super::subject::note_lasting_keys(&info, output)?;
+                subject::note_lasting_keys(&info, output)?;
                 Ok(output.object(&json!({ "collection": name, "schema": version }))?)
             }
             Act::Show { name } => {

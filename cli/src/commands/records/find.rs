@@ -5,8 +5,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::{Cli, Moment};
+use crate::commands::records::write::quoted;
 use crate::commands::similar;
-use crate::commands::write::quoted;
 use crate::exit::Outcome;
 use crate::output::{Columns, Output, note};
 use crate::period::Period;

@@ -10,11 +10,11 @@ use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
 use crate::args::{Cli, quoted};
-use crate::commands::prove::read_checkpoint;
-use crate::commands::published::{self, Compared, Published, is_place};
-use crate::commands::receipt;
-use crate::commands::verifier_key::trust;
-use crate::commands::witnessed;
+use crate::commands::proofs::prove::read_checkpoint;
+use crate::commands::proofs::published::{self, Compared, Published, is_place};
+use crate::commands::proofs::receipt;
+use crate::commands::proofs::verifier_key::trust;
+use crate::commands::proofs::witnessed;
 use crate::exit::Outcome;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};

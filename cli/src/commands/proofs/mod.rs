@@ -1,0 +1,14 @@
+//! Commands that sign, prove and verify the logs.
+
+pub mod check;
+pub mod checkpoint;
+pub mod export_tlog;
+pub mod prove;
+mod published;
+pub mod receipt;
+pub mod seal;
+pub mod verifier_key;
+pub mod verify;
+#[cfg(feature = "server")]
+pub mod witness;
+pub mod witnessed;

@@ -1,0 +1,13 @@
+//! Commands for erasure and retention, for keys, and for access to a server.
+
+pub mod access;
+#[cfg(feature = "server")]
+pub mod certs;
+pub mod encrypt;
+pub mod erase;
+pub mod erasures;
+pub mod expire;
+pub mod hold;
+pub mod key;
+mod other_types;
+pub mod subject;

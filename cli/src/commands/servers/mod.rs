@@ -1,0 +1,7 @@
+//! Commands that run and administer servers and clusters.
+
+pub mod cluster;
+pub mod dev;
+pub mod groups;
+pub mod health;
+pub mod serve;
