@@ -32,5 +32,5 @@ mod limits;
 mod proof;
 #[cfg(target_family = "wasm")]
 #[allow(dead_code)]
-#[path = "../../../core/src/text.rs"]
+#[path = "../../../core/src/text/mod.rs"]
 mod text;
