@@ -3,6 +3,7 @@
 //! of the clock. All waits and deadlines use the monotonic clock.
 
 pub mod arrivals;
+pub mod backoff;
 pub(crate) mod bugs;
 pub mod command;
 pub mod keys;

@@ -1,9 +1,15 @@
-//! Decodes text files as editors and shells save them: in UTF-8 with or without a byte-order mark, or in
+//! Text that people write and read: files, durations, and bytes as hexadecimal digits.
+//!
+//! [`decode`] reads text files as editors and shells save them: in UTF-8 with or without a byte-order mark, or in
 //! UTF-16, which Windows PowerShell writes with `>`. Everything that reads a text of the caller's,
 //! JSON, keys or checkpoints, decodes it here.
 
+pub mod duration;
+mod hexadecimal;
+
 use std::borrow::Cow;
 
+pub use self::hexadecimal::{hex, unhex};
 use crate::error::{Error, Result};
 
 /// The byte-order mark in UTF-8 (RFC 3629 section 6).

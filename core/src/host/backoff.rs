@@ -1,0 +1,40 @@
+//! Pauses between attempts that grow while the attempts fail (exponential backoff). The caller waits with its own
+//! clock, so threads, tasks and simulations use the same lengths.
+
+use std::time::Duration;
+
+/// The lengths of pauses that double up to a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backoff {
+    first: Duration,
+    longest: Duration,
+}
+
+impl Backoff {
+    /// Pauses that begin with `first` and never exceed `longest`.
+    pub const fn new(first: Duration, longest: Duration) -> Self {
+        assert!(!first.is_zero(), "a pause of zero never grows");
+        assert!(first.as_nanos() <= longest.as_nanos(), "the first pause is the shortest");
+        Backoff { first, longest }
+    }
+
+    /// The pause after a failure. `previous` is the pause before the failed attempt, or `None` for the first failure.
+    pub fn after(self, previous: Option<Duration>) -> Duration {
+        previous.map_or(self.first, |pause| pause.saturating_mul(2).clamp(self.first, self.longest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_longest() {
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+        let next = |pause: &Duration| Some(backoff.after(Some(*pause)));
+        let pauses = std::iter::successors(Some(backoff.after(None)), next);
+        let seconds: Vec<u64> = pauses.take(5).map(|pause| pause.as_secs()).collect();
+        assert_eq!(seconds, [1, 2, 4, 5, 5]);
+        assert_eq!(backoff.after(Some(Duration::MAX)), Duration::from_secs(5));
+    }
+}
