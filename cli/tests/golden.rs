@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blockdb::host::Host;
-use blockdb_server::witness::{Witness, WitnessOptions};
+use blockdb_audit::witness::{Witness, WitnessOptions};
 use flate2::read::DeflateDecoder;
 use shell::Shell;
 use shell::server::Server;

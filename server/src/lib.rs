@@ -51,7 +51,6 @@ pub mod stream;
 pub mod timestamping;
 mod tls;
 pub mod transactions;
-pub mod webhook;
 pub mod witness;
 
 use blockdb::{Options, Result};

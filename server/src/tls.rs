@@ -4,7 +4,6 @@
 mod expiry;
 mod names;
 mod port;
-mod public;
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +23,6 @@ use crate::config::{TlsSettings, read_file};
 use expiry::Expiry;
 pub use names::names_of;
 pub use port::{Judged, Peer, Port};
-pub use public::for_public_servers;
 
 /// HTTP/2 first: gRPC needs it.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];

@@ -18,8 +18,8 @@ use blockdb::host::Host;
 use blockdb::proof::timestamp::{EarlierStamp, is_timestamp, timestamp_line};
 use blockdb::proof::{CheckOptions, Note, Receipt, TlogProof, VerifierKeys};
 use blockdb::{Code, Db, Error, Options, ProveOptions, Timestamp, check_with, doc};
-use blockdb_server::timestamping::token::{Authority, Request};
-use blockdb_server::witness::{Witness, WitnessOptions};
+use blockdb_audit::timestamp::{Authority, Request};
+use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;
 

@@ -9,7 +9,7 @@ mod authority;
 
 use authority::{Tsa, answer_with, openssl};
 use blockdb::{Code, Result};
-use blockdb_server::timestamping::token::Request;
+use blockdb_audit::timestamp::Request;
 use der::asn1::Any;
 use der::{Decode, Encode, Reader, SliceReader, Tag, TagNumber, Tagged};
 

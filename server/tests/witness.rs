@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use blockdb::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Code, Collection, Db, check_with, doc};
-use blockdb_server::cosigning::settings::Address;
-use blockdb_server::cosigning::{ask_now, ask_once};
-use blockdb_server::witness::{Witness, WitnessOptions, verifier_keys};
+use blockdb_audit::cosigning::Address;
+use blockdb_audit::cosigning::{ask_now, ask_once};
+use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
 use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;
 

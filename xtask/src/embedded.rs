@@ -42,7 +42,14 @@ const VARIANTS: [Variant; 2] = [
         name: "blockdb",
         is_program: true,
         features: &["default", "otel", "parquet", "server"],
-        dependencies: &["blockdb_arrow", "blockdb_server", "blockdb_storage", "parquet", "rcgen"],
+        dependencies: &[
+            "blockdb_arrow",
+            "blockdb_audit",
+            "blockdb_server",
+            "blockdb_storage",
+            "parquet",
+            "rcgen",
+        ],
     },
 ];
 

@@ -28,14 +28,14 @@ pub struct NativeErasure {
     pub background: bool,
 }
 
-#[cfg(feature = "shared")]
+#[cfg(feature = "witnesses")]
 fn ask(on: &Collection, witnesses: &[String], policy: &str) -> blockdb::Result<Cosigned> {
-    blockdb_server::cosigning::ask_now(on, witnesses, policy)
+    blockdb_audit::cosigning::ask_now(on, witnesses, policy)
 }
 
-#[cfg(not(feature = "shared"))]
+#[cfg(not(feature = "witnesses"))]
 fn ask(_: &Collection, _: &[String], _: &str) -> blockdb::Result<Cosigned> {
-    let detail = "this library was built without the feature `shared`, as for phones; use `blockdb witness ask`";
+    let detail = "this library was built without the feature `witnesses`, as for phones; use `blockdb witness ask`";
     Err(blockdb::Error::new(blockdb::Code::Unsupported, detail))
 }
 

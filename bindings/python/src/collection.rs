@@ -357,7 +357,7 @@ impl Collection {
         timeout_ms: Arg<Option<u64>>,
     ) -> Given {
         self.call(py, timeout_ms.0, move |collection| {
-            told(&blockdb_server::cosigning::ask_now(collection, &witnesses.0, &policy.0)?)
+            told(&blockdb_audit::cosigning::ask_now(collection, &witnesses.0, &policy.0)?)
         })
     }
 

@@ -415,7 +415,7 @@ fn another_spelling_of_an_origin_is_not_covered_by_the_key_of_its_database() {
     let lines =
         [database, &format!("{database}/orders")].map(|name| key(name).verifier().to_string());
     let keys = VerifierKeys::parse(&lines.join("\n")).unwrap();
-    let logs = blockdb_server::witness::Logs::parse(&lines.join("\n")).unwrap();
+    let logs = blockdb_audit::witness::Logs::parse(&lines.join("\n")).unwrap();
     let spellings =
         ["eu/orders", "orders/orders", "orders~1", "orders~02", "orders~x", "orders~2~3"];
     for (log, is_covered) in

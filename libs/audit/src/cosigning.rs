@@ -1,15 +1,19 @@
-//! Asks witnesses on request, for databases without a server.
+//! Asks witnesses to cosign checkpoints (C2SP tlog-witness). A server repeats [`cosignature`] for each new checkpoint. A
+//! database without a server calls [`ask_now`] or [`ask_once`].
+
+mod address;
 
 use std::time::Duration;
 
 use blockdb::api::witness::{Exchange, store};
-use blockdb::proof::Note;
-use blockdb::{Code, Collection, Cosigned, Error, Result};
+use blockdb::limits::NOTE_BYTES_MAX;
+use blockdb::proof::{Note, NoteSignature};
+use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
+use blockdb_storage::https::{Sender, Uri};
+use blockdb_storage::runtime::{block_on, blocking};
 use futures_util::future::join_all;
 
-use super::sender::Sender;
-use super::settings::{Address, addresses, parse_policy};
-use super::{blocking, cosignature};
+pub use address::{Address, addresses, parse_policy};
 
 /// Time limit for each answer of a witness.
 pub const ANSWER: Duration = Duration::from_secs(10);
@@ -38,19 +42,7 @@ pub fn ask_once(
     needed: usize,
     timeout: Duration,
 ) -> Result<Cosigned> {
-    let unavailable = |what: &str, error: std::io::Error| {
-        Error::new(Code::Unavailable, format!("cannot start a {what}: {error}"))
-    };
-    // The caller's thread may belong to another runtime.
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|error| unavailable("runtime", error))?;
-            runtime.block_on(ask(collection, witnesses, needed, Sender::new(timeout)?))
-        });
-        let asked = thread.map_err(|error| unavailable("thread", error))?.join();
-        asked.unwrap_or_else(|_| Err(Error::new(Code::Internal, "asking witnesses panicked")))
-    })
+    block_on(|| async move { ask(collection, witnesses, needed, Sender::new(timeout)?).await })
 }
 
 async fn ask(
@@ -84,4 +76,29 @@ async fn ask(
         blocking(move || store(&collection, &text, &keys, needed)).await?;
     }
     Ok(cosigned)
+}
+
+/// Asks one witness. The steps that read the database run on threads for blocking work.
+pub async fn cosignature(
+    sender: &Sender,
+    address: &Address,
+    mut exchange: Exchange,
+) -> Result<NoteSignature> {
+    loop {
+        let (body, mut asked) = blocking(move || Ok((exchange.request()?, exchange))).await?;
+        let reply = post(sender, &address.url, body).await?;
+        let (taken, next) = blocking(move || Ok((asked.take(&reply)?, asked))).await?;
+        match taken {
+            Some(signature) => return Ok(signature),
+            None => exchange = next,
+        }
+    }
+}
+
+/// Sends a request to a witness. Fails with `unavailable` if there is no answer in time.
+async fn post(sender: &Sender, url: &Uri, body: String) -> Result<WitnessReply> {
+    let answer = sender.exchange(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
+    let failed = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));
+    let (status, body) = answer.await.map_err(failed)?;
+    Ok(WitnessReply { status, body: String::from_utf8_lossy(&body).into_owned() })
 }

@@ -1,15 +1,14 @@
-//! Sends messages in JSON to a web address that the user has chosen, for commands without a server.
+//! Sends messages in JSON to a web address that the user has chosen.
 
 use std::time::Duration;
 
-use axum::http::{HeaderValue, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::{Code, Error, Result};
+use blockdb_storage::https::{Sender, Uri, parse_url};
+use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
 use tokio::runtime::{Builder, Runtime};
-
-use crate::cosigning::sender::Sender;
 
 /// A web address that receives messages. The URL is often secret, so errors do not contain it.
 #[derive(Debug)]
@@ -22,12 +21,7 @@ pub struct Webhook {
 impl Webhook {
     /// Reads the URL, which can contain a user and a password. Each message must be answered within `timeout`.
     pub fn new(url: &str, timeout: Duration) -> Result<Self> {
-        let is_good = |url: &Uri| {
-            let has_host = url.host().is_some_and(|host| !host.is_empty());
-            matches!(url.scheme_str(), Some("http" | "https")) && has_host
-        };
-        let url = url.parse().ok().filter(is_good);
-        let url = url.ok_or_else(|| {
+        let url = parse_url(url).ok_or_else(|| {
             Error::invalid("invalid URL of a webhook: use one like https://example.com/alarms")
         })?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use blockdb::{Error, Result};
+use percent_encoding::percent_decode_str;
 use url::Url;
 
 /// Names of unfinished files begin with this.
@@ -47,6 +48,14 @@ impl Address {
             false => Ok(Address::Folder(PathBuf::from(text))),
         }
     }
+}
+
+/// The folder with an address like `file:///path`. `None` for other addresses.
+pub fn folder_of(address: &str) -> Option<PathBuf> {
+    let path = percent_decode_str(address.strip_prefix("file://")?).decode_utf8().ok()?;
+    // On Windows, the path of `file:///C:/backups` begins with the drive.
+    let has_drive = cfg!(windows) && matches!(path.as_bytes(), [b'/', _, b':', ..]);
+    Some(PathBuf::from(&path[usize::from(has_drive)..]))
 }
 
 /// Refuses names that a folder or a bucket cannot have, or that lead out of the place.

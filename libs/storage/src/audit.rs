@@ -1,12 +1,11 @@
 //! Compares a database with published checkpoints in one call, for the packages of other languages.
 
-use std::panic::resume_unwind;
 use std::path::PathBuf;
-use std::thread;
 
 use blockdb::host::Host;
-use blockdb::{Code, Db, Error, Result, Trust};
+use blockdb::{Db, Result, Trust};
 
+use crate::runtime::on_own_thread;
 use crate::{PlaceOptions, Published, PublishedReport};
 
 /// Options of [`verify_published`].
@@ -29,15 +28,7 @@ pub fn verify_published(
     address: &str,
     options: &PublishedOptions,
 ) -> Result<PublishedReport> {
-    // The caller's thread may belong to a runtime, where no other one can run. Or it may belong to
-    // `blockdb::api::calls`, which repeats a call after each wait, and so allows only one request to a server.
-    thread::scope(|scope| {
-        let started = thread::Builder::new().spawn_scoped(scope, || compare(db, address, options));
-        let started = started.map_err(|error| {
-            Error::new(Code::Unavailable, format!("cannot start a thread: {error}"))
-        })?;
-        started.join().unwrap_or_else(|panic| resume_unwind(panic))
-    })
+    on_own_thread(|| compare(db, address, options))
 }
 
 fn compare(db: &Db, address: &str, options: &PublishedOptions) -> Result<PublishedReport> {

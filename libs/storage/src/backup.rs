@@ -23,14 +23,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use blockdb::{Code, Error, Result};
-use blockdb_storage::Place;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
-use super::plan::blocking;
+use crate::Place;
+use crate::runtime::blocking;
 pub use fetch::{fetch, reset};
 pub use sums::Sums;
 

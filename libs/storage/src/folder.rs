@@ -15,8 +15,9 @@ use blockdb::{Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
+use crate::Item;
 use crate::address::TEMPORARY;
-use crate::{Item, blocking};
+use crate::runtime::blocking;
 
 #[derive(Clone, Debug)]
 pub struct Folder {

@@ -1,30 +1,84 @@
-//! Sends checkpoints to witnesses, and other messages, over HTTP.
+//! The client for HTTP and HTTPS with which BlockDB reaches others: buckets, web servers, witnesses, time-stamping authorities
+//! and webhooks. It trusts the certificate authorities of this machine, or those in the file that `SSL_CERT_FILE` names. It
+//! uses no proxy, and follows no redirect.
 
 use std::error::Error as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use axum::http::{HeaderValue, Request, Uri};
-use blockdb::limits::NOTE_BYTES_MAX;
-use blockdb::{Code, Error, Result, WitnessReply};
-use blockdb_storage::proxy_remark;
+use blockdb::{Error, Result};
 use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+pub use hyper::Uri;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use object_store::client::HttpRequestBody;
+use rustls::crypto::CryptoProvider;
+use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
-use crate::tls;
-
 /// An unused connection is closed after this time.
-const IDLE: Duration = Duration::from_secs(90);
+const IDLE: Duration = Duration::from_secs(60);
 
-/// A client for several addresses. Clones share their connections.
+/// A pool of connections.
+pub(crate) type Client = legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>;
+
+/// Creates a pool that waits `timeout` for a new connection.
+pub(crate) fn client(timeout: Duration) -> Result<Client> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let tls = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::invalid(format!("TLS is not usable: {error}")))?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(timeout));
+    let https = HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(tcp);
+    let mut builder = legacy::Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
+    Ok(builder.build(https))
+}
+
+#[allow(
+    deprecated,
+    reason = "the other provider has post-quantum key exchange, but it needs CMake and minutes to build"
+)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Parses a URL with the scheme `http` or `https` and a host. Returns `None` for any other text. The caller's error should not
+/// repeat the text, because it may contain a password.
+pub fn parse_url(text: &str) -> Option<Uri> {
+    let url: Uri = text.parse().ok()?;
+    let has_host = url.host().is_some_and(|host| !host.is_empty());
+    (matches!(url.scheme_str(), Some("http" | "https")) && has_host).then_some(url)
+}
+
+/// The end of a message about a connection that has failed. It is empty unless the environment names a proxy.
+pub(crate) fn proxy_remark() -> String {
+    let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
+    let set = names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
+    set.map(|name| {
+        format!("; {name} is set, but BlockDB uses no proxy and needs a direct connection")
+    })
+    .unwrap_or_default()
+}
+
+/// Sends short messages with the method POST. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Sender {
-    client: Client<HttpsConnector<HttpConnector>, Body>,
+    client: Client,
     timeout: Duration,
     authorization: Option<HeaderValue>,
 }
@@ -32,31 +86,12 @@ pub struct Sender {
 impl Sender {
     /// A client that waits `timeout` for each answer.
     pub fn new(timeout: Duration) -> Result<Self> {
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(timeout));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls::for_public_servers()?)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(connector);
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-        Ok(Sender { client: builder.build(connector), timeout, authorization: None })
+        Ok(Sender { client: client(timeout)?, timeout, authorization: None })
     }
 
     /// A client that sends this header `Authorization` with each request.
     pub fn with_authorization(self, authorization: Option<HeaderValue>) -> Self {
         Sender { authorization, ..self }
-    }
-
-    /// Sends a request, and returns the answer. `unavailable` if there is none in time.
-    pub async fn post(&self, url: &Uri, body: String) -> Result<WitnessReply> {
-        let answer = self.exchange(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
-        let failed = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));
-        let (status, body) = answer.await.map_err(failed)?;
-        Ok(WitnessReply { status, body: String::from_utf8_lossy(&body).into_owned() })
     }
 
     /// Sends a body of the given type. Returns the status and the body of the answer, or why there is none. The reason does
@@ -70,7 +105,7 @@ impl Sender {
     ) -> Result<(u16, Bytes), String> {
         let mut request = Request::post(url.clone())
             .header(CONTENT_TYPE, content_type)
-            .body(Body::from(body))
+            .body(HttpRequestBody::from(body))
             .map_err(|error| error.to_string())?;
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
@@ -80,12 +115,13 @@ impl Sender {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
                 format!("{error}{cause}{}", proxy_remark())
             })?;
-            let (status, body) = (response.status().as_u16(), Body::new(response.into_body()));
+            let (status, body) = (response.status().as_u16(), response.into_body());
             if answer_bytes_max == 0 {
                 return Ok((status, Bytes::new()));
             }
-            let body = to_bytes(body, answer_bytes_max).await;
-            Ok((status, body.map_err(|error| format!("the answer is incomplete: {error}"))?))
+            let body = Limited::new(body, answer_bytes_max).collect().await;
+            let body = body.map_err(|error| format!("the answer is incomplete: {error}"))?;
+            Ok((status, body.to_bytes()))
         };
         match timeout(self.timeout, exchange).await {
             Ok(answered) => answered,

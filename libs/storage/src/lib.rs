@@ -18,10 +18,13 @@
 
 mod address;
 mod audit;
+pub mod backup;
 mod folder;
+pub mod https;
 mod options;
 mod published;
 mod publishing;
+pub mod runtime;
 mod s3;
 mod service;
 #[cfg(test)]
@@ -34,10 +37,10 @@ use std::fmt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use blockdb::{Code, Error, Result};
+use blockdb::{Error, Result};
 use bytes::Bytes;
-use tokio::task::spawn_blocking;
 
+pub use address::folder_of;
 use address::{Address, check_name};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
@@ -45,7 +48,6 @@ pub use options::PlaceOptions;
 pub use published::{Published, PublishedReport, name_of};
 pub use publishing::{latest, publish, publish_copy};
 use s3::Bucket;
-pub use service::proxy_remark;
 
 /// A folder or a part of a bucket. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -172,12 +174,4 @@ impl fmt::Display for Place {
             Kind::Bucket(bucket) => bucket.fmt(f),
         }
     }
-}
-
-/// Runs `work` on a thread that may wait for a disk.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let panicked = |error| Error::new(Code::Internal, format!("access to a file failed: {error}"));
-    spawn_blocking(work).await.map_err(panicked)?
 }

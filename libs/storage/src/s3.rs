@@ -21,9 +21,10 @@ use url::Url;
 use uuid::Uuid;
 
 use crate::folder::{begin, finish};
+use crate::runtime::blocking;
 use crate::service::{Connector, Signer};
 use crate::versions::{Lister, Stored};
-use crate::{Item, PlaceOptions, blocking};
+use crate::{Item, PlaceOptions};
 
 /// Files above this size are sent in parts of at least this size.
 const PART_BYTES: u64 = 8 << 20;

@@ -1,21 +1,16 @@
-//! The HTTP client of buckets and web servers. It limits the time of requests, adds object lock to them, and removes
+//! Connects object_store to the client in `https.rs`. It limits the time of requests, adds object lock to them, and removes
 //! credentials from the error messages of a service.
 
 use std::error::Error as StdError;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use blockdb::{Error, Result};
+use blockdb::Result;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Method, Response};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::{SignedDuration, Timestamp};
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
@@ -23,13 +18,11 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
-use rustls::crypto::CryptoProvider;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 use tower_http::timeout::TimeoutBody;
 
-/// An unused connection is closed after this time.
-const IDLE: Duration = Duration::from_secs(60);
+use crate::https::{self, Client, proxy_remark};
+
 /// The slowest upload, in bytes per second. A request gets time for its content in addition to the time for the answer.
 const UPLOAD_RATE_MIN: u64 = 64 << 10;
 /// Maximum length read of an error message of the service.
@@ -54,25 +47,7 @@ impl HttpConnector for Connector {
 impl Connector {
     /// A client that waits `timeout` for each answer. Requests to a bucket need the `signer`.
     pub fn new(timeout: Duration, signer: Option<Signer>) -> Result<Self> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let tls = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::invalid(format!("TLS is not usable: {error}")))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let mut tcp = TcpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(timeout));
-        let https = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(tcp);
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-        let service = Service { client: builder.build(https), timeout, signer };
+        let service = Service { client: https::client(timeout)?, timeout, signer };
         Ok(Connector(HttpClient::new(service)))
     }
 
@@ -82,17 +57,9 @@ impl Connector {
     }
 }
 
-#[allow(
-    deprecated,
-    reason = "the other provider has post-quantum key exchange, but it needs CMake and minutes to build"
-)]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 #[derive(Debug)]
 struct Service {
-    client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
+    client: Client,
     timeout: Duration,
     signer: Option<Signer>,
 }
@@ -116,16 +83,6 @@ fn failure(why: String) -> HttpError {
 
 fn unreached(why: String) -> HttpError {
     failure(why + &proxy_remark())
-}
-
-/// The end of a message about a connection that has failed. It is empty unless the environment names a proxy.
-pub fn proxy_remark() -> String {
-    let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
-    let set = names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
-    set.map(|name| {
-        format!("; {name} is set, but BlockDB uses no proxy and needs a direct connection")
-    })
-    .unwrap_or_default()
 }
 
 fn incomplete(error: &(dyn StdError + 'static)) -> HttpError {

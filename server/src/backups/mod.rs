@@ -10,11 +10,9 @@
 //! different delays, and the leader has the longest one. So one node makes the backup, and another one takes over if it does
 //! not.
 
-mod bucket;
 mod plan;
 mod schedule;
 
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -23,14 +21,12 @@ use blockdb::database::Database;
 use blockdb::database::schedule::BackupSchedule;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
-use blockdb_storage::{Place, PlaceOptions};
 use serde::Serialize;
 use tokio::sync::{Mutex as TurnMutex, watch};
 use tokio::time::sleep;
 
 use crate::config::BackupSettings;
 use crate::running::Running;
-pub use plan::folder_of;
 use plan::{Plan, Stored};
 
 /// How often the schedule is looked at.
@@ -330,15 +326,6 @@ pub async fn run(running: Arc<Running>) {
         let rank = running.cluster.as_ref().map_or(0, |cluster| rank(&cluster.status()));
         backups.run_if_due(database, rank).await;
     }
-}
-
-/// Fetches the newest backup from the place at `address`, such as `s3://bucket/prefix`, into the new folder `folder`.
-pub fn fetch(address: &str, folder: &Path) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        Error::new(Code::Unavailable, format!("cannot start a runtime: {error}"))
-    })?;
-    runtime.block_on(bucket::fetch(&Place::open(address, &PlaceOptions::default())?, folder))
 }
 
 #[cfg(test)]

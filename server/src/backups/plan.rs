@@ -1,6 +1,6 @@
 //! The settings of scheduled backups, and one run.
 //!
-//! A backup in a folder is made by the engine. For a bucket, the engine makes it in a local folder first, and `bucket.rs`
+//! A backup in a folder is made by the engine. For a bucket, the engine makes it in a local folder first, and `blockdb_storage::backup`
 //! stores the files of this copy:
 //!
 //! ```text
@@ -22,13 +22,12 @@ use blockdb::database::succession::taken_over;
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
-use blockdb_storage::{Place, PlaceOptions};
-use percent_encoding::percent_decode_str;
+use blockdb_storage::backup::{self, List, Source, Sums};
+use blockdb_storage::runtime::blocking;
+use blockdb_storage::{Place, PlaceOptions, folder_of};
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::bucket::{self, List, Source, Sums};
 use super::schedule::Schedule;
 use crate::config::BackupSettings;
 
@@ -118,7 +117,7 @@ impl Plan {
                 Ok(times.last().map(|time| time.micros()))
             }
             Target::Bucket { place, copy } => {
-                let newest = bucket::newest_of(place, &database_id(database)).await?;
+                let newest = backup::newest_of(place, &database_id(database)).await?;
                 let Some((_, list)) = newest else { return Ok(None) };
                 self.check_owner(database, list.incarnation)?;
                 let (copy, time_us) = (copy.clone(), list.time_us);
@@ -138,7 +137,7 @@ impl Plan {
             Target::Folder(dir) => self.back_up(database, dir).await,
             Target::Bucket { place, copy } => {
                 // Before the claim, which would delay the backups of the owner.
-                let last = bucket::newest_of(place, &database_id(database)).await?;
+                let last = backup::newest_of(place, &database_id(database)).await?;
                 self.check_owner(database, last.and_then(|(_, list)| list.incarnation))?;
                 let dir = copy.clone();
                 let id = blocking(move || copy_id(&dir)).await?;
@@ -165,7 +164,7 @@ impl Plan {
         let current = copy.join(CURRENT);
         let database_id = database_id(database);
         loop {
-            let last = bucket::newest_of(place, &database_id).await?;
+            let last = backup::newest_of(place, &database_id).await?;
             let number = last.as_ref().map_or(0, |(number, _)| *number);
             // Without a backup in the bucket, a known copy still has the earlier states.
             let is_current = last
@@ -180,7 +179,7 @@ impl Plan {
             let incarnation = database.incarnation();
             let (folder, database) = (current.as_path(), database_id.as_str());
             let source = Source { folder, sums: &sums, copy: id, database, incarnation, time_us };
-            let done = bucket::store(place, source).await;
+            let done = backup::store(place, source).await;
             let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
             let number = *done.as_ref().unwrap_or(&number);
             *stored = Stored { number, sums: (!is_damaged).then_some(sums) };
@@ -254,7 +253,7 @@ async fn prepare(
     // The copy is damaged, a run was interrupted, or another node has stored the last backup.
     tracing::info!(copy = %copy.display(), "the local copy differs from the last backup and is reset to it");
     let expected = Sums::of(&list);
-    bucket::reset(place, list, &current).await.map_err(|error| match error.code() {
+    backup::reset(place, list, &current).await.map_err(|error| match error.code() {
         Code::Corrupt => {
             error.note("the local copy lacks this part too; set backup.place to a new prefix")
         }
@@ -265,14 +264,6 @@ async fn prepare(
         Error::new(Code::Unavailable, detail)
     };
     check(expected).await?.ok_or_else(changed)
-}
-
-/// The folder with an address like `file:///path`. `None` for other addresses.
-pub fn folder_of(address: &str) -> Option<PathBuf> {
-    let path = percent_decode_str(address.strip_prefix("file://")?).decode_utf8().ok()?;
-    // On Windows, the path of `file:///C:/backups` begins with the drive.
-    let has_drive = cfg!(windows) && matches!(path.as_bytes(), [b'/', _, b':', ..]);
-    Some(PathBuf::from(&path[usize::from(has_drive)..]))
 }
 
 fn target(settings: &BackupSettings) -> Result<Target> {
@@ -325,7 +316,7 @@ async fn repeat_claim(place: &Place, id: &str, database: &Database) -> Infallibl
 /// Fails with `locked` if another node makes a backup now.
 async fn check_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
     let Some(text) = place.get(CLAIM).await? else { return Ok(()) };
-    // An unreadable claim is replaced. It only saves work, because `bucket.rs` accepts one of two backups.
+    // An unreadable claim is replaced. It only saves work, because `blockdb_storage::backup` accepts one of two backups.
     let claim = serde_json::from_slice::<Claim>(&text).ok();
     let is_other = |claim: &Claim| {
         claim.copy != id && (now_us..=now_us.saturating_add(2 * CLAIM_US)).contains(&claim.until_us)
@@ -357,7 +348,7 @@ fn copy_id(copy: &Path) -> Result<String> {
         }
         Err(error) => return Err(Error::storage("read", &path, error)),
     }
-    let id = bucket::random_id()?;
+    let id = backup::random_id()?;
     let create = || {
         std::fs::create_dir_all(copy)?;
         let mut file = File::create(&path)?;
@@ -387,12 +378,4 @@ fn remove(dir: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// Runs `work` on a thread that may wait for a disk.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let ended = spawn_blocking(work).await;
-    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "a backup panicked")))
 }

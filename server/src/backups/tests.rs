@@ -11,6 +11,7 @@ use std::task::Poll;
 
 use blockdb::{Db, EraseOptions, Options, VerifyOptions, doc};
 use blockdb_proto::cluster::NodeStatus;
+use blockdb_storage::{Place, PlaceOptions, backup};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
@@ -56,7 +57,7 @@ impl Setup {
     /// Restores the backup in the place, also as of `time_us`. Returns the keys.
     async fn restored(&self, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
         let fetched = self.path(&format!("{name}-fetched"));
-        bucket::fetch(&self.place(), &fetched).await.unwrap();
+        backup::fetch(&self.place(), &fetched).await.unwrap();
         self.restored_from(&fetched, name, time_us)
     }
 
@@ -76,7 +77,7 @@ impl Setup {
     }
 
     async fn newest(&self) -> Option<i64> {
-        bucket::newest(&self.place()).await.unwrap().map(|(_, list)| list.time_us)
+        backup::newest(&self.place()).await.unwrap().map(|(_, list)| list.time_us)
     }
 }
 
@@ -171,7 +172,7 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
     for (round, steps) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
         let fetched = setup.path(&format!("fetched-{round}"));
         finish(async {
-            let mut fetching = Box::pin(bucket::fetch(&place, &fetched));
+            let mut fetching = Box::pin(backup::fetch(&place, &fetched));
             assert!(advance(fetching.as_mut(), steps).await.is_none(), "it was fetched too early");
             setup.add(&format!("k{round}"));
             setup.back_up(&plan, &mut stored).await.unwrap();

@@ -9,8 +9,6 @@
 //! Nothing waits for a witness, and no witness waits for another one. One that does not answer is asked again after a
 //! pause. Only the leader of a cluster asks.
 
-pub mod once;
-pub(crate) mod sender;
 pub mod settings;
 mod standing;
 mod targets;
@@ -22,18 +20,17 @@ use arc_swap::ArcSwap;
 use blockdb::api::witness::{Exchange, store};
 use blockdb::collection::CollectionId;
 use blockdb::host::sync::Mutex;
-use blockdb::proof::{Note, NoteSignature, VerifierKey};
+use blockdb::proof::{Note, VerifierKey};
 use blockdb::shard::signed::Signed;
 use blockdb::{Code, Collection, Db, Error, Result};
+use blockdb_audit::cosigning::cosignature;
+use blockdb_storage::https::Sender;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
 use crate::attesting::Attesting;
 use crate::config::WitnessSettings;
 use crate::running::ms;
-pub use once::{ask_now, ask_once};
-use sender::Sender;
-use settings::Address;
 pub use standing::Asked;
 use standing::Request;
 use targets::Targets;
@@ -185,23 +182,6 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
             let detail = format!("the cosignature cannot be stored: {}", error.detail());
             let error = Error::new(Code::Unavailable, detail);
             witness.note_failure(id, &collection_name, signed, &error, Instant::now());
-        }
-    }
-}
-
-/// Asks one witness. The steps that read the database run on threads for blocking work.
-async fn cosignature(
-    sender: &Sender,
-    address: &Address,
-    mut exchange: Exchange,
-) -> Result<NoteSignature> {
-    loop {
-        let (body, mut asked) = blocking(move || Ok((exchange.request()?, exchange))).await?;
-        let reply = sender.post(&address.url, body).await?;
-        let (taken, next) = blocking(move || Ok((asked.take(&reply)?, asked))).await?;
-        match taken {
-            Some(signature) => return Ok(signature),
-            None => exchange = next,
         }
     }
 }

@@ -9,10 +9,9 @@ use std::time::Duration;
 use blockdb::collection::CollectionId;
 use blockdb::shard::signed::Signed;
 use blockdb::{Code, Error};
+use blockdb_audit::cosigning::Address;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-
-use super::settings::Address;
 
 /// Time without an answer that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(30);

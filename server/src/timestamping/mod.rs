@@ -9,29 +9,27 @@
 //! Nothing waits for the authority. If it does not answer, it is asked again after a pause. Only the leader of a cluster asks.
 
 mod standing;
-pub mod token;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Uri;
 use blockdb::api::witness::store;
 use blockdb::collection::CollectionId;
 use blockdb::host::Host;
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result, Timestamp};
+use blockdb_audit::timestamp::{Authority, Request};
+use blockdb_storage::https::{Sender, Uri, parse_url};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::attesting::Attesting;
 use crate::config::{TimestampSettings, read_file};
 use crate::cosigning;
-use crate::cosigning::sender::Sender;
 use crate::running::ms;
 pub use standing::Standing;
-use token::{Authority, Request};
 
 /// How often new checkpoints are looked for.
 const LOOK: Duration = Duration::from_secs(1);
@@ -91,14 +89,7 @@ pub fn check(settings: &TimestampSettings) -> Result<()> {
 }
 
 fn url_of(settings: &TimestampSettings) -> Result<Uri> {
-    let url: Option<Uri> = settings.url.parse().ok();
-    let is_good = |url: &Uri| {
-        let has_host = url.host().is_some_and(|host| !host.is_empty());
-        matches!(url.scheme_str(), Some("http" | "https"))
-            && has_host
-            && !settings.url.contains('@')
-    };
-    url.filter(is_good).ok_or_else(|| {
+    parse_url(&settings.url).filter(|_| !settings.url.contains('@')).ok_or_else(|| {
         Error::invalid("timestamp.url is invalid: use one like https://tsa.example.com/tsr")
     })
 }

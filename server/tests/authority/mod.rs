@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use blockdb_server::timestamping::token::Authority;
+use blockdb_audit::timestamp::Authority;
 use tempfile::TempDir;
 
 const CONFIG: &str = "\

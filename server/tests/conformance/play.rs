@@ -11,7 +11,7 @@ use blockdb::{
     InsertMany, LogBound, Object, OnError, OperationList, OperationResult, Options, ProveOptions,
     Record, Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
 };
-use blockdb_server::cosigning::ask_now;
+use blockdb_audit::cosigning::ask_now;
 
 use crate::answer::{self, Answer};
 use crate::arguments::Arguments;

@@ -91,7 +91,7 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             let (witnesses, policy) = (ask.texts()?, ask.optional(Request::text)?);
             let policy = policy.unwrap_or("all");
             Items::new()
-                .info(&blockdb_server::cosigning::ask_now(events, &witnesses, policy)?)
+                .info(&blockdb_audit::cosigning::ask_now(events, &witnesses, policy)?)
                 .into()
         }
         "verify_against" => Items::new().info(&events.verify_against(ask.text()?)?).into(),

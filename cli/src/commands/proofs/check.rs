@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use blockdb::proof::{CheckOptions, LogName, Progress, Receipt, TlogProof, VerifiedCheckpoint};
 use blockdb::{Checked, Code, Error, Timestamp, Trust, check_with};
 #[cfg(feature = "server")]
-use blockdb_server::timestamping::token::Authority;
+use blockdb_audit::timestamp::Authority;
 use clap::Args;
 
 use crate::args::quoted;

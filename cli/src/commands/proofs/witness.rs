@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use blockdb::{Code, Cosigned, Db, Result};
-use blockdb_server::cosigning::once::{ANSWER, ask_once};
-use blockdb_server::cosigning::settings::{addresses, parse_policy};
-use blockdb_server::witness::{self, WitnessOptions};
+use blockdb_audit::cosigning::{ANSWER, addresses, ask_once, parse_policy};
+use blockdb_audit::witness::{WitnessOptions, verifier_keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -100,14 +99,14 @@ impl Witness {
 impl Serve {
     fn run(&self, output: &mut Output) -> Outcome {
         if let (false, Some(logs)) = (self.print_key, &self.logs) {
-            return Ok(witness::run(&WitnessOptions {
+            return Ok(blockdb_server::witness::run(&WitnessOptions {
                 dir: self.dir.clone(),
                 name: self.name.clone(),
                 logs: logs.clone(),
                 listen: self.listen.clone(),
             })?);
         }
-        for key in witness::verifier_keys(&self.dir, self.name.as_deref())? {
+        for key in verifier_keys(&self.dir, self.name.as_deref())? {
             output.line(&key.to_string())?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use blockdb::host::Host;
 use blockdb::host::simulated::SimClock;
 use blockdb::proof::{CheckOptions, Submission, VerifierKeys};
 use blockdb::{Witness, WitnessReply, check_with};
-use blockdb_server::witness::{Logs, Store};
+use blockdb_audit::witness::{Logs, Store};
 
 use super::{Defence, Refusals, Shown};
 use crate::model::key_text;

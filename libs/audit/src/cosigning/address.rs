@@ -1,11 +1,9 @@
-//! Reads the settings of witnesses: their addresses with keys, and the policy.
+//! Parses the addresses of witnesses with their keys, and the policy that says how many must sign.
 
-use axum::http::Uri;
 use blockdb::proof::witness::ADD_CHECKPOINT;
 use blockdb::proof::{KeyKind, VerifierKey};
 use blockdb::{Error, Result};
-
-use crate::config::WitnessSettings;
+use blockdb_storage::https::{Uri, parse_url};
 
 /// The address of a witness, and its verifier key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,15 +23,9 @@ impl Address {
                 "invalid witness: write its URL, a space and its verifier key",
             ));
         };
-        let url: Option<Uri> =
-            format!("{}/{ADD_CHECKPOINT}", prefix.trim_end_matches('/')).parse().ok();
-        let is_good = |url: &Uri| {
-            let has_host = url.host().is_some_and(|host| !host.is_empty());
-            let is_plain = !prefix.contains(['@', '?', '#']);
-            matches!(url.scheme_str(), Some("http" | "https")) && has_host && is_plain
-        };
+        let url = parse_url(&format!("{}/{ADD_CHECKPOINT}", prefix.trim_end_matches('/')));
         // The message does not repeat the address, because it may contain a password.
-        let url = url.filter(is_good).ok_or_else(|| {
+        let url = url.filter(|_| !prefix.contains(['@', '?', '#'])).ok_or_else(|| {
             Error::invalid("invalid URL of a witness: use one like https://witness.example.com")
         })?;
         let key = VerifierKey::parse(key)?;
@@ -78,15 +70,6 @@ pub fn addresses(texts: &[String]) -> Result<Vec<Address>> {
         }
         None => Ok(all),
     }
-}
-
-/// Reads the settings. Returns the witnesses, and how many of them must sign.
-pub fn read(settings: &WitnessSettings) -> Result<(Vec<Address>, usize)> {
-    let all = addresses(&settings.witnesses)
-        .map_err(|error| Error::invalid(format!("witness.witnesses: {}", error.detail())))?;
-    let needed = parse_policy(&settings.policy, all.len())
-        .map_err(|error| Error::invalid(format!("witness.policy: {}", error.detail())))?;
-    Ok((all, needed))
 }
 
 #[cfg(test)]

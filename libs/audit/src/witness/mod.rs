@@ -17,6 +17,8 @@ mod service;
 mod store;
 
 use std::convert::Infallible;
+use std::fs::File;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -38,12 +40,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
-
-use crate::config::{LogSettings, read_file};
-use crate::process::on_runtime;
-use crate::signals::{Asked, Signals};
 
 pub use logs::Logs;
 use service::{Service, router};
@@ -60,8 +58,8 @@ const REQUEST: Duration = Duration::from_secs(30);
 const CONNECTION: Duration = Duration::from_secs(600);
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-/// How often the file with the logs is checked for changes.
-const LOOK_AT_FILE: Duration = Duration::from_secs(3);
+/// Size of the file with the accepted logs.
+const LOGS_BYTES_MAX: u64 = 1 << 20;
 
 /// How to run a witness.
 #[derive(Clone, Debug)]
@@ -92,31 +90,10 @@ pub fn verifier_keys(dir: &Path, name: Option<&str>) -> Result<Vec<VerifierKey>>
     Ok(store::verifier_keys(&Host::real(), dir, name)?.to_vec())
 }
 
-/// Runs a witness until a signal ends the process.
-pub fn run(options: &WitnessOptions) -> Result<()> {
-    on_runtime(&LogSettings::default(), async |_| {
-        let mut signals = Signals::new()?;
-        let mut witness = Witness::start(options, &Host::real()).await?;
-        let name = witness.verifiers()[0].name().to_owned();
-        tracing::info!(name, address = %witness.address, "the witness is ready");
-        let mut look = interval(LOOK_AT_FILE);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                asked = signals.next() => match asked {
-                    Asked::End => return Ok(()),
-                    Asked::Reload => witness.reload(),
-                },
-                _ = look.tick() => witness.reload(),
-            }
-        }
-    })
-}
-
 impl Witness {
     /// Starts a witness on the current runtime.
     pub async fn start(options: &WitnessOptions, host: &Host) -> Result<Witness> {
-        let text = read_file("logs", &options.logs)?;
+        let text = read_logs(&options.logs)?;
         let logs = parse(&options.logs, &text)?;
         let store = Store::open(host, &options.dir, options.name.as_deref())?;
         let listen = &options.listen;
@@ -154,7 +131,7 @@ impl Witness {
     /// Reads the file with the logs again, if it has changed. After an error the earlier logs stay in use.
     pub fn reload(&mut self) {
         // A file that is being replaced can be missing for a moment.
-        let Ok(text) = read_file("logs", &self.file) else { return };
+        let Ok(text) = read_logs(&self.file) else { return };
         if text == self.text {
             return;
         }
@@ -172,6 +149,19 @@ impl Witness {
 impl Drop for Witness {
     fn drop(&mut self) {
         self.serving.abort();
+    }
+}
+
+/// Reads the file with the accepted logs.
+#[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the witness's")]
+fn read_logs(path: &str) -> Result<Vec<u8>> {
+    let refuse = |error| Error::invalid(format!("logs: the file {path:?} cannot be read: {error}"));
+    let mut bytes = Vec::new();
+    let file = File::open(path).map_err(refuse)?;
+    file.take(LOGS_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refuse)?;
+    match bytes.len() as u64 > LOGS_BYTES_MAX {
+        true => Err(Error::too_large("logs", bytes.len() as u64, LOGS_BYTES_MAX)),
+        false => Ok(bytes),
     }
 }
 

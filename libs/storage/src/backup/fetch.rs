@@ -8,14 +8,14 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
-use blockdb_storage::Place;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::sums::{self, Sum};
 use super::{List, PARTS_AT_ONCE, Part, StoredFile, changed, damaged, lists, newest, sha256};
-use crate::backups::plan::blocking;
+use crate::Place;
+use crate::runtime::blocking;
 
 /// A fetch fails if it has received nothing for this time.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -1,0 +1,43 @@
+//! Connects blocking code with asynchronous code.
+
+use std::panic::resume_unwind;
+use std::thread;
+
+use blockdb::{Code, Error, Result};
+use tokio::runtime::Builder;
+use tokio::task::spawn_blocking;
+
+/// Runs `work` on a thread that may wait for a disk. It is completed even if the future is dropped.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let failed = |error| Error::new(Code::Internal, format!("a blocking task failed: {error}"));
+    spawn_blocking(work).await.map_err(failed)?
+}
+
+/// Runs the future that `begin` returns, and waits for its result. It gets a runtime and a thread of its own, so the caller
+/// may belong to another runtime.
+pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
+    begin: impl FnOnce() -> F + Send,
+) -> Result<T> {
+    on_own_thread(|| {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.map_err(|error| not_started("runtime", &error))?.block_on(begin())
+    })
+}
+
+/// Runs `work` on a new thread, and waits for its result.
+///
+/// The caller's thread may belong to a runtime, where no other one can run. Or it may belong to `blockdb::api::calls`, which
+/// repeats a call after each wait, and so allows only one request to a server.
+pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    thread::scope(|scope| {
+        let started = thread::Builder::new().spawn_scoped(scope, work);
+        let started = started.map_err(|error| not_started("thread", &error))?;
+        started.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
+}
+
+fn not_started(what: &str, error: &std::io::Error) -> Error {
+    Error::new(Code::Unavailable, format!("cannot start a {what}: {error}"))
+}

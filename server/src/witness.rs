@@ -1,0 +1,36 @@
+//! Runs a [`Witness`] as a process, with the log and the signals of a server.
+
+use std::time::Duration;
+
+use blockdb::Result;
+use blockdb::host::Host;
+use blockdb_audit::witness::{Witness, WitnessOptions};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::config::LogSettings;
+use crate::process::on_runtime;
+use crate::signals::{Asked, Signals};
+
+/// How often the file with the logs is checked for changes.
+const LOOK_AT_FILE: Duration = Duration::from_secs(3);
+
+/// Runs a witness until a signal ends the process.
+pub fn run(options: &WitnessOptions) -> Result<()> {
+    on_runtime(&LogSettings::default(), async |_| {
+        let mut signals = Signals::new()?;
+        let mut witness = Witness::start(options, &Host::real()).await?;
+        let name = witness.verifiers()[0].name().to_owned();
+        tracing::info!(name, address = %witness.address(), "the witness is ready");
+        let mut look = interval(LOOK_AT_FILE);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                asked = signals.next() => match asked {
+                    Asked::End => return Ok(()),
+                    Asked::Reload => witness.reload(),
+                },
+                _ = look.tick() => witness.reload(),
+            }
+        }
+    })
+}
