@@ -61,3 +61,10 @@ pub fn is_debug_build() -> bool {
     let own = std::env::current_exe().unwrap_or_default();
     own.ancestors().nth(2).is_some_and(|profile| profile.ends_with("debug"))
 }
+
+/// The name of the running test program, as `cargo test --test` expects it. Cargo appends a hash to the name of the file.
+pub fn program() -> String {
+    let own = std::env::current_exe().unwrap_or_default();
+    let file = own.file_name().unwrap_or_default().to_string_lossy();
+    file.split('-').next().unwrap_or_default().to_owned()
+}

@@ -43,7 +43,7 @@ interface Native {
 /**
  * Loads a platform package. Each `require` contains the complete name, because bundlers and tools like `@vercel/nft`
  * analyse the source without running it, and cannot find computed names. Only one of the packages is installed. Bundlers
- * accept that the others are missing, because the calls are in a `try` statement. `xtask/src/node.rs` refuses to pack a
+ * accept that the others are missing, because the calls are in a `try` statement. `xtask/src/languages/node.rs` refuses to pack a
  * platform that is missing here.
  */
 function installed(platform: string): unknown {

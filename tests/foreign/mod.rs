@@ -4,7 +4,7 @@
 //! readers. The other is the output of a real database.
 //!
 //! ```text
-//!   parts ────▶ Corpus ─┬─▶ tests/tests/foreign.rs      third-party crates
+//!   parts ────▶ Corpus ─┬─▶ tests/tests/evidence/foreign.rs      third-party crates
 //!   database ─▶ Corpus ─┴─▶ target/foreign/corpus ─┬──▶ python/    PyPI packages
 //!                                                  ├──▶ node/      npm packages
 //!                                                  └──▶ go/        Go modules

@@ -34,6 +34,8 @@ const CHECK: Duration = Duration::from_secs(1);
 /// One run of a test.
 pub struct Campaign {
     package: &'static str,
+    /// The test program, which may contain several suites.
+    program: String,
     suite: &'static str,
     test: &'static str,
     /// The number of cases to run.
@@ -117,6 +119,7 @@ impl Campaign {
         Running::watch(&running, clock);
         Campaign {
             package: "blockdb-tests",
+            program: crate::program(),
             suite,
             test,
             cases: variable("BLOCKDB_IMAGES").unwrap_or(cases),
@@ -210,7 +213,7 @@ impl Campaign {
         }
         format!(
             "{command} cargo test -p {} --release --test {} {} -- --nocapture",
-            self.package, self.suite, self.test
+            self.package, self.program, self.test
         )
     }
 

@@ -7,38 +7,19 @@
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
 
-mod archives;
-mod bugs;
-mod bundlers;
 mod checks;
-mod clients;
-mod compiler;
-mod embedded;
 mod folders;
-mod foreign;
-mod kotlin;
-mod network;
-mod node;
-mod openapi;
+mod languages;
 mod packages;
 mod parallel;
 mod platforms;
 mod products;
-mod python;
 mod release;
 mod reports;
-mod schema;
 mod server;
-mod soak;
-mod sql;
-mod sql_package;
 mod step;
-mod storage;
-mod swift;
-mod target;
 mod terminal;
 mod tools;
-mod verifier;
 mod workspace;
 
 use anyhow::Context;
@@ -46,9 +27,11 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::Part;
+use crate::checks::{Part, compiler, schema, soak, sql, suites};
+use crate::languages::{bundlers, node, python, swift, verifier};
+use crate::release::target::Target;
+use crate::release::{archives, sql_package};
 use crate::step::Step;
-use crate::target::Target;
 
 /// Development tasks of BlockDB
 #[derive(Parser)]
@@ -195,7 +178,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Release { folder } => release::complete(&std::path::absolute(folder)?),
         Task::Platforms { only } => platforms::run(&only),
         Task::Vectors { write } => {
-            let step = checks::suite("vectors");
+            let step = suites::step("vectors")?;
             if write { step.arg("--ignored").run() } else { step.run() }
         }
         Task::Reports => reports::write(),
@@ -251,7 +234,7 @@ fn package(
 /// Runs the suite `golden`. It opens every folder of tests/golden and compares its content with the expected content
 /// stored there. With BLOCKDB_GOLDEN_WRITE, it writes a new folder instead.
 fn golden(write: Option<&str>) -> anyhow::Result<()> {
-    let step = checks::suite("golden");
+    let step = suites::step("golden")?;
     let Some(name) = write else { return step.run() };
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     anyhow::ensure!(

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::{compiler, terminal, workspace};
+use crate::checks::compiler;
+use crate::{terminal, workspace};
 
 thread_local! {
     /// Total time of this thread's steps marked with [`Step::compiles`].

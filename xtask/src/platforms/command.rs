@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 
 use super::emulator::Emulator;
+use crate::release::target::Target;
 use crate::step::Step;
-use crate::target::Target;
 use crate::workspace::word;
 use crate::{folders, terminal, tools, workspace};
 
@@ -45,8 +45,8 @@ impl Blockdb {
         let platform = self.platform;
         Step::cargo(&format!("{platform} demo"), ["demo"]).program(&self.script).run()?;
         self.golden(&folder.join("golden")).context("the golden databases")?;
-        let filter = "binary_id(blockdb-cli::kill) and test(nothing_acknowledged)";
-        let options = ["--test", "kill", "--no-capture", "--no-tests", "fail", "-E", filter];
+        let filter = "binary_id(blockdb-cli::commands) and test(kill::nothing_acknowledged)";
+        let options = ["--test", "commands", "--no-capture", "--no-tests", "fail", "-E", filter];
         Step::tree(&format!("{platform} kills"), ["nextest", "run"], options)
             .program(tools::tool("cargo-nextest")?)
             .env("BLOCKDB_COMMAND", word(&self.script))

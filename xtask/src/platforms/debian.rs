@@ -4,10 +4,11 @@
 use std::path::Path;
 
 use super::runtimes;
+use crate::folders;
+use crate::languages::{node, python};
+use crate::release::target::Target;
 use crate::step::Step;
-use crate::target::Target;
 use crate::workspace::word;
-use crate::{folders, node, python};
 
 /// Runs a command line in the root folder `$0`. The mounts are in a namespace of their own, and end with the command.
 const ENTER: &str = r#"mount -t proc proc "$0/proc"

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use anyhow::ensure;
 
+use crate::languages::{node, python};
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{node, packages, python, terminal, workspace};
+use crate::{packages, terminal, workspace};
 
 const PROGRAM: &str = r#"fn main() -> blockdb::Result<()> {
     let db = blockdb::Db::open("data")?;

@@ -26,9 +26,11 @@ use clap::ValueEnum;
 use self::command::Blockdb;
 use self::emulator::Emulator;
 use self::runtimes::Runtimes;
+use crate::languages::{node, python};
+use crate::release::archives;
+use crate::release::target::Target;
 use crate::step::Step;
-use crate::target::Target;
-use crate::{archives, folders, node, python, terminal, tools, workspace};
+use crate::{folders, terminal, tools, workspace};
 
 /// A system with a processor, or a way to install.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

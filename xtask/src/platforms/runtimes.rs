@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use super::emulator::Emulator;
+use crate::languages::python;
+use crate::release::target::Target;
 use crate::step::Step;
-use crate::target::Target;
+use crate::terminal;
 use crate::workspace::word;
-use crate::{python, terminal};
 
 const PYTHON: &str = "3.12";
 const NODE: &str = "20";

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::emulator::Emulator;
+use crate::release::target::Target;
 use crate::step::Step;
-use crate::target::Target;
 use crate::tools;
 
 /// Tests that erase or encrypt records. This replaces open files, which wine 8 cannot do.
@@ -18,11 +18,11 @@ const REPLACING: [&str; 6] = [
 ];
 
 /// Tests that start so many servers that they take too long under wine.
-const SLOW: &str = "(binary(cluster) and not test(dev::)) or binary(server_kill)";
+const SLOW: &str = "(binary(cluster) and not test(dev::)) or test(/^server_kill::/)";
 
 pub fn run(folder: &Path) -> anyhow::Result<()> {
     let wine = Emulator::wine(folder)?;
-    let filter = format!("not ({SLOW} or test(/^({})/))", REPLACING.join("|"));
+    let filter = format!("not ({SLOW} or test(/::({})/))", REPLACING.join("|"));
     let options = ["nextest", "run", "--locked", "-p", "blockdb-cli", "--tests", "-E", &filter];
     let tests = Step::cargo("windows-x64 tests", options)
         .program(tools::tool("cargo-nextest")?)

@@ -1,4 +1,4 @@
-//! The anomalies of `tests/tests/isolation.rs`, with the records in two groups. Which call waits or fails depends on time here, and on the
+//! The anomalies of `tests/tests/concurrency/isolation.rs`, with the records in two groups. Which call waits or fails depends on time here, and on the
 //! loss of leaders. So each script passes if some serial order of the committed transactions explains all that they have read.
 
 use std::collections::BTreeMap;

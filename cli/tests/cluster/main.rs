@@ -1,0 +1,33 @@
+//! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery, backups and groups.
+//! `BLOCKDB_FULL=1` repeats more reads, kills and drains.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
+
+#[path = "../../../server/tests/conformance/answer.rs"]
+mod answer;
+#[path = "../../../server/tests/conformance/arguments.rs"]
+mod arguments;
+#[path = "../../../server/tests/conformance/play.rs"]
+mod play;
+#[path = "../../../server/tests/conformance/scenario.rs"]
+#[allow(dead_code, reason = "only the runner of the server writes scenarios")]
+mod scenario;
+#[path = "../shell/mod.rs"]
+mod shell;
+
+mod backups;
+mod conformance;
+mod copying;
+mod dev;
+mod erasing;
+mod faults;
+mod groups;
+mod leader;
+mod members;
+mod pauses;
+mod reads;
+mod recovery;
+
+/// Whether the tests use large counts.
+fn is_full() -> bool {
+    std::env::var_os("BLOCKDB_FULL").is_some()
+}

@@ -1,0 +1,156 @@
+//! Which folder keys the files have after a change of the master key. `docs/internals/format/encryption.md` describes the bytes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::host::Host;
+use blockdb::host::simulated::SimClock;
+use blockdb::{Code, Db, MasterKey, Options, VerifyOptions, doc};
+
+use super::{Bench, PAGE_BYTES};
+use crate::shell::Shell;
+
+/// The content and the folder key of each encrypted file below the folder `name`.
+fn encrypted_files(shell: &Shell, name: &str) -> BTreeMap<PathBuf, (Vec<u8>, u8)> {
+    let is_encrypted =
+        |bytes: &[u8]| bytes.len() >= 128 && matches!(bytes[24..28], [1 | 2, 0, 0, 0]);
+    let files = shell.files(name).into_iter().filter(|(_, bytes)| is_encrypted(bytes));
+    files.map(|(path, bytes)| (path, (bytes.clone(), bytes[28]))).collect()
+}
+
+/// Asserts that the folder `name` and all its files have only the second folder key.
+fn assert_only_new_key(shell: &Shell, name: &str) {
+    let used: BTreeSet<u8> = encrypted_files(shell, name).values().map(|(_, key)| *key).collect();
+    assert_eq!(used, BTreeSet::from([2]));
+    for file in ["encryption", "encryption.copy"] {
+        let text = String::from_utf8(shell.read(&format!("{name}/{file}"))).unwrap();
+        assert!(text.contains("\nkey 2 ") && !text.contains("\nkey 1 "), "{text}");
+    }
+}
+
+fn assert_whole(db: &Db, name: &str, count: u64) {
+    assert_eq!(db.collection(name).count().unwrap(), count);
+    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
+    assert!(report.is_clean(), "{report:?}");
+}
+
+fn new_key() -> MasterKey {
+    MasterKey::new(&MasterKey::generate())
+}
+
+#[test]
+fn no_record_is_written_under_an_earlier_key_and_encrypt_drops_this_key() {
+    let bench = Bench::new(true);
+    let (db, shell) = (bench.open(), &bench.shell);
+    let users = db.collection("users");
+    let second = new_key();
+    assert!(db.database().rotate_master_key(second.clone()).unwrap().files_left > 0);
+    let before = encrypted_files(shell, "data");
+    users.insert(doc! { "text": "new ".repeat(100) }).unwrap();
+    users.checkpoint().unwrap();
+    let after = encrypted_files(shell, "data");
+    assert_eq!(after[&bench.ledger].1, 2);
+    // The earlier segment of the log only gets the frame that ends it.
+    let written = |bytes: &[u8]| bytes.iter().filter(|byte| **byte != 0).count();
+    for (path, (bytes, _)) in after.iter().filter(|(_, (_, key))| *key == 1) {
+        assert!(written(bytes) <= written(&before[path].0) + 64, "{}", path.display());
+    }
+
+    // A wrong bit is corrected before its file is copied.
+    let (table, (mut bytes, _)) = after
+        .into_iter()
+        .find(|(path, _)| {
+            path.to_string_lossy().contains("sstable_") && path.parent() == bench.ledger.parent()
+        })
+        .unwrap();
+    bytes[6 * PAGE_BYTES + 100] ^= 1;
+    std::fs::write(table, bytes).unwrap();
+    assert_eq!(db.database().encrypt(&mut |_| {}).unwrap().files_left, 0);
+    assert_only_new_key(shell, "data");
+    db.close().unwrap();
+    assert_whole(
+        &Options::new().master_key(second).open(shell.path("data")).unwrap(),
+        "users",
+        1201,
+    );
+}
+
+#[test]
+fn a_backup_from_before_a_rotation_is_continued_with_its_master_key_and_then_needs_only_the_new_one()
+ {
+    let shell = Shell::new();
+    let [first, second] = [(); 2].map(|()| MasterKey::generate());
+    let with = |text: &str| Options::new().master_key(MasterKey::new(text));
+    let db = with(&first).open(shell.path("data")).unwrap();
+    db.collection("default").insert(doc! {}).unwrap();
+    db.backup(shell.path("backup")).unwrap();
+    db.database().rotate_master_key(MasterKey::new(&second)).unwrap();
+    db.database().encrypt(&mut |_| {}).unwrap();
+    db.collection("default").insert(doc! {}).unwrap();
+    let before = shell.files("backup");
+    let refused = db.backup(shell.path("backup")).unwrap_err();
+    assert_eq!(refused.code(), Code::InvalidArgument);
+    assert!(refused.detail().contains("add its master key"), "{refused}");
+    assert!(shell.files("backup") == before);
+    db.close().unwrap();
+
+    let db = with(&format!("{}\n{}", *first, *second)).open(shell.path("data")).unwrap();
+    db.backup(shell.path("backup")).unwrap();
+    assert_only_new_key(&shell, "backup");
+    with(&second).restore(shell.path("backup"), shell.path("again"), &[]).unwrap();
+    assert_whole(&with(&second).open(shell.path("again")).unwrap(), "default", 2);
+}
+
+#[test]
+fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
+    let open = |disk: &SimDisk, key: &MasterKey, seed| {
+        let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(1 << 50), seed);
+        Options::new().host(host).master_key(key.clone()).open("db").unwrap()
+    };
+    let (disk, second) = (SimDisk::new(), new_key());
+    let db = open(&disk, &new_key(), 1);
+    db.collection("default").insert_many((0..20).map(|n| doc! { "n": n })).unwrap();
+    db.collection("default").checkpoint().unwrap();
+    db.database().rotate_master_key(second.clone()).unwrap();
+    db.collection("default").insert(doc! {}).unwrap();
+    disk.observe(Some(Arc::new(move |disk, op| {
+        if op.index % 3 != 0 {
+            return;
+        }
+        let mode = CrashMode::HONEST[op.index as usize % 4];
+        assert_whole(
+            &open(&disk.crash_image(mode, op.index), &second, 100 + op.index),
+            "default",
+            21,
+        );
+    })));
+    assert_eq!(db.database().encrypt(&mut |_| {}).unwrap().files_left, 0);
+    disk.observe(None);
+}
+
+#[test]
+fn a_last_master_key_that_is_unused_retired_or_on_the_same_line_is_named() {
+    let shell = Shell::new();
+    let [first, second] = [(); 2].map(|()| MasterKey::generate());
+    let (first, second) = (first.as_str(), second.as_str());
+    let run = |keys: String, command: &str, succeeds: bool, words: &str| {
+        shell.write("keys", keys);
+        let ran = shell.run(&format!("BLOCKDB_MASTER_KEY=keys blockdb {command}"));
+        assert!((ran.status == 0) == succeeds && ran.stderr.contains(words), "{command}: {ran:?}");
+    };
+    run(first.to_owned(), "create notes", true, "");
+    run(format!("{first}{second}\n"), "key rotate --master", false, "two master keys on one line");
+
+    let appended = || format!("{first}\n{second}\n");
+    run(appended(), "encrypt", false, "Run `blockdb key rotate --master`");
+    run(appended(), "encrypt --status", true, "is not in use");
+    run(appended(), "key rotate --master", true, "");
+    run(appended(), "encrypt", true, "");
+
+    for command in ["key rotate --master", "encrypt"] {
+        run(format!("{second}\n{first}\n"), command, false, "is not new");
+    }
+    run(second.to_owned(), "count notes", true, "");
+}

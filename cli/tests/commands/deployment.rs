@@ -1,0 +1,125 @@
+//! Checks the files in `deploy/` against the command: settings, options and versions that they name. Also tests the
+//! command `health`, which containers run.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "a test, and it reads files of the project"
+)]
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use blockdb_server::Config;
+
+use crate::shell::Shell;
+use crate::shell::server::Server;
+
+const MANIFESTS: [&str; 2] = ["kubernetes/cluster.yaml", "kubernetes/found.yaml"];
+
+/// Reads a file in `deploy/`.
+fn read(name: &str) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    std::fs::read_to_string(root.join("deploy").join(name)).unwrap()
+}
+
+/// The environment variables that the command reads and that the files may use.
+fn variables() -> BTreeSet<String> {
+    let mut names = BTreeSet::from(["BLOCKDB_DB", "BLOCKDB_MASTER_KEY"].map(str::to_owned));
+    let settings = Config::default().to_documented_toml();
+    let mut section = String::new();
+    for line in settings.lines().filter(|line| !line.starts_with('#')) {
+        if let Some(name) = line.strip_prefix('[') {
+            section = name.trim_end_matches(']').to_uppercase();
+        } else if let Some((name, _)) = line.split_once(" = ") {
+            names.insert(format!("BLOCKDB_{section}_{}", name.to_uppercase()));
+        }
+    }
+    names
+}
+
+#[test]
+fn deployments_set_only_variables_that_exist() {
+    let known = variables();
+    assert!(known.contains("BLOCKDB_LIMITS_CALLS_MAX"), "{known:?}");
+    for file in ["Dockerfile", "blockdb.service", "compose.yaml"].iter().chain(&MANIFESTS) {
+        let text = read(file);
+        let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+        for name in words.filter(|word| word.len() > 8 && word.starts_with("BLOCKDB_")) {
+            assert!(known.contains(name), "{file}: there is no variable {name}");
+        }
+    }
+}
+
+/// Returns the list `args` of the container in a manifest of Kubernetes, as one line.
+fn arguments(manifest: &str) -> String {
+    let (_, list) = manifest.split_once(" args:\n").unwrap();
+    let items = list.lines().map_while(|line| line.trim_start().strip_prefix("- "));
+    items.map(|item| format!(" '{item}'")).collect()
+}
+
+#[test]
+fn deployments_run_commands_with_valid_options() {
+    let mut lines: Vec<String> =
+        MANIFESTS.iter().map(|file| format!("blockdb{}", arguments(&read(file)))).collect();
+    let unit = read("blockdb.service");
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/"));
+    lines.push(start.unwrap().to_owned());
+    let image = read("Dockerfile");
+    for (_, command) in image.lines().filter_map(|line| line.split_once("CMD ")) {
+        let words: Vec<String> = serde_json::from_str(command).unwrap();
+        lines.push(format!("blockdb {}", words.join(" ").trim_start_matches("blockdb ")));
+    }
+    assert_eq!(lines.len(), 5, "{lines:?}");
+    let shell = Shell::new();
+    for line in lines {
+        // With `--help`, the command only parses its arguments.
+        shell.ok(&format!("{line} --help"));
+    }
+}
+
+#[test]
+fn the_image_is_built_with_the_oldest_supported_compiler() {
+    let image = format!("rust:{}-slim", env!("CARGO_PKG_RUST_VERSION"));
+    assert!(read("Dockerfile").contains(&image), "deploy/Dockerfile must use {image}");
+}
+
+#[test]
+fn health_finds_the_server_of_its_machine_and_needs_no_token() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs --host db.example.com");
+    shell.write("blockdb.toml", "[alerts]\ndisk_free_bytes_min = 1\n");
+    let arguments = ["--config", "blockdb.toml", "--certs", "certs", "--auth"];
+    let server = Server::start_with(&shell.path(""), &arguments);
+    let url = server.url.clone();
+    let address = url.trim_start_matches("https://");
+    // Only the server has the credentials of the bucket.
+    shell.write("bucket.toml", "[publish]\nplace = \"s3://audit\"\n");
+    let local = format!(
+        "BLOCKDB_SERVER_LISTEN={address} blockdb health --config bucket.toml --certs certs"
+    );
+    assert_eq!(shell.ok(&local), "ready\n");
+    assert_eq!(shell.ok(&format!("blockdb --db {url} --ca certs/ca.crt health")), "ready\n");
+    // The authority of the server is unknown.
+    assert_eq!(shell.run(&format!("blockdb --db {url} health")).status, 1);
+    assert!(server.terminate().success());
+    let ran = shell.run(&local);
+    assert!(ran.status == 1 && ran.stderr.contains(address), "{ran:?}");
+}
+
+#[test]
+fn health_asks_one_node_of_a_cluster() {
+    let ran = Shell::new().run("blockdb --db 127.0.0.1:1 health");
+    assert!(ran.status == 2 && ran.stderr.contains("--db http://127.0.0.1:1"), "{ran:?}");
+    let ran = Shell::new().run("blockdb --db http://127.0.0.1:1,http://127.0.0.1:2 health");
+    assert!(ran.status == 2 && ran.stderr.contains("URL of one server"), "{ran:?}");
+}
+
+#[test]
+fn health_reports_a_server_whose_checks_fail() {
+    let shell = Shell::new();
+    // No disk has so much free space.
+    shell.write("blockdb.toml", "[alerts]\ndisk_free_bytes_min = 1000000000000000000\n");
+    let server = Server::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
+    let ran = shell.run(&format!("blockdb --db {} health", server.url));
+    assert!(ran.status == 1 && ran.stderr.contains("is not ready"), "{ran:?}");
+}

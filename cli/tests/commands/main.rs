@@ -1,0 +1,18 @@
+//! Tests the command on folders: its sessions, its pages, damage, kills and the folders of released formats.
+
+#[path = "../shell/mod.rs"]
+mod shell;
+
+mod command;
+mod damage;
+mod deployment;
+mod golden;
+mod kill;
+mod processes;
+mod readme;
+mod retention;
+mod sessions;
+mod signer;
+mod sql;
+mod subjects;
+mod timestamp;

@@ -1,0 +1,428 @@
+//! Several processes on one folder (`blockdb_server::shared`). The first test kills the process that serves the others, again
+//! and again, while all of them write. Every acknowledged write must exist exactly once, and a feed must deliver each record
+//! exactly once.
+//!
+//! `BLOCKDB_PROCESSES`, `BLOCKDB_RECORDS` and `BLOCKDB_KILLS` set the numbers of that test: 4, 4,000 and 4, or 8, 100,000 and 10
+//! with `BLOCKDB_FULL`. Acknowledgements arrive through pipes of the test process, so they survive a kill.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
+
+mod commands;
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+
+use blockdb::{
+    Code, CollectionOptions, Db, Durability, LogBound, Options, Place, VerifyOptions, doc,
+};
+
+/// What a process does: a word and two numbers.
+const ROLE: &str = "BLOCKDB_TEST_ROLE";
+const FOLDER: &str = "BLOCKDB_TEST_FOLDER";
+/// Begins the lines in which a process reports its progress. The others are those of the test program.
+const REPORT: char = '@';
+/// No step takes nearly as long.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+fn open(folder: &Path) -> Db {
+    blockdb_server::shared(Options::new()).unwrap().open(folder).unwrap()
+}
+
+fn report(number: u64) {
+    println!("{REPORT}{number}");
+    std::io::stdout().flush().unwrap();
+}
+
+fn field(record: &blockdb::Record, name: &str) -> u64 {
+    record.document.get(name).unwrap().unwrap().as_i64().unwrap() as u64
+}
+
+/// The program of the other processes. As a test it does nothing.
+#[test]
+fn another_process() {
+    let (Some(role), Some(folder)) = (std::env::var(ROLE).ok(), std::env::var_os(FOLDER)) else {
+        return;
+    };
+    let mut words = role.split(' ');
+    let (act, mut next) = (words.next().unwrap(), || words.next().unwrap().parse::<u64>().unwrap());
+    let db = open(folder.as_ref());
+    match act {
+        "write" => write(&db, next(), next()),
+        "watch" => watch(&db, next()),
+        _ => panic!("no role {role}"),
+    }
+}
+
+/// Inserts `count` records. Every sixteenth one is counted in the same transaction.
+fn write(db: &Db, writer: u64, count: u64) {
+    let events = db.collection("events");
+    for n in 0..count {
+        let document = doc! { "writer": writer as i64, "n": n as i64 };
+        if n % 16 > 0 {
+            events.insert(document).unwrap();
+        } else {
+            let counted = db.transaction(|tx| {
+                let counters = tx.collection("counters");
+                let counted = counters.get_for_update("counted")?;
+                let count = counted.map_or(0, |record| field(&record, "n"));
+                counters.put("counted", doc! { "n": count as i64 + 1 }, None)?;
+                tx.collection("events").insert(document.clone())
+            });
+            counted.unwrap();
+        }
+        report(n + 1);
+    }
+}
+
+/// Reports the sequence number of each record after `after`.
+fn watch(db: &Db, after: u64) {
+    for event in db.collection("events").watch(Some(Place::Seq(after))).unwrap() {
+        report(event.unwrap().record.seq);
+    }
+}
+
+/// Starts another process. Its reports arrive with its number, and `None` after its end.
+fn start(folder: &Path, role: &str, number: u64, reports: &Sender<(u64, Option<u64>)>) -> Child {
+    let mut child = Command::new(std::env::current_exe().unwrap())
+        .args(["processes::another_process", "--exact", "--nocapture"])
+        .env(ROLE, role)
+        .env(FOLDER, folder)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (lines, reports) = (BufReader::new(child.stdout.take().unwrap()).lines(), reports.clone());
+    std::thread::spawn(move || {
+        for line in lines.map_while(std::io::Result::ok) {
+            if let Some((_, report)) = line.split_once(REPORT) {
+                let _ = reports.send((number, Some(report.parse().unwrap())));
+            }
+        }
+        let _ = reports.send((number, None));
+    });
+    child
+}
+
+/// The process that has the folder open.
+fn owner(folder: &Path) -> Option<u32> {
+    let text = std::fs::read_to_string(folder.join("LOCK")).ok()?;
+    text.strip_prefix("process ")?.split(' ').next()?.parse().ok()
+}
+
+/// A process that writes.
+struct Writer {
+    process: Child,
+    /// The number of records that it has to insert.
+    count: u64,
+    acknowledged: u64,
+    is_killed: bool,
+}
+
+/// Kills the owner `kills` times while `processes` processes insert `records` records. Returns the writers, and the sequence
+/// numbers of all records, as a feed has delivered them.
+fn kill_owners(
+    folder: &Path,
+    [processes, records, kills]: [u64; 3],
+) -> (BTreeMap<u64, Writer>, Vec<u64>) {
+    let (sender, reports): (_, Receiver<(u64, Option<u64>)>) = channel();
+    let mut writers = BTreeMap::new();
+    let write = |number: u64, count: u64| {
+        let process = start(folder, &format!("write {number} {count}"), number, &sender);
+        Writer { process, count, acknowledged: 0, is_killed: false }
+    };
+    for number in 1..=processes {
+        writers.insert(number, write(number, records / processes));
+    }
+    // The feed has the number 0.
+    let mut feed = start(folder, "watch 0 0", 0, &sender);
+    let (mut seen, mut running, mut acknowledged) = (Vec::new(), processes, 0);
+    let (mut killed, mut last_killed, mut complete) = (0, None, None);
+    let mut is_feed_killed = false;
+    loop {
+        let (number, report) = reports.recv_timeout(PATIENCE).expect("it goes on");
+        match (number, report) {
+            (0, Some(seq)) => seen.push(seq),
+            (0, None) => {
+                // It was the owner. The next one continues.
+                assert!(std::mem::take(&mut is_feed_killed), "the feed failed");
+                feed.wait().unwrap();
+                let last = seen.last().copied().unwrap_or(0);
+                feed = start(folder, &format!("watch {last} 0"), 0, &sender);
+            }
+            (_, Some(count)) => {
+                acknowledged += count - writers[&number].acknowledged;
+                writers.get_mut(&number).unwrap().acknowledged = count;
+            }
+            (_, None) => {
+                let writer = writers.get_mut(&number).unwrap();
+                let ended = writer.process.wait().unwrap();
+                // It can have ended just before it was killed.
+                assert!(ended.success() || writer.is_killed, "writer {number} failed");
+                writer.is_killed = !ended.success();
+                let left = writer.count - writer.acknowledged;
+                match writer.is_killed && left > 0 {
+                    true => {
+                        let next = writers.len() as u64 + 1;
+                        writers.insert(next, write(next, left));
+                    }
+                    false => running -= 1,
+                }
+            }
+        }
+        if killed < kills
+            && acknowledged > (killed + 1) * records / (kills + 1)
+            && let Some(owner) = owner(folder).filter(|owner| last_killed != Some(*owner))
+        {
+            let writer = writers.values_mut().find(|writer| writer.process.id() == owner);
+            let process = match writer {
+                Some(writer) => {
+                    writer.is_killed = true;
+                    &mut writer.process
+                }
+                None => {
+                    is_feed_killed = true;
+                    &mut feed
+                }
+            };
+            assert_eq!(process.id(), owner);
+            process.kill().unwrap();
+            (killed, last_killed) = (killed + 1, Some(owner));
+        }
+        if running == 0 && complete.is_none() {
+            complete = Some(open(folder).collection("events").count().unwrap());
+        }
+        if complete.is_some_and(|count| seen.len() as u64 >= count) {
+            break;
+        }
+    }
+    feed.kill().unwrap();
+    feed.wait().unwrap();
+    // The last writers can end before the last kill.
+    assert!(killed + 1 >= kills, "{killed} of {kills} kills");
+    (writers, seen)
+}
+
+#[test]
+fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
+    let full = std::env::var_os("BLOCKDB_FULL").is_some();
+    let [processes, records, kills] = if full { [8, 100_000, 10] } else { [4, 4_000, 4] };
+    let sizes = [
+        variable("BLOCKDB_PROCESSES", processes),
+        variable("BLOCKDB_RECORDS", records),
+        variable("BLOCKDB_KILLS", kills),
+    ];
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let db = open(&folder);
+    db.create_collection("events", CollectionOptions::new()).unwrap();
+    db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
+    db.close().unwrap();
+    let begun = Instant::now();
+    let (writers, seen) = kill_owners(&folder, sizes);
+
+    let db = Db::open(&folder).unwrap();
+    let (mut found, mut seqs, mut counted) = (BTreeMap::<u64, Vec<u64>>::new(), Vec::new(), 0);
+    for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
+        let record = record.unwrap();
+        let n = field(&record, "n");
+        found.entry(field(&record, "writer")).or_default().push(n);
+        counted += u64::from(n.is_multiple_of(16));
+        seqs.push(record.seq);
+    }
+    for (number, writer) in &writers {
+        let mine = found.remove(number).unwrap_or_default();
+        // The last write of a killed process was not acknowledged, so it may exist or not.
+        let most = writer.acknowledged + u64::from(writer.is_killed);
+        assert!((writer.acknowledged..=most).contains(&(mine.len() as u64)), "writer {number}");
+        assert_eq!(mine, (0..mine.len() as u64).collect::<Vec<_>>(), "writer {number}");
+    }
+    assert_eq!(seen, seqs, "the feed missed something or delivered it twice");
+    let counter = db.collection("counters").get("counted").unwrap().unwrap();
+    assert_eq!(field(&counter, "n"), counted, "a transaction was applied partially or twice");
+    assert!(db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap().is_clean());
+    let [processes, _, kills] = sizes;
+    println!("{processes} processes, {} records, {kills} kills: {:?}", seqs.len(), begun.elapsed());
+}
+
+#[test]
+fn an_owner_that_closes_the_database_hands_over_at_once() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let db = open(&folder);
+    let events = db.create_collection("events", CollectionOptions::new()).unwrap();
+    db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
+    let (sender, reports) = channel();
+    let mut writer = start(&folder, "write 1 2000", 1, &sender);
+    let next = || reports.recv_timeout(PATIENCE).unwrap().1;
+    while next() != Some(20) {}
+    // A database that is in use is not closed by another handle.
+    open(&folder).close().unwrap();
+    assert!(events.count().unwrap() >= 20);
+    let begun = Instant::now();
+    db.close().unwrap();
+    while owner(&folder) != Some(writer.id()) {
+        assert!(begun.elapsed() < PATIENCE);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    println!("another process was the owner after {:?}", begun.elapsed());
+
+    // This process is a guest now, and becomes the owner again when the other one has ended.
+    let db = open(&folder);
+    assert!(!db.is_embedded());
+    let events = db.collection("events");
+    let tx = db.begin(Default::default()).unwrap();
+    tx.collection("events").insert(doc! { "writer": 2, "n": 0 }).unwrap();
+    while next().is_some() {}
+    assert!(writer.wait().unwrap().success());
+    assert_eq!(events.count().unwrap(), 2000);
+    assert_eq!(owner(&folder), Some(std::process::id()));
+    assert_eq!(tx.commit().unwrap_err().code(), Code::Conflict);
+    assert_eq!(events.count().unwrap(), 2000);
+    db.close().unwrap();
+    assert_eq!(events.count().unwrap_err().code(), Code::Closed);
+    assert_eq!(std::fs::read(folder.join("LOCK")).unwrap(), b"");
+    assert!(!folder.join("SOCKET").exists());
+}
+
+/// Another process that has a folder open. Dropping this kills it.
+struct Owner(Child);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Starts a process that becomes the owner of a new database in `folder`.
+fn start_owner(folder: &Path) -> Owner {
+    let db = open(folder);
+    db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
+    db.close().unwrap();
+    let process = Owner(start(folder, "watch 0 0", 0, &channel().0));
+    let begun = Instant::now();
+    while owner(folder) != Some(process.0.id()) {
+        assert!(begun.elapsed() < PATIENCE);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    process
+}
+
+#[test]
+fn a_process_does_not_create_the_database_again_after_it_was_deleted() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let process = start_owner(&folder);
+    let db = open(&folder);
+    assert_eq!(db.collection("events").count().unwrap(), 0);
+    drop(process);
+    std::fs::remove_dir_all(&folder).unwrap();
+    assert_eq!(db.collection("events").count().unwrap_err().code(), Code::NotFound);
+    assert!(!folder.exists());
+}
+
+#[test]
+fn a_transaction_may_pause_for_as_long_as_with_an_embedded_database() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let _process = start_owner(&folder);
+    let db = open(&folder);
+    let mut runs = 0;
+    let changed = db.transaction(|tx| {
+        runs += 1;
+        let events = tx.collection("events");
+        events.get_for_update("a")?;
+        // A server rolls a transaction back if its client sends nothing for ten seconds.
+        std::thread::sleep(Duration::from_secs(12));
+        events.put("a", doc! { "n": 1 }, None)
+    });
+    changed.unwrap();
+    assert_eq!(runs, 1);
+}
+
+#[test]
+fn other_options_than_those_of_the_open_database_are_refused_at_once() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let _db = open(&folder);
+    let other = Options::new().durability(Durability::None).wait_ms(PATIENCE.as_millis() as u64);
+    let begun = Instant::now();
+    let refused = blockdb_server::shared(other).unwrap().open(&folder).unwrap_err();
+    assert_eq!(refused.code(), Code::Locked);
+    assert!(refused.detail().contains("durability"), "{refused}");
+    assert!(begun.elapsed() < PATIENCE / 2);
+}
+
+#[test]
+fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("data");
+    let insert = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        command.arg("--db").arg(&folder).args(["--wait", "0", "insert", "default", "{\"a\":1}"]);
+        command.output().unwrap()
+    };
+    let db = open(&folder);
+    db.collection("default").insert(doc! {}).unwrap();
+    assert!(insert().status.success());
+    assert_eq!(db.collection("default").count().unwrap(), 2);
+    db.close().unwrap();
+
+    let db = Db::open(&folder).unwrap();
+    let refused = insert();
+    let told = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && told.contains("option `shared`"), "{told}");
+    // Another handle of the same process lets others in.
+    let shared = open(&folder);
+    assert!(insert().status.success());
+    assert_eq!(shared.collection("default").count().unwrap(), 3);
+    db.close().unwrap();
+}
+
+#[test]
+fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
+    let temporary = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+        command.current_dir(temporary.path()).args(["--db", "data", "--wait", "0"]);
+        let done = command.args(line.split(' ')).output().unwrap();
+        (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
+    };
+    let ok = |line: &str| {
+        let (is_done, message) = run(line);
+        assert!(is_done, "{line}: {message}");
+    };
+    let db = open(&temporary.path().join("data"));
+    let users = db.create_collection("users", CollectionOptions::new()).unwrap();
+    for name in ["ada", "bo"] {
+        users.insert((name, doc! { "name": name })).unwrap();
+    }
+    let schema = r#"{"properties":{"name":{"x-subject":true}}}"#;
+    std::fs::write(temporary.path().join("schema.json"), schema).unwrap();
+    ok("schema set users schema.json");
+    ok("index create users by_name name");
+    ok("configure users retain_max_days=90");
+    ok("hold set users case-7");
+    assert!(run("erase users bo --reason first --yes").1.contains("retained"));
+    ok("hold release users case-7");
+    ok("erase users bo --all --reason first --yes");
+    ok("erase --subject ada --reason second --yes");
+    for name in ["ada", "bo"] {
+        assert_eq!(users.get(name).unwrap_err().code(), Code::Erased);
+    }
+    // The path is relative to the folder of the command.
+    ok("backup copy");
+    assert!(temporary.path().join("copy/collections").exists());
+    ok("seal users");
+    ok("drop users --purge --yes");
+    for line in ["encrypt", "key rotate"] {
+        assert!(run(line).1.contains("needs the folder alone"), "{line}");
+    }
+}

@@ -1,0 +1,77 @@
+//! Tests what the command and a server show before and after records expire.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests look at real time")]
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use blockdb::host::simulated::SimClock;
+use blockdb::host::{Background, Host};
+use blockdb::{CollectionOptions, Options, doc};
+
+use crate::shell::Shell;
+use crate::shell::server::Server;
+
+/// A database whose collection `logs` has three records that are ten days old.
+fn with_old_records() -> Shell {
+    let (shell, real) = (Shell::new(), Host::real());
+    let clock = Arc::new(SimClock::new(real.clock.wall_us() - 10 * 86_400_000_000));
+    let host = Host { clock, background: Background::Manual, ..real };
+    let db = Options::new().host(host).open(shell.path("data")).unwrap();
+    let logs = db.create_collection("logs", CollectionOptions::new()).unwrap();
+    logs.insert_many(["a", "b", "c"].map(|key| (key, doc! { "n": 1 }))).unwrap();
+    db.close().unwrap();
+    shell
+}
+
+#[test]
+fn commands_show_the_number_of_records_before_they_protect_or_erase_them() {
+    let shell = with_old_records();
+    let mistyped = shell.run("blockdb hold set logs typo --key x");
+    assert!(mistyped.stderr.contains("protects 0 records"), "{mistyped:?}");
+    assert_eq!(shell.json("hold set logs case-7 --key a", 0)[0]["records"], 1);
+    for (command, count, left) in
+        [("configure logs retain_max_days=5", 2, "1\n"), ("hold release logs case-7", 1, "0\n")]
+    {
+        let refused = shell.run(&format!("blockdb {command}"));
+        assert!(refused.stderr.contains(&format!("erase {count} records")), "{refused:?}");
+        shell.ok(&format!("blockdb {command} --yes"));
+        assert_eq!(shell.ok("blockdb count logs"), left);
+    }
+}
+
+#[test]
+fn a_server_logs_and_counts_expired_records() {
+    let shell = with_old_records();
+    let server = Server::start_in(&shell.path(""), &[], &[("BLOCKDB_HEALTH_INTERVAL_MS", "50")]);
+    shell.ok(&format!("blockdb --db {} configure logs retain_max_days=5 --yes", server.url));
+    let begun = Instant::now();
+    while !server.log().contains("expired records were erased") {
+        assert!(begun.elapsed() < Duration::from_secs(30), "{}", server.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert!(server.log().contains(r#""records":3"#), "{}", server.log());
+    let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
+    write!(stream, "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .unwrap();
+    let mut metrics = String::new();
+    stream.read_to_string(&mut metrics).unwrap();
+    assert!(metrics.contains("blockdb_expired_records_total 3"), "{metrics}");
+}
+
+#[test]
+fn a_hold_names_the_records_that_it_misses_because_of_a_type() {
+    let shell = Shell::new();
+    let lines = r#"{"n":500,"at":{"$timestamp":"2026-03-05T04:00:00Z"}}{"n":"500","at":"2026-03-06T04:00:00Z"}{"n":7}"#;
+    shell.write("lines", lines);
+    shell.ok("blockdb import logs lines");
+    let filters = [r#"{"n":500}"#, r#"{"n":{"$in":["500"]}}"#, r#"{"at":{"$gte":"2026-03-01"}}"#];
+    for (number, filter) in filters.iter().enumerate() {
+        let ran = shell.run(&format!("blockdb hold set logs a{number} --filter '{filter}'"));
+        assert!(ran.stderr.contains("misses 1 records"), "{ran:?}");
+        let advice = ran.stderr.split_once("another hold with ").unwrap().1.lines().next().unwrap();
+        let ran = shell.run(&format!("blockdb hold set logs b{number} {advice}"));
+        assert!(ran.stdout.contains("records\t2") && !ran.stderr.contains("misses"), "{ran:?}");
+    }
+}

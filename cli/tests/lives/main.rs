@@ -1,0 +1,106 @@
+//! Plays the life of a database through years. A seed chooses the features of the life, its defences, and the order of its
+//! steps. A plain model knows the true time and the true history.
+//!
+//! ```text
+//!   steps/*  ──act──▶  sites/*: embedded, server or cluster  ◀──look──  defences/*
+//!      │                            │                                       │
+//!      └──change──▶  model  ──▶  checks, after each step                    └── judged by the model
+//! ```
+//!
+//! The claims:
+//! - An honest operator causes no alarm. After a restore with a loss, or when a name is used again, the advice in the
+//!   message of each defence ends its alarm. A confirmation of the clock ends each refusal that has no rule as its reason.
+//! - Each defence notices a second history that was made with the genuine key.
+//! - No protected record is gone. No erased record is back, neither in answers nor in files. No file of an encrypted
+//!   database contains a readable document, and no token can do more than its role.
+//!
+//! Records, files and `verify` are checked after each step. The defences look at random moments, before each cheat, and at
+//! the end of the life.
+//!
+//! Disks and clocks of the database are simulated in all three ways, and the suite runs its background work. So a kill is a
+//! copy of the disk, and no step runs at the same time as another one.
+//!
+//! | | embedded | server | cluster |
+//! |---|---|---|---|
+//! | calls go to | the engine | a real server in this process, by gRPC | the leader of three nodes with real Raft on a simulated network, without servers and with one group |
+//! | records, indexes, schemas, rules, erasures, drops, backups, restores, wrong clocks, kills | yes | yes | yes |
+//! | kills in the middle of a call, read-only opens, days without a process, later encryption, new master and signing keys | yes | yes | no; a cluster can begin encrypted |
+//! | tokens | by the engine's checks | the same; the server demands no tokens | the same |
+//! | cheats | copy, restore, drop | copy, restore, drop | restore |
+//! | witness, published checkpoints, state file, kept checkpoints | by their libraries | the same; the server's own tasks for them do not run | the same |
+//! | monitor | no | the command, as a process | no |
+//!
+//! Time stamps and buckets have no steps. A failure prints the steps of its life, and the command that repeats it.
+//! `BLOCKDB_IMAGES=10000 cargo xtask soak lives --seconds 1` plays 10,000 lives of each way.
+#![allow(clippy::disallowed_methods, reason = "monitor and published checkpoints use real folders")]
+
+mod checks;
+mod defences;
+mod life;
+mod model;
+mod outcome;
+mod sites;
+mod steps;
+
+use std::sync::{Mutex, PoisonError};
+
+use blockdb_tests::simulation::campaign::{Campaign, Name};
+use blockdb_tests::simulation::mixed;
+
+use life::Seen;
+use sites::Way;
+
+/// The steps of a life.
+const STEPS: u64 = 30;
+/// How many of the steps and [`EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
+const MISSING_MAX: [(usize, usize); 2] = [(50, 3), (500, 0)];
+const EVENTS: [&str; 8] = [
+    "gone by a rule",
+    "refused by a rule",
+    "second history noticed",
+    "another history accepted",
+    "the witness",
+    "the auditor with a state file",
+    "verify against a checkpoint",
+    "verify against published checkpoints",
+];
+
+/// Plays `count` lives. Debug builds play a twentieth of them.
+fn play(test: &'static str, way: Way, count: u64) {
+    Campaign::begin("lives", test, count).in_package("blockdb-cli").rounds(|campaign, seed| {
+        let numbers = campaign.step.map_or_else(|| (0..campaign.cases).collect(), |it| vec![it]);
+        let seen = Mutex::new(Seen::new());
+        campaign.each(&numbers, |number| {
+            let name = Name { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
+            campaign.case(&name, || {
+                let own = life::play(way, mixed(mixed(seed, way as u64), *number), STEPS)?;
+                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                own.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
+                Ok(1)
+            });
+        });
+        let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
+        println!("{seen:?}");
+        let wanted = steps::all(way).map(|step| step.name).chain(EVENTS);
+        let missing: Vec<&str> = wanted.filter(|what| !seen.contains_key(what)).collect();
+        for (lives, missing_max) in MISSING_MAX {
+            let is_judged = numbers.len() >= lives && !campaign.is_lost();
+            assert!(!is_judged || missing.len() <= missing_max, "these never happen: {missing:?}");
+        }
+    });
+}
+
+#[test]
+fn an_embedded_database_keeps_its_promises_through_years() {
+    play("an_embedded_database_keeps_its_promises_through_years", Way::Embedded, 1_400);
+}
+
+#[test]
+fn a_server_with_a_monitor_keeps_its_promises_through_years() {
+    play("a_server_with_a_monitor_keeps_its_promises_through_years", Way::Server, 120);
+}
+
+#[test]
+fn a_cluster_keeps_its_promises_through_years() {
+    play("a_cluster_keeps_its_promises_through_years", Way::Cluster, 200);
+}

@@ -1,0 +1,146 @@
+//! An honest database raises no alarm, and a real fault still does: after restarts of a cluster, while another process
+//! writes, and for documents that a database withholds.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
+
+mod copies;
+mod withheld;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use blockdb::{Collection, Db, IndexOptions, Options, VerifyOptions, VerifyReport, doc};
+
+use crate::shell::Shell;
+use crate::shell::cluster::Cluster;
+
+fn verify(db: &Db) -> VerifyReport {
+    db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap()
+}
+
+fn read_only(dir: &Path) -> Db {
+    Options::new().read_only(true).open(dir).unwrap()
+}
+
+/// The file `name` of a collection in the database folder `dir`.
+fn file_of(dir: &Path, collection: &Collection, name: &str) -> PathBuf {
+    dir.join(format!("collections/col_{}/{name}", collection.describe().unwrap().id))
+}
+
+#[test]
+fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::start(&shell.path(""), |db| {
+        db.create_collection("events", Default::default()).unwrap();
+    });
+    let folder = |node: u64| shell.path(&format!("node-{node}/data"));
+    let db = Db::connect(&cluster.urls()).unwrap();
+    let events = db.collection("events");
+    events.insert_many((0..100).map(|n| doc! { "n": n })).unwrap();
+    events.checkpoint().unwrap();
+    let leader = cluster.leader();
+    let note = file_of(&folder(leader), &events, "checkpoint");
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        let report = verify(&read_only(&folder(node)));
+        assert!(report.is_clean(), "node {node}: {report:?}");
+    }
+
+    (1..=3).for_each(|node| cluster.start_node(node));
+    assert_eq!(Db::connect(&cluster.urls()).unwrap().collection("events").count().unwrap(), 100);
+    for node in 1..=3 {
+        assert!(!cluster.log(node).contains("integrity_failure"), "{}", cluster.logs());
+    }
+
+    // All nodes return to an earlier state, except for this file.
+    cluster.terminate();
+    shell.ok("mkdir earlier && cp -r node-1 node-2 node-3 earlier");
+    (1..=3).for_each(|node| cluster.start_node(node));
+    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    events.insert(doc! {}).unwrap();
+    let later = events.checkpoint().unwrap();
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        std::fs::remove_dir_all(shell.path(&format!("node-{node}"))).unwrap();
+        shell.ok(&format!("mv earlier/node-{node} node-{node}"));
+        cluster.start_node(node);
+    }
+    let db = Db::connect(&cluster.urls()).unwrap();
+    let in_folder = note.strip_prefix(folder(leader)).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(20);
+    loop {
+        (1..=3).for_each(|node| std::fs::write(folder(node).join(in_folder), &later).unwrap());
+        let report = verify(&db);
+        if report.faults.iter().any(|fault| fault.what.contains("rolled back")) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{report:?}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    for name in ["first", "second"] {
+        let events = db.create_collection(name, Default::default()).unwrap();
+        events.insert(doc! { "user": "ada" }).unwrap();
+        events.create_index("by_user", &["user"], IndexOptions::default()).unwrap();
+        let report = verify(&read_only(&shell.path("data")));
+        assert!(report.is_clean(), "{report:?}");
+    }
+}
+
+#[test]
+fn an_index_that_a_writer_has_just_dropped_is_not_a_fault() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb index create events by_user user");
+    shell.ok("blockdb insert events '{\"user\":\"ada\"}' && blockdb repair");
+    let db = Db::open(shell.path("data")).unwrap();
+    db.collection("events").drop_index("by_user").unwrap();
+    let reader = read_only(&shell.path("data"));
+    let report = verify(&reader);
+    assert!(report.is_clean(), "{report:?}");
+    assert_eq!(
+        reader.collection("events").find(doc! { "user": "ada" }).unwrap().count().unwrap(),
+        1
+    );
+}
+
+#[test]
+fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_not_a_fault() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    for name in ["events", "_system"] {
+        db.collection(name).checkpoint().unwrap();
+    }
+    let reader = read_only(&shell.path("data"));
+    db.rotate_key_with(&Default::default(), std::time::Duration::ZERO).unwrap();
+    events.insert(doc! {}).unwrap();
+    events.checkpoint().unwrap();
+    let report = verify(&reader);
+    assert!(report.is_clean(), "{report:?}");
+    assert!(report.not_checked.iter().any(|it| it.contains("key is not recorded")), "{report:?}");
+}
+
+#[test]
+fn a_writer_that_begins_after_a_read_only_open_causes_no_fault_and_hides_no_damage() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb create other && blockdb insert other '{}'");
+    shell.ok("blockdb insert events --key a '{}' && blockdb insert events --key b '{}'");
+    let dir = shell.path("data");
+    let reader = read_only(&dir);
+    shell.ok("blockdb insert events '{}' && blockdb erase events a --reason test --yes");
+    let report = verify(&reader);
+    assert!(report.is_clean(), "{report:?}");
+    assert_eq!(report.collections.len(), 3);
+
+    let ledger = file_of(&dir, &reader.collection("other"), "blockchain_000001.dat");
+    let mut bytes = std::fs::read(&ledger).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&ledger, bytes).unwrap();
+    let report = verify(&reader);
+    assert!(!report.is_clean());
+    assert!(report.faults.iter().all(|fault| fault.file == ledger), "{report:?}");
+}

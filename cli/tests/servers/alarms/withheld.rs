@@ -1,0 +1,104 @@
+//! A database that removes a document without an erasure leaf.
+
+use blockdb::proof::Positions;
+use blockdb::{Code, Collection, ConnectOptions, Db, EraseOptions, Options, Record, Result, doc};
+
+use super::copies::{monitor, serve};
+use crate::shell::Shell;
+
+/// Records of `events`. They need several messages.
+const COUNT: u64 = 2_500;
+
+fn key(number: u64) -> String {
+    format!("e-{number}")
+}
+
+/// Creates a database in which the records 5 and 1500 are erased. Both erasure leaves are at the end of the log. If a record
+/// is `withheld`, removes its document from the ledger without such a leaf.
+fn database(withheld: Option<u64>) -> Shell {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert_many((0..COUNT).map(|number| (key(number), doc! {}))).unwrap();
+    for number in [5, 1500] {
+        events
+            .erase(
+                &[&key(number)],
+                &EraseOptions { reason: "a request".to_owned(), ..Default::default() },
+            )
+            .unwrap();
+    }
+    if let Some(number) = withheld {
+        let seq = events.get(&key(number)).unwrap().unwrap().seq;
+        let positions = Positions::from_runs([(seq, seq)]);
+        let state = db.database().shard.snapshot();
+        let ledger = &state.by_name("events").unwrap().core.ledger;
+        ledger.hide(&positions);
+        ledger.erase(&positions, &|| {}).unwrap();
+    }
+    shell.write("auditor.key", db.verifier_key().unwrap());
+    db.close().unwrap();
+    shell
+}
+
+/// Calls `check` with the collection in the folder, read-only, and through a server.
+fn with_each_engine(shell: &Shell, check: impl Fn(&Collection)) {
+    let key = String::from_utf8(shell.read("auditor.key")).unwrap();
+    for read_only in [false, true] {
+        let options = Options::new().verifier_key(&key).read_only(read_only);
+        let db = options.open(shell.path("data")).unwrap();
+        check(&db.collection("events"));
+        db.close().unwrap();
+    }
+    let server = serve(shell);
+    check(
+        &ConnectOptions::new()
+            .verifier_key(&key)
+            .connect(&server.url)
+            .unwrap()
+            .collection("events"),
+    );
+}
+
+fn scan(events: &Collection, after: Option<u64>, until: Option<u64>) -> Result<Vec<Record>> {
+    events.scan_verified(after, until)?.collect()
+}
+
+#[test]
+fn a_verified_scan_accepts_erasures_inside_and_after_its_range() {
+    with_each_engine(&database(None), |events| {
+        assert_eq!(scan(events, None, Some(10)).unwrap().len(), 9);
+        assert_eq!(scan(events, None, None).unwrap().len() as u64, COUNT - 2);
+        assert_eq!(scan(events, Some(2), Some(10)).unwrap().len(), 7);
+    });
+}
+
+#[test]
+fn a_verified_scan_returns_no_record_after_a_withheld_document() {
+    with_each_engine(&database(Some(7)), |events| {
+        for until in [None, Some(10)] {
+            let mut records = events.scan_verified(None, until).unwrap();
+            let after = records.find(|record| !record.as_ref().is_ok_and(|it| it.seq < 8));
+            let error = after.unwrap().unwrap_err();
+            assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
+            assert!(error.detail().contains("leaf 8 of collection \"events\""), "{error}");
+        }
+        assert_eq!(scan(events, None, Some(7)).unwrap().len(), 6);
+    });
+}
+
+#[test]
+fn a_withheld_document_is_a_contradiction_for_a_monitor_and_does_not_reach_its_copy() {
+    let shell = database(Some(2000));
+    let server = serve(&shell);
+    let ran = monitor(&shell, &server.url, "--copy copy");
+    assert!(ran.status == 3 && ran.stderr.contains("no erasure in the signed log"), "{ran:?}");
+    let ran = shell.run("blockdb --db again restore copy");
+    assert!(ran.stderr.contains("there is no backup in copy"), "{ran:?}");
+
+    let shell = database(None);
+    let server = serve(&shell);
+    let ran = monitor(&shell, &server.url, "--copy copy");
+    assert_eq!(ran.status, 0, "{ran:?}");
+    shell.ok("blockdb --db again restore copy && blockdb --db again verify");
+}

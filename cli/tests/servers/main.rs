@@ -1,0 +1,14 @@
+//! Tests the commands that keep running, each as a process: a server, a witness and a monitor.
+
+#[path = "../shell/mod.rs"]
+mod shell;
+
+mod alarms;
+mod crowd;
+mod monitor;
+mod network;
+mod restore;
+mod serve;
+mod server_kill;
+mod storage_faults;
+mod witness;

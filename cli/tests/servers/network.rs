@@ -1,0 +1,440 @@
+//! Tests servers that other machines can reach: TLS certificates, tokens, and clients without them. All connections use
+//! loopback addresses.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "this test is a user: real processes, files and clocks"
+)]
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::{Code, ConnectOptions, Db, Result, doc};
+use blockdb_server::cluster::{Question, ask_as};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, date_time_ymd,
+};
+
+use crate::shell::Shell;
+use crate::shell::cluster::{Cluster, free_ports};
+use crate::shell::server::Server;
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+fn code<T>(result: Result<T>) -> Code {
+    result.map(drop).unwrap_err().code()
+}
+
+#[test]
+fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs --host db.example.com");
+    let server = Server::start_with(&shell.path(""), &["--certs", "certs", "--auth"]);
+    let url = &server.url;
+    let as_admin = format!(
+        "BLOCKDB_DB={url} BLOCKDB_CA=certs/ca.crt BLOCKDB_TOKEN=data/global_metadata/admin.token blockdb"
+    );
+    shell.ok(&format!("{as_admin} token create app --role writer --expires 90d > app.token"));
+    let as_app = format!("blockdb --db {url} --ca certs/ca.crt --token-file app.token");
+    shell.ok(&format!("{as_app} create events"));
+    shell.ok(&format!("{as_app} insert events --key e-1 '{{\"n\": 1}}'"));
+    assert!(
+        shell.ok(&format!("{as_app} get events e-1 --output json")).contains("\"actor\":\"app\"")
+    );
+
+    let token = String::from_utf8(shell.read("app.token")).unwrap();
+    let ca = shell.path("certs/ca.crt");
+    let connect = |token: &str, ca: &Path| {
+        let options = ConnectOptions::new().timeout_ms(5000).token(token);
+        options.ca(ca.to_str().unwrap()).connect(url)
+    };
+    assert_eq!(connect(&token, &ca).unwrap().collection("events").count().unwrap(), 1);
+    // The client must reject a server certificate from an unknown authority.
+    shell.ok("blockdb certs foreign --host db.example.com");
+    let error = connect(&token, &shell.path("foreign/ca.crt")).unwrap_err();
+    assert!(error.detail().contains("certificate"), "{error}");
+    let unknown = ConnectOptions::new().timeout_ms(5000).token(&token).connect(url);
+    assert_eq!(code(unknown), Code::Unavailable);
+    let plain = shell.run(&format!("blockdb --db {} stats", url.replace("https", "http")));
+    assert!(plain.status == 1 && plain.stderr.contains(&format!("use {url}")), "{plain:?}");
+
+    // A client without TLS gets a message that tells it to use https.
+    let mut plain = TcpStream::connect(url.trim_start_matches("https://")).unwrap();
+    write!(plain, "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    plain.read_to_string(&mut answer).unwrap();
+    assert!(answer.contains("begin the address with https://"), "{answer}");
+
+    // A call without a token is refused and logged.
+    let refused = shell.run(&format!("blockdb --db {url} --ca certs/ca.crt stats"));
+    assert!(refused.stderr.contains("needs a token"), "{refused:?}");
+    let is_refusal = |line: &str| {
+        ["a client was refused", "needs a token", "127.0.0.1"]
+            .into_iter()
+            .all(|part| line.contains(part))
+    };
+    let begun = Instant::now();
+    while !server.log().lines().any(is_refusal) {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+
+    // No output may contain a token's secret.
+    let secret = token.trim().rsplit('_').next().unwrap();
+    let admin = String::from_utf8(shell.read("data/global_metadata/admin.token")).unwrap();
+    let admin = admin.trim().rsplit('_').next().unwrap();
+    let printed = format!(
+        "BLOCKDB_TOKEN={} blockdb serve --certs certs --auth --print-config; {as_admin} token list; blockdb help; \
+         {as_app} stats; blockdb --db {url} --ca certs/ca.crt --token-file {} stats",
+        token.trim(),
+        token.trim()
+    );
+    let ran = shell.run(&printed);
+    let all = ran.stdout + &ran.stderr + &server.log();
+    assert!(all.contains("client_certificates") && all.contains("not") && !all.contains(secret));
+    assert!(!all.contains(admin));
+}
+
+#[test]
+fn tokens_certificates_and_keys_are_read_as_windows_saves_them() {
+    let marked: fn(&str) -> Vec<u8> = |text| format!("\u{FEFF}{text}").into_bytes();
+    let wide: fn(&str) -> Vec<u8> =
+        |text| format!("\u{FEFF}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for encode in [marked, wide] {
+        let shell = Shell::new();
+        let save = |from: &str, to: &str| {
+            let text = String::from_utf8(shell.read(from)).unwrap();
+            shell.write(to, encode(&text.replace('\n', "\r\n")));
+        };
+        shell.ok("blockdb certs certs --host db.example.com");
+        for (path, _) in shell.files("certs") {
+            let name = format!("certs/{}", path.file_name().unwrap().to_str().unwrap());
+            save(&name, &name);
+        }
+        shell.ok("blockdb certs certs --renew");
+        shell.write("server.toml", encode("[auth]\r\nrequired = true\r\n"));
+        let server =
+            Server::start_with(&shell.path(""), &["--certs", "certs", "--config", "server.toml"]);
+        save("data/global_metadata/admin.token", "admin.token");
+        let url = &server.url;
+        shell.ok(&format!(
+            "blockdb --db {url} --ca certs/ca.crt --token-file admin.token token list"
+        ));
+    }
+}
+
+#[test]
+fn an_operator_who_cannot_read_learns_how_to_check_a_hold() {
+    let shell = Shell::new();
+    shell.ok("blockdb create invoices");
+    shell.ok("blockdb token create op --role operator > op.token");
+    shell.ok("blockdb token create checker --role operator --role reader > checker.token");
+    let server = Server::start_with(&shell.path(""), &["--auth"]);
+    let with = |token: &str| format!("blockdb --db {} --token-file {token}.token", server.url);
+    let set = shell.run(&format!("{} hold set invoices case-7 --key typo", with("op")));
+    assert!(set.status == 0 && set.stderr.contains("`blockdb hold list invoices`"), "{set:?}");
+    let listed = shell.ok(&format!("{} hold list invoices --output json", with("checker")));
+    assert!(listed.contains(r#""records":0"#), "{listed}");
+}
+
+#[cfg(unix)] // `blockdb-windows` tests the permissions of Windows.
+#[test]
+fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
+    let shell = Shell::new();
+    let warning = "run `chmod o-rwx data`";
+    // Starts the server, stops it when it listens, and returns its log.
+    let log = || {
+        let line = "umask 022; blockdb --db data serve --auth --listen 127.0.0.1:0 2> log & \
+                    while kill -0 $! && ! grep -q '127.0.0.1:[1-9]' log; do sleep 0.1; done; kill $!; wait; cat log";
+        shell.write("log", "");
+        shell.ok(line)
+    };
+    let first = log();
+    assert!(first.contains("127.0.0.1:") && !first.contains(warning), "{first}");
+    assert!(shell.ok("ls -ld data").starts_with("drwx------"));
+    shell.ok("chmod 755 data");
+    assert!(log().contains(warning));
+    shell.ok("chmod o-rwx data");
+    assert!(!log().contains(warning));
+}
+
+#[test]
+fn a_server_without_authentication_warns_repeatedly() {
+    let shell = Shell::new();
+    let server = Server::start_with(&shell.path(""), &["--insecure"]);
+    let port = server.url.rsplit(':').next().unwrap();
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+    write!(stream, "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    assert!(answer.contains(r#""alert":"insecure""#), "{answer}");
+    // A client that expects TLS learns the address to use.
+    let ran = shell.run(&format!("blockdb --db https://127.0.0.1:{port} stats"));
+    let advice = format!("use http://127.0.0.1:{port}");
+    assert!(ran.status == 1 && ran.stderr.contains(&advice), "{ran:?}");
+}
+
+#[test]
+fn clients_that_stop_in_the_handshake_do_not_delay_others() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs");
+    shell.write(
+        "many.toml",
+        "[limits]\nconnections_per_address_max = 1000\nheader_read_ms = 3000\n",
+    );
+    let arguments = ["--certs", "certs", "--auth", "--config", "many.toml"];
+    let server = Server::start_with(&shell.path(""), &arguments);
+    let token = shell.path("data/global_metadata/admin.token");
+    let ca = shell.path("certs/ca.crt");
+    let options = ConnectOptions::new().token(token.to_str().unwrap()).ca(ca.to_str().unwrap());
+    let db = options.connect(&server.url).unwrap();
+    let ask = || {
+        let begun = Instant::now();
+        db.verifier_key().unwrap();
+        begun.elapsed()
+    };
+    let address = server.url.trim_start_matches("https://");
+    let mut silent = Vec::new();
+    for number in 0..500 {
+        let mut stream = TcpStream::connect(address).unwrap();
+        // Half of the clients send the beginning of a TLS handshake. The others send nothing.
+        if number % 2 == 0 {
+            stream.write_all(&[22, 3, 1, 2, 0, 1, 0]).unwrap();
+        }
+        silent.push(stream);
+    }
+    let mut times: Vec<Duration> = (0..100).map(|_| ask()).collect();
+    times.sort();
+    assert!(times[98] < Duration::from_secs(1), "{:?}", times[98]);
+    // New clients can still connect, and the server disconnects the silent ones.
+    options.connect(&server.url).unwrap();
+    let begun = Instant::now();
+    for stream in &mut silent {
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let ended = stream.read(&mut [0; 64]);
+        assert!(ended.as_ref().is_ok_and(|count| *count < 64) || ended.is_err(), "{ended:?}");
+    }
+    assert!(begun.elapsed() < PATIENCE);
+}
+
+#[test]
+fn renewed_certificates_are_used_without_a_restart_and_expired_ones_are_refused() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs");
+    shell.ok("blockdb certs next");
+    let server = Server::start_with(&shell.path(""), &["--certs", "certs", "--auth"]);
+    let token = shell.path("data/global_metadata/admin.token");
+    let connect = |ca: &str| {
+        let ca = shell.path(ca);
+        let options = ConnectOptions::new().timeout_ms(2000).token(token.to_str().unwrap());
+        options.ca(ca.to_str().unwrap()).connect(&server.url)
+    };
+    connect("certs/ca.crt").unwrap();
+    // The server keeps its certificate if the new file is invalid, and raises an alert.
+    let before = shell.read("certs/server.crt");
+    shell.write("certs/server.crt", "nonsense");
+    let begun = Instant::now();
+    while !server.log().contains(r#""alert":"certificate""#) {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    shell.write("certs/server.crt", &before);
+    connect("certs/ca.crt").unwrap();
+
+    shell.ok("cp certs/ca.crt old.crt; cp next/* certs/");
+    let begun = Instant::now();
+    while connect("next/ca.crt").is_err() {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+    }
+    assert_eq!(code(connect("old.crt")), Code::Unavailable);
+
+    // A self-signed certificate that expired long ago.
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+    (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
+    let expired = params.self_signed(&key).unwrap().pem();
+    shell.write("certs/server.key", key.serialize_pem());
+    shell.write("certs/server.crt", &expired);
+    shell.write("expired.crt", &expired);
+    let begun = Instant::now();
+    while connect("next/ca.crt").is_ok() {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(code(connect("expired.crt")), Code::Unavailable);
+}
+
+#[test]
+fn a_server_can_demand_certificates_of_its_clients() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs; blockdb certs foreign");
+    shell.write("tls.toml", "[tls]\nclient_certificates = true\n");
+    let arguments = ["--certs", "certs", "--auth", "--config", "tls.toml"];
+    let server = Server::start_with(&shell.path(""), &arguments);
+    let text = |name: &str| shell.path(name).to_str().unwrap().to_owned();
+    let options = || {
+        let options = ConnectOptions::new().timeout_ms(3000).ca(&text("certs/ca.crt"));
+        options.token(&text("data/global_metadata/admin.token"))
+    };
+    let with = |folder: &str| {
+        let pair = ["crt", "key"].map(|end| text(&format!("{folder}/client.{end}")));
+        options().client_certificate(&pair[0], &pair[1]).connect(&server.url)
+    };
+    let open = with("certs").unwrap();
+    assert_eq!(code(with("foreign")), Code::Unavailable);
+    expired(&shell, "certs");
+    assert_eq!(code(with("expired")), Code::Unavailable);
+    let without = options().connect(&server.url).unwrap_err();
+    assert_eq!(without.code(), Code::Unavailable);
+    assert!(without.detail().contains("BLOCKDB_CLIENT_CERTIFICATE"), "{without}");
+
+    // A new authority ends the connections of clients with certificates of the old one.
+    shell.ok("mkdir own; cp certs/client.* own; cp foreign/* certs/");
+    let begun = Instant::now();
+    while open.verifier_key().is_ok() {
+        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(code(with("own")), Code::Unavailable);
+    with("certs").unwrap();
+}
+
+#[test]
+fn a_renewed_certificate_keeps_its_names() {
+    let shell = Shell::new();
+    let names = || blockdb_server::names_of("server.crt", &shell.read("certs/server.crt")).unwrap();
+    shell.ok("blockdb certs certs --host db.example.com --host 10.0.0.5");
+    let (before, first) = (names(), shell.read("certs/server.crt"));
+    assert!(before.iter().any(|name| name == "db.example.com"), "{before:?}");
+    shell.ok("blockdb certs certs --renew");
+    assert_eq!(names(), before);
+    assert_ne!(shell.read("certs/server.crt"), first);
+    shell.ok("blockdb certs certs --renew --host other.example.com");
+    let after = names();
+    assert!(
+        after.iter().any(|name| name == "localhost") && !after.contains(&before[0]),
+        "{after:?}"
+    );
+}
+
+/// Writes expired certificates, signed by the authority in `folder`, to the folder `expired`.
+fn expired(shell: &Shell, folder: &str) {
+    shell.ok(&format!("cp -r {folder} expired"));
+    let text = |name: &str| String::from_utf8(shell.read(&format!("{folder}/{name}"))).unwrap();
+    let authority = KeyPair::from_pem(&text("ca.key")).unwrap();
+    let mut name = DistinguishedName::new();
+    name.push(DnType::OrganizationName, "BlockDB");
+    name.push(DnType::CommonName, "BlockDB private authority");
+    let mut params = CertificateParams::new(Vec::new()).unwrap();
+    (params.distinguished_name, params.is_ca) = (name, IsCa::Ca(BasicConstraints::Unconstrained));
+    let issuer = Issuer::new(params, authority);
+    for (kind, name) in [("node", "node.blockdb"), ("client", "client.blockdb")] {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+        (params.not_before, params.not_after) =
+            (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
+        let usages = [ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        params.extended_key_usages = usages.to_vec();
+        let signed = params.signed_by(&key, &issuer).unwrap();
+        shell.write(&format!("expired/{kind}.key"), key.serialize_pem());
+        shell.write(&format!("expired/{kind}.crt"), signed.pem());
+    }
+}
+
+#[test]
+fn nodes_encrypt_their_connections_and_accept_no_strangers() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs; blockdb certs foreign");
+    let certs = shell.path("certs");
+    let ca = certs.join("ca.crt").to_str().unwrap().to_owned();
+    let mut cluster = Cluster::start_with(&shell.path(""), Some(&certs), |db| {
+        db.create_collection("events", Default::default()).unwrap();
+        let roles = ["writer", "operator", "auditor"].map(str::to_owned).to_vec();
+        let new = NewToken { name: "app".to_owned(), roles, ..NewToken::default() };
+        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+        else {
+            panic!("no token");
+        };
+        ConnectOptions::new().token(&issued.token).ca(&ca)
+    });
+    let db: Db = cluster.options.connect(&cluster.urls()).unwrap();
+    let events = db.collection("events");
+    let leader = cluster.leader();
+    // This node forwards the request, with its token, to the leader.
+    let other = (1..=3).find(|node| *node != leader).unwrap();
+    let through = cluster.options.connect(&cluster.url(other)).unwrap().collection("events");
+    assert_eq!(through.insert(("e-1", doc! {})).unwrap().actor.as_deref(), Some("app"));
+    // The audit log also has operations on followers, with the addresses of the client and of the node.
+    ask_as(&cluster.url(other), Question::Drain, &cluster.options).unwrap();
+    let recorded: Vec<String> = {
+        let auditor = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
+        auditor.scan(..).all().unwrap().iter().map(|one| one.document.to_json()).collect()
+    };
+    let is_there = |word: &str| recorded.iter().any(|event| event.contains(word));
+    assert!(
+        is_there(r#""operation":"drain""#) && is_there("forwarded by 127.0.0.1"),
+        "{recorded:?}"
+    );
+    let unknown = ConnectOptions::new().ca(&ca).timeout_ms(5000).connect(&cluster.url(other));
+    assert_eq!(code(unknown), Code::Unauthenticated);
+    cluster.kill(leader);
+    events.insert(("e-2", doc! {})).unwrap();
+    assert_eq!(events.count().unwrap(), 2);
+    cluster.start_node(leader);
+
+    // A machine cannot join with certificates of another authority, with those of a client, or with expired ones.
+    let peer = ask_as(&cluster.url(other), Question::Status, &cluster.options).unwrap().nodes[0]
+        .peer_address
+        .clone();
+    shell.ok("mkdir client; cp certs/* client; cp certs/client.crt client/node.crt; cp certs/client.key client/node.key");
+    expired(&shell, "certs");
+    for certs in ["foreign", "client", "expired"] {
+        let ports = free_ports(2);
+        let line = format!(
+            "timeout 5 blockdb --db joined serve --certs {certs} --auth --join {peer} --listen {} --peer-listen {}",
+            ports[0], ports[1]
+        );
+        assert_ne!(shell.run(&line).status, 0, "{certs}");
+        assert!(!shell.path("joined/shard/0/restart").exists(), "{certs}");
+    }
+}
+
+#[test]
+fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
+    let shell = Shell::new();
+    let ports = free_ports(4);
+    let on = |node: &str| format!("BLOCKDB_MASTER_KEY={node}/key blockdb --db {node}/data");
+    let start = |node: &str, arguments: &[&str]| {
+        Server::start_in(&shell.path(node), arguments, &[("BLOCKDB_MASTER_KEY", "key")])
+    };
+    shell.ok("mkdir a b && blockdb key master > a/key && blockdb key master > b/key");
+    let (a, b) = (on("a"), on("b"));
+    shell.ok(&format!("{a} create notes && {a} configure notes compression=none"));
+    shell.ok(&format!("{a} insert notes --key copied '{{\"text\":\"marked text\"}}'"));
+    shell.ok(&format!("{a} cluster init --listen {} --peer-listen {}", ports[0], ports[1]));
+    let first = start("a", &["--listen", &ports[0]]);
+    let second =
+        start("b", &["--join", &ports[1], "--listen", &ports[2], "--peer-listen", &ports[3]]);
+    let client = format!("blockdb --db http://{}", ports[2]);
+    shell.ok(&format!("{client} insert notes --key logged '{{\"text\":\"marked text\"}}'"));
+    shell.ok(&format!("{client} seal notes"));
+    let begun = Instant::now();
+    while shell.run(&format!("{b} scan notes")).stdout.matches("marked text").count() < 2 {
+        assert!(begun.elapsed() < PATIENCE, "the second node lacks records");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    // Killed nodes leave their logs as they are.
+    second.kill();
+    first.kill();
+    for (path, bytes) in [shell.files("a"), shell.files("b")].concat() {
+        assert!(!String::from_utf8_lossy(&bytes).contains("marked text"), "{}", path.display());
+    }
+    shell.ok(&format!("{a} verify && {b} verify"));
+    let other = shell.run("BLOCKDB_MASTER_KEY=a/key blockdb --db b/data scan notes");
+    assert!(other.stderr.contains("wrong master key"), "{other:?}");
+}

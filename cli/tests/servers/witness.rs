@@ -1,0 +1,226 @@
+//! Runs a witness as a process, and asks it with the command. `cargo xtask foreign` also runs the tests with software of
+//! other authors: our witness with a log of Tessera, and litewitness with our log.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "a test, which looks at files and processes itself"
+)]
+
+mod histories;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use blockdb::Durability;
+use blockdb::disk::simulated::CrashMode;
+use blockdb::proof::WitnessKey;
+use blockdb::proof::{Checkpoint, Note, VerifierKey};
+use blockdb_tests::simulation::{Machine, tiny};
+
+use crate::shell::Shell;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A process that is killed at the end of the test.
+struct Process(Child);
+
+impl Process {
+    /// Kills the process, and returns what it has logged since it was ready.
+    fn last_words(mut self) -> String {
+        self.0.kill().unwrap();
+        std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process has ended already, unless the test failed.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Starts the witness in the folder `witness`. Returns its address.
+fn start(shell: &Shell) -> (Process, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
+    command.args(["witness", "serve", "witness", "--logs", "logs.txt", "--listen", "127.0.0.1:0"]);
+    command.current_dir(shell.path("")).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut log = BufReader::new(child.stderr.take().unwrap());
+    let mut process = Process(child);
+    loop {
+        let mut line = String::new();
+        assert!(log.read_line(&mut line).unwrap() > 0, "the witness ended before it was ready");
+        // Terminals get colours between the name and the value.
+        if let Some((_, address)) = line.split_once("127.0.0.1:") {
+            let port: String = address.chars().take_while(char::is_ascii_digit).collect();
+            // The witness logs little, and the pipe has space for it.
+            process.0.stderr = Some(log.into_inner());
+            return (process, format!("127.0.0.1:{port}"));
+        }
+    }
+}
+
+#[test]
+fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
+    shell.ok("blockdb verifier-key > logs.txt");
+    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    let key = keys.lines().next().unwrap();
+    assert_eq!(keys, shell.ok("blockdb witness serve witness --print-key"));
+    shell.write("auditor.key", format!("{}{keys}", shell.ok("blockdb verifier-key")));
+
+    shell.ok("blockdb prove events e-1 -o early.receipt");
+    let ran = shell.run("blockdb check early.receipt --verifier-key auditor.key --witnesses 1");
+    assert!(ran.status == 1 && ran.stderr.contains("request another receipt"), "{ran:?}");
+
+    for number in 2..4 {
+        let (process, address) = start(&shell);
+        let ask = format!("witness ask events --witness 'http://{address} {key}'");
+        let asked = shell.json(&ask, 0);
+        assert_eq!(asked[0]["witnesses"][0], "w1.example", "{asked:?}");
+        // Dropping it kills the process.
+        drop(process);
+        shell.ok("blockdb prove events e-1 -o e-1.receipt");
+        let told = shell.ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
+        assert!(told.contains("1 of 1 configured witnesses signed"), "{told}");
+        shell.ok(&format!("blockdb insert events '{{\"n\":{number}}}'"));
+    }
+
+    let ran = shell.run(&format!("blockdb witness ask --witness 'http://127.0.0.1:1 {key}'"));
+    assert!(ran.status == 1 && ran.stderr.contains("only 0 of 1 needed witnesses"), "{ran:?}");
+    let ran = shell.run("blockdb witness serve new --print-key");
+    assert!(ran.status == 2 && ran.stderr.contains("--name"), "{ran:?}");
+}
+
+#[test]
+fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
+    let machine = Machine::new(tiny(), Durability::Sync, 1);
+    let db = machine.open().unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
+    let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
+    let [line, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
+    note.put(line).unwrap();
+    blockdb::api::witness::store(&events, &note.to_string(), &key.verifiers()[..1], 1).unwrap();
+    for (mode, seed) in CrashMode::HONEST.into_iter().cycle().zip(0..40) {
+        let left = machine.with_disk(machine.disk.crash_image(mode, seed), seed);
+        left.open().unwrap().close().unwrap();
+        let report = left.open().unwrap().verify(&Default::default(), &|_, _| {}).unwrap();
+        assert!(report.is_clean(), "{mode:?}, seed {seed}: {:?}", report.faults);
+    }
+}
+
+/// A command for a program that `cargo xtask foreign` has built.
+fn foreign(program: &str) -> Command {
+    let folder = std::env::var("BLOCKDB_FOREIGN_WITNESS").expect("run `cargo xtask foreign`");
+    Command::new(Path::new(&folder).join(program))
+}
+
+/// Starts a command that answers on its standard output.
+fn converse(command: &mut Command) -> (Process, impl FnMut() -> String) {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    let line = move || {
+        let mut line = String::new();
+        assert!(output.read_line(&mut line).unwrap() > 0, "the program has ended");
+        line.trim_end().to_owned()
+    };
+    (Process(child), line)
+}
+
+/// Starts litewitness with the key `fingerprint`. Returns its URL and its verifier key.
+fn start_litewitness(shell: &Shell, fingerprint: &str) -> (Process, String) {
+    let begin = Instant::now();
+    loop {
+        // It cannot choose a free port itself. If another program takes this one first, litewitness ends.
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let mut command = foreign("litewitness");
+        command.args(["-name", "lite.example", "-db", "lite.db", "-ssh-agent", "agent"]);
+        command.args(["-key", fingerprint, "-listen", &free.to_string()]);
+        command.current_dir(shell.path("")).stderr(Stdio::null());
+        let mut process = Process(command.spawn().unwrap());
+        while process.0.try_wait().unwrap().is_none() {
+            assert!(begin.elapsed() < PATIENCE, "litewitness does not answer");
+            // Its page shows its key.
+            let mut page = String::new();
+            let is_read = TcpStream::connect(free).is_ok_and(|mut stream| {
+                stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                let asked = stream.write_all(b"GET / HTTP/1.0\r\n\r\n");
+                asked.and_then(|()| stream.read_to_string(&mut page)).is_ok()
+            });
+            let key = page.lines().find(|line| line.starts_with("lite.example+"));
+            if let Some(key) = key.filter(|_| is_read) {
+                return (process, format!("http://{free} {key}"));
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert!(begin.elapsed() < PATIENCE, "litewitness ends at once");
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask foreign` builds the programs that it needs"]
+fn litewitness_cosigns_our_log_and_refuses_a_second_history() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
+    let key = shell.ok("blockdb verifier-key --collection events");
+    let key = key.lines().next().unwrap();
+    for act in ["add-log", "add-key"] {
+        let mut command = foreign("witnessctl");
+        command.args([act, "-db", "lite.db", "-origin", key.split('+').next().unwrap()]);
+        if act == "add-key" {
+            command.args(["-key", key]);
+        }
+        assert!(command.current_dir(shell.path("")).status().unwrap().success());
+    }
+    let mut agent = foreign("witness");
+    let (_agent, mut line) = converse(agent.args(["agent", "agent"]).current_dir(shell.path("")));
+    let (_lite, witness) = start_litewitness(&shell, &line());
+    let lite_key = witness.split(' ').nth(1).unwrap();
+    shell.write("auditor.key", format!("{}{lite_key}\n", shell.ok("blockdb verifier-key")));
+
+    shell.ok("cp -r data other");
+    let ask = format!("witness ask events --witness '{witness}'");
+    for number in 2..5 {
+        let asked = shell.json(&ask, 0);
+        assert_eq!(asked[0]["witnesses"][0], "lite.example", "{asked:?}");
+        shell.ok("blockdb prove events e-1 -o e-1.receipt");
+        shell.ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
+        shell.ok(&format!("blockdb insert events --key e-{number} '{{\"n\":{number}}}'"));
+    }
+    // The copy has the same signing key.
+    shell.ok("blockdb --db other insert events --key e-2 '{\"n\":0}'");
+    let refused = shell.json(&format!("--db other {ask}"), 3);
+    assert_eq!(refused[0]["failures"][0]["code"], "integrity_violation", "{refused:?}");
+}
+
+#[test]
+#[ignore = "`cargo xtask foreign` builds the programs that it needs"]
+fn our_witness_cosigns_a_log_of_tessera() {
+    let shell = Shell::new();
+    let mut command = foreign("witness");
+    command.args(["log", "log", "log.example/tessera"]).current_dir(shell.path(""));
+    let (mut log, mut line) = converse(&mut command);
+    let log_key = line();
+    shell.write("logs.txt", &log_key);
+    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    let (_witness, address) = start(&shell);
+    let mut input = log.0.stdin.take().unwrap();
+    writeln!(input, "{} http://{address}", keys.lines().next().unwrap()).unwrap();
+    let known: Vec<_> = [&*log_key, keys.lines().next().unwrap()]
+        .map(|key| VerifierKey::parse(key).unwrap())
+        .into();
+    for size in 1..5 {
+        writeln!(input, "leaf {size}").unwrap();
+        // Tessera publishes only checkpoints that satisfy its policy.
+        let note: String = serde_json::from_str(&line()).unwrap();
+        let note = Note::parse(&note).unwrap();
+        assert_eq!(Checkpoint::parse_text(note.text()).unwrap().size, size);
+        assert_eq!(note.signers(&known).unwrap().len(), 2, "{note}");
+    }
+}

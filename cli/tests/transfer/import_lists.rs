@@ -1,0 +1,31 @@
+//! Tests that a document is not taken for an object around a list because of the name of one of its fields.
+#![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
+
+use serde_json::{Value, json};
+
+use crate::shell::{Shell, objects};
+
+fn stored(input: &Value) -> Vec<Value> {
+    let shell = Shell::new();
+    shell.write("input", format!("{input}\n"));
+    shell.ok("blockdb import c input");
+    objects(&shell.ok("blockdb export c --documents"))
+}
+
+#[test]
+fn a_document_with_a_list_that_is_named_as_in_a_known_format_is_stored_whole() {
+    for document in [
+        json!({ "order": 1, "Items": [{ "size": "S" }, { "size": "N" }] }),
+        json!({ "_id": "a", "docs": [{ "_id": "b", "title": "passport" }] }),
+        json!({ "product": 1, "features": [{ "name": "Feature flags" }] }),
+        json!({ "resourceType": "List", "entry": [{ "item": { "reference": "Patient/1" } }] }),
+    ] {
+        assert_eq!(stored(&document), [document]);
+    }
+}
+
+#[test]
+fn a_scan_of_dynamodb_without_texts_is_recognised() {
+    let scan = json!({ "Items": [{ "id": { "N": "1" } }, { "id": { "N": "2" } }], "Count": 2 });
+    assert_eq!(stored(&scan), [json!({ "id": 1 }), json!({ "id": 2 })]);
+}

@@ -1,0 +1,5 @@
+//! Tests the engine through its public API.
+
+mod engine;
+mod memory;
+mod subjects;

@@ -1,0 +1,166 @@
+//! Databases in memory, through the public API.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test looks at files, and takes the time.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use blockdb::host::{Host, Threads};
+use blockdb::proof::VerifierKeys;
+use blockdb::{Code, CollectionOptions, Db, EraseOptions, MasterKey, Options, VerifyOptions, doc};
+
+const MEMORY: &str = ":memory:";
+
+fn clean(db: &Db) {
+    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
+    assert!(report.is_clean(), "{:#?}", report.faults);
+}
+
+#[test]
+fn a_database_in_memory_can_do_what_one_on_a_disk_can() {
+    let db = Db::open(MEMORY).unwrap();
+    let events = db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
+    let mut news = events.watch(None).unwrap();
+    events.insert_many((0..5000).map(|n| (format!("e-{n:04}"), doc! { "n": n }))).unwrap();
+    assert_eq!(news.next().unwrap().unwrap().record.key, "e-0000");
+    events.create_index("by_n", &["n"], Default::default()).unwrap();
+    let found = events.find(doc! { "n": { "$gte": 4998 } }).unwrap();
+    assert_eq!(found.explain().unwrap().index.as_deref(), Some("by_n"));
+    assert_eq!(found.all().unwrap().len(), 2);
+    db.transaction(|tx| tx.collection("events").put("e-0000", doc! { "n": -1 }, Some(1))).unwrap();
+    assert_eq!(events.history("e-0000").unwrap().len(), 2);
+
+    let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
+    let receipt = events.prove("e-0000").unwrap();
+    assert_eq!(blockdb::check(&receipt, &keys).unwrap().record.revision, 2);
+    let request = EraseOptions { reason: "request 1".to_owned(), ..Default::default() };
+    events.erase(&["e-0001"], &request).unwrap();
+    assert_eq!(events.get("e-0001").unwrap_err().code(), Code::Erased);
+    db.settle().unwrap();
+    clean(&db);
+
+    // The disk of a backup is a real one.
+    let dir = tempfile::tempdir().unwrap();
+    let (backup, copy) = (dir.path().join("backup"), dir.path().join("copy"));
+    db.backup(&backup).unwrap();
+    let refused = db.backup(MEMORY).unwrap_err();
+    assert!(refused.detail().contains("ends with the database"), "{refused}");
+    db.close().unwrap();
+    assert_eq!(events.count().unwrap_err().code(), Code::Closed);
+    blockdb::restore(&backup, &copy, &[]).unwrap();
+    let restored = Db::open(&copy).unwrap();
+    assert_eq!(restored.collection("events").count().unwrap(), 4999);
+    clean(&restored);
+    assert!(!Path::new(MEMORY).exists());
+}
+
+#[test]
+fn a_backup_of_an_encrypted_database_in_memory_is_encrypted() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    let options = Options::new().master_key(MasterKey::new(&MasterKey::generate()));
+    let db = options.open(MEMORY).unwrap();
+    db.collection("default").insert(("a", doc! { "secret": "b" })).unwrap();
+    db.backup(&backup).unwrap();
+    assert!(backup.join("encryption").exists());
+    options.restore(&backup, dir.path().join("copy"), &[]).unwrap();
+}
+
+#[test]
+fn each_opening_makes_a_database_of_its_own() {
+    let (first, second) = (Db::open(MEMORY).unwrap(), Db::open(MEMORY).unwrap());
+    first.collection("default").insert(("a", doc! {})).unwrap();
+    assert_eq!(second.collections("").unwrap().len(), 0);
+    drop(first);
+    second.collection("default").insert(("a", doc! {})).unwrap();
+}
+
+#[test]
+fn its_memory_is_free_when_the_last_handle_is_dropped() {
+    let db = Db::open(MEMORY).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert_many((0..5000).map(|n| doc! { "n": n })).unwrap();
+    db.settle().unwrap();
+    let shard = Arc::downgrade(&db.database().shard);
+    drop(db);
+    assert_eq!(events.count().unwrap(), 5000);
+    drop(events);
+    assert_eq!(shard.strong_count(), 0);
+}
+
+#[derive(Debug)]
+struct NoThreads;
+
+impl Threads for NoThreads {
+    fn start(&self, _: &str, _: Box<dyn FnOnce() + Send>) -> std::io::Result<JoinHandle<()>> {
+        Err(std::io::ErrorKind::WouldBlock.into())
+    }
+}
+
+#[test]
+fn no_thread_is_started_before_the_first_write() {
+    let host = Host { threads: Arc::new(NoThreads), ..Host::real() };
+    let db = Options::new().host(host).open(MEMORY).unwrap();
+    assert_eq!(db.collection("default").count().unwrap_err().code(), Code::CollectionNotFound);
+    // The first write may succeed, because it does not need the threads itself.
+    let refused = (0..10).find_map(|n| db.collection("default").insert(doc! { "n": n }).err());
+    assert!(refused.unwrap().detail().contains("limit of threads"));
+    db.close().unwrap();
+}
+
+#[test]
+fn operations_that_need_a_disk_are_refused_in_memory() {
+    let refused = |options: Options| options.open(MEMORY).unwrap_err();
+    let error = refused(Options::new().read_only(true));
+    assert_eq!(error.code(), Code::InvalidArgument);
+    assert!(error.detail().contains("cannot be opened read-only"), "{error}");
+    assert_eq!(refused(Options::new().create(false)).code(), Code::NotFound);
+
+    let dir = tempfile::tempdir().unwrap();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    for error in
+        [db.backup(MEMORY).unwrap_err(), Db::open("file::memory:?cache=shared").unwrap_err()]
+    {
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert!(error.detail().contains("only `open` with the path `:memory:`"), "{error}");
+    }
+    assert!(!Path::new(MEMORY).exists());
+}
+
+/// Prints how long it takes to open and close databases, in memory and in a folder:
+/// `cargo test --release -p blockdb --test api memory:: -- --ignored --nocapture`
+#[test]
+#[ignore = "measures"]
+fn opening_and_closing_takes_less_than_five_milliseconds() {
+    let open = |path: &Path| Db::open(path).unwrap().close().unwrap();
+    let write = |path: &Path| {
+        let db = Db::open(path).unwrap();
+        let events = db.create_collection("events", Default::default()).unwrap();
+        events.insert(("e-1", doc! { "user": "u1" })).unwrap();
+        assert_eq!(events.count().unwrap(), 1);
+        db.close().unwrap();
+    };
+    let measure = |name: &str, act: &dyn Fn(&Path), path: &dyn Fn(usize) -> PathBuf| {
+        let mut times: Vec<Duration> = (0..200)
+            .map(|round| {
+                let (path, begun) = (path(round), Instant::now());
+                act(&path);
+                begun.elapsed()
+            })
+            .collect();
+        times.sort_unstable();
+        println!("{name}: median {:?}, 90 % below {:?}", times[100], times[180]);
+        times[100]
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let in_memory = |_: usize| PathBuf::from(MEMORY);
+    let median = measure("open and close in memory", &open, &in_memory);
+    measure("the same with a collection and a record", &write, &in_memory);
+    measure("open and close a new folder", &open, &|round| dir.path().join(format!("a{round}")));
+    measure("the same with a collection and a record", &write, &|round| {
+        dir.path().join(format!("b{round}"))
+    });
+    assert!(median < Duration::from_millis(5));
+}

@@ -1,0 +1,8 @@
+//! The suites about finding documents and removing them. `tests/lib.rs` lists their claims.
+
+mod erasure;
+mod fuzz;
+mod packages;
+mod queries;
+mod removal;
+mod retention;

@@ -1,0 +1,9 @@
+//! The suites about crashes, backups and stored formats. `tests/lib.rs` lists their claims.
+
+mod backup;
+mod crash;
+mod determinism;
+mod golden;
+mod indexes;
+mod model;
+mod places;

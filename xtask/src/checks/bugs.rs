@@ -1,0 +1,314 @@
+//! Mutation tests of the test suites. The engine is built with all defects of core/bugs.txt. Then each suite runs once
+//! for each of its defects, with only this defect active, and must fail. First, each suite must pass without a defect;
+//! otherwise its failures would prove nothing.
+//!
+//! Two test programs run at the same time. A program is stopped after its first failed test.
+//!
+//! A defect counts as missed if its suite hangs, because only a failed test has detected it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+
+use super::{SUITES, suites};
+use crate::parallel::each;
+use crate::step::Step;
+use crate::{terminal, workspace};
+
+const BUGS: &str = include_str!("../../../core/bugs.txt");
+/// Selects the defect of a running test program. If it is set for a build, the engine contains all defects.
+const VARIABLE: &str = "BLOCKDB_BUG";
+/// The value of [`VARIABLE`] for a build, and for a program without a defect.
+const ANY: &str = "any";
+/// Timeout of a suite. In CI, no suite takes a tenth of this.
+const SUITE_TIME_MAX: Duration = Duration::from_secs(900);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// One line of core/bugs.txt.
+struct Bug {
+    name: &'static str,
+    suite: &'static str,
+    what: &'static str,
+}
+
+/// A suite that was built with all defects.
+struct Suite {
+    program: PathBuf,
+    /// Selects the tests of the suite in its program. Empty if the program has no others.
+    filter: Vec<String>,
+}
+
+impl Suite {
+    fn filter(&self) -> Vec<&str> {
+        self.filter.iter().map(String::as_str).collect()
+    }
+}
+
+/// The result of running a suite.
+enum Verdict {
+    /// The first test that failed.
+    Caught(String),
+    Passed,
+    TimedOut,
+}
+
+/// Builds the suites of the chosen defects, or of all, runs them with each defect, and prints a table.
+pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::Result<()> {
+    let bugs = select(only)?;
+    let soak = Soak {
+        suites: build(bugs.iter().map(|bug| bug.suite).collect())?,
+        logs: workspace::target().join("bugs").join("output"),
+        env: [("BLOCKDB_SOAK_SECONDS", seconds), ("BLOCKDB_SEED", seed)]
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?.to_string())))
+            .collect(),
+    };
+    fs::create_dir_all(&soak.logs)?;
+
+    let names: Vec<&str> = soak.suites.keys().copied().collect();
+    for (suite, verdict) in names.iter().zip(each(&names, |suite| soak.check(suite))?) {
+        if !matches!(verdict, Verdict::Passed) {
+            let log = soak.log_without_defect(suite);
+            bail!("the suite {suite} fails or hangs without any defect, see {}", log.display());
+        }
+    }
+
+    let verdicts = each(&bugs, |bug| {
+        let started = Instant::now();
+        soak.judge(bug).map(|verdict| (verdict, started.elapsed()))
+    })?;
+    let mut missed = Vec::new();
+    for (bug, (verdict, took)) in bugs.iter().zip(verdicts) {
+        let is_caught = matches!(verdict, Verdict::Caught(_));
+        let verdict = match verdict {
+            Verdict::Caught(test) => format!("caught by {test} in {}", bug.suite),
+            Verdict::Passed => format!("MISSED: {} passes", bug.suite),
+            Verdict::TimedOut => format!("MISSED: {} hangs", bug.suite),
+        };
+        if !is_caught {
+            missed.push(bug.name);
+        }
+        let took = terminal::seconds(took);
+        let row = format!("{:<26} {took:>10}  {verdict}\n{:>9}{}", bug.name, "", bug.what);
+        terminal::row(is_caught, &row);
+    }
+    if !missed.is_empty() {
+        bail!("{} of {} not caught: {}", missed.len(), bugs.len(), missed.join(", "));
+    }
+    Ok(())
+}
+
+fn select(only: &[String]) -> anyhow::Result<Vec<Bug>> {
+    let all = parse(BUGS)?;
+    for name in only {
+        anyhow::ensure!(all.iter().any(|bug| bug.name == name), "core/bugs.txt has no {name}");
+    }
+    let wanted = |bug: &Bug| only.is_empty() || only.iter().any(|name| name == bug.name);
+    Ok(all.into_iter().filter(wanted).collect())
+}
+
+fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let bug = |line: &'static str| {
+        let (name, rest) = line.split_once(' ')?;
+        let (suite, what) = rest.trim_start().split_once(' ')?;
+        Some(Bug { name, suite, what: what.trim_start() })
+    };
+    lines.map(|line| bug(line).with_context(|| format!("core/bugs.txt: {line}"))).collect()
+}
+
+/// Builds the suites with all defects.
+fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, Suite>> {
+    // If several packages have a suite of this name, the first one has the simulation.
+    let mut found = Vec::new();
+    for name in names {
+        let mut selection = suites::find(name)?;
+        let (package, program) = selection.programs.swap_remove(0);
+        found.push((name, package == "blockdb-cli", program, selection.filter));
+    }
+    let mut built = BTreeMap::new();
+    // The command is built apart, because both packages have a program `cluster`.
+    for (is_of_command, package) in [(false, "blockdb-schedules"), (true, "blockdb-cli")] {
+        let own: Vec<_> = found.iter().filter(|suite| suite.1 == is_of_command).collect();
+        if own.is_empty() {
+            continue;
+        }
+        let programs: BTreeSet<&str> = own.iter().map(|suite| suite.2.as_str()).collect();
+        let step = Step::cargo("suites", ["test", "--no-run", "--message-format", "json"])
+            .args(["-p", package].map(str::to_owned))
+            .args(SUITES.map(str::to_owned))
+            .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
+            .arg("--target-dir")
+            .arg(workspace::word(&workspace::target().join("bugs")));
+        let messages = compile(step)?;
+        for (name, _, program, filter) in own {
+            let program = program_of(program, &messages)?;
+            built.insert(*name, Suite { program, filter: filter.clone() });
+        }
+    }
+    Ok(built)
+}
+
+/// Runs a build with all defects. Returns cargo's messages.
+fn compile(step: Step) -> anyhow::Result<Vec<u8>> {
+    let step = step.env(VARIABLE, ANY);
+    terminal::begin("build with all defects", &step.line());
+    let built = step.command()?.stderr(Stdio::inherit()).output()?;
+    anyhow::ensure!(built.status.success(), "the engine does not build with its defects");
+    Ok(built.stdout)
+}
+
+/// Finds the path of a test program in cargo's messages (one JSON object per line).
+fn program_of(name: &str, messages: &[u8]) -> anyhow::Result<PathBuf> {
+    let lines = messages.split(|byte| *byte == b'\n');
+    let artifacts = lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
+    let mut programs = artifacts.filter(|message| message["target"]["name"] == name);
+    let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
+    program.with_context(|| format!("cargo built no test program {name}"))
+}
+
+/// The parts that all runs of test programs share.
+struct Soak {
+    suites: BTreeMap<&'static str, Suite>,
+    /// The folder for the output of the programs.
+    logs: PathBuf,
+    env: BTreeMap<&'static str, String>,
+}
+
+impl Soak {
+    fn log_without_defect(&self, suite: &str) -> PathBuf {
+        self.logs.join(format!("none-{suite}.txt"))
+    }
+
+    /// Runs a suite without a defect.
+    fn check(&self, suite: &str) -> anyhow::Result<Verdict> {
+        let filter = self.suites[suite].filter();
+        self.execute(suite, None, &filter, &self.log_without_defect(suite))
+    }
+
+    /// Runs the suite of a defect with this defect.
+    fn judge(&self, bug: &Bug) -> anyhow::Result<Verdict> {
+        let log = self.logs.join(format!("{}.txt", bug.name));
+        // The test that detected the defect last time runs first, and alone, because it usually detects it again.
+        let last = if log.exists() { first_failure(&log)? } else { None };
+        if let Some(test) = last {
+            let verdict = self.execute(bug.suite, Some(bug), &["--exact", &test], &log)?;
+            if matches!(verdict, Verdict::Caught(_)) {
+                return Ok(verdict);
+            }
+        }
+        let filter = self.suites[bug.suite].filter();
+        self.execute(bug.suite, Some(bug), &filter, &log)
+    }
+
+    /// Runs the program of a suite. With a defect, the program is stopped after its first failed test.
+    fn execute(
+        &self,
+        suite: &str,
+        bug: Option<&Bug>,
+        filter: &[&str],
+        log: &Path,
+    ) -> anyhow::Result<Verdict> {
+        let program = &self.suites[suite].program;
+        let name = bug.map_or(ANY, |bug| bug.name);
+        let line = format!("{VARIABLE}={name} {} {}", program.display(), filter.join(" "));
+        terminal::begin(bug.map_or("no defect", |bug| bug.name), &line);
+        let output = File::create(log)?;
+        // A program that is stopped does not delete its temporary folders.
+        let temporary = tempfile::tempdir()?;
+        let mut child = Command::new(program)
+            .current_dir(workspace::root().join("tests"))
+            .args(filter)
+            .envs(&self.env)
+            .env(VARIABLE, name)
+            .env("TMPDIR", temporary.path())
+            .envs(bug.map(|_| ("BLOCKDB_FAILURES", "1")))
+            .envs((suite == "schedules").then_some(("BLOCKDB_FULL", "1")))
+            .stdout(output.try_clone()?)
+            .stderr(output)
+            .spawn()?;
+        let verdict = watch(&mut child, log, bug.is_some());
+        // This has no effect if the program has ended.
+        child.kill()?;
+        child.wait()?;
+        verdict
+    }
+}
+
+/// Waits until the program ends, or until it can be stopped. If `stops_early` is set, one failed test is enough.
+fn watch(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Result<Verdict> {
+    let started = Instant::now();
+    loop {
+        if let Some(status) = child.try_wait()? {
+            let unknown = || "(unknown test; the process crashed)".to_owned();
+            return Ok(match status.success() {
+                true => Verdict::Passed,
+                false => Verdict::Caught(first_failure(log)?.unwrap_or_else(unknown)),
+            });
+        }
+        if stops_early && let Some(test) = first_failure(log)? {
+            return Ok(Verdict::Caught(test));
+        }
+        if started.elapsed() > SUITE_TIME_MAX {
+            return Ok(Verdict::TimedOut);
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns the name of the first failed test in the output of libtest. If the process crashed, there may be none.
+fn first_failure(log: &Path) -> anyhow::Result<Option<String>> {
+    let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+    let failed =
+        |line: &str| Some(line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?.to_owned());
+    Ok(text.lines().find_map(failed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_defect_has_a_name_a_suite_and_a_sentence() {
+        let bugs = parse(BUGS).unwrap();
+        assert_eq!(bugs.len(), 58);
+        for bug in bugs {
+            assert!(bug.name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{}", bug.name);
+            assert!(!bug.suite.is_empty() && bug.what.split(' ').count() > 3, "{}", bug.name);
+        }
+    }
+
+    /// The opposite does not compile: the engine accepts only names of the list.
+    #[test]
+    fn every_defect_of_the_list_is_in_the_engine() {
+        fn collect(folder: &Path, text: &mut String) {
+            for entry in fs::read_dir(folder).unwrap() {
+                let path = entry.unwrap().path();
+                match path.is_dir() {
+                    true => collect(&path, text),
+                    false => text.push_str(&fs::read_to_string(path).unwrap()),
+                }
+            }
+        }
+        let mut engine = String::new();
+        collect(&workspace::root().join("core/src"), &mut engine);
+        for bug in parse(BUGS).unwrap() {
+            assert!(engine.contains(&format!("bug!(\"{}\")", bug.name)), "{}", bug.name);
+        }
+    }
+
+    #[test]
+    fn the_program_of_a_suite_is_found_among_cargos_messages() {
+        let messages =
+            br#"{"reason":"compiler-artifact","target":{"name":"blockdb"},"executable":null}
+{"reason":"compiler-artifact","target":{"name":"crash"},"executable":"target/crash-1"}
+{"reason":"build-finished","success":true}"#;
+        assert_eq!(program_of("crash", messages).unwrap(), Path::new("target/crash-1"));
+        assert!(program_of("kill", messages).is_err());
+    }
+}

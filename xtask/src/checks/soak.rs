@@ -1,0 +1,43 @@
+//! Runs suites with large counts: `cargo xtask soak crash --seconds 3600`. BLOCKDB_FULL selects the counts. The suites
+//! also read BLOCKDB_SOAK_SECONDS (duration) and BLOCKDB_SEED (first seed), and print the seed of each failure. `bugs`
+//! tests the test suites themselves.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::{bugs, suites};
+
+/// Arguments of `soak`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// A suite of tests/ or cli/tests/ (crash, kill, model, …), `unit`, `schedules`, `tenants`, or `bugs`
+    suite: String,
+    /// Duration; without it, `bugs` uses the default counts of the suites
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// First seed; by default it is derived from the clock and printed
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Only these defects of `bugs`
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
+}
+
+const SECONDS_DEFAULT: u64 = 600;
+
+/// Runs the suite, or all defects.
+pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    if arguments.suite == "bugs" {
+        return bugs::run(&arguments.only, arguments.seconds, arguments.seed);
+    }
+    anyhow::ensure!(arguments.only.is_empty(), "--only can only be used with `bugs`");
+    suites::step(&arguments.suite)?
+        .env("BLOCKDB_SOAK_SECONDS", arguments.seconds.unwrap_or(SECONDS_DEFAULT).to_string())
+        .env("BLOCKDB_SEED", arguments.seed.unwrap_or_else(seed_from_clock).to_string())
+        .run()
+}
+
+/// A new seed for each run, short enough to be typed.
+fn seed_from_clock() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| time.as_micros() as u64)
+        % 1_000_000_000
+}

@@ -1,0 +1,21 @@
+//! `storage`: tests buckets with a real S3-compatible server (`storage/tests/s3.rs`), and a server that keeps its backups and
+//! checkpoints there (`cli/tests/servers/storage_faults.rs`). The S3-compatible server is moto, with pinned versions. Each test starts
+//! its own one on a free loopback port.
+
+use std::path::PathBuf;
+
+use crate::packages::python_with;
+use crate::step::Step;
+use crate::workspace;
+use crate::workspace::word;
+
+/// Installs moto, and returns its Python interpreter.
+pub fn python() -> anyhow::Result<PathBuf> {
+    python_with("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
+}
+
+/// Runs the tests.
+pub fn run() -> anyhow::Result<()> {
+    let tests = ["--test", "s3", "--test", "servers", "--", "--ignored", "--skip", "witness::"];
+    Step::tree("storage", ["test"], tests).env("BLOCKDB_MOTO_PYTHON", word(&python()?)).run()
+}

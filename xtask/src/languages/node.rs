@@ -1,0 +1,453 @@
+//! `node`: compiles, tests and packs the npm package in `node/`, and uses it in an empty project. `package node`
+//! builds the release packages: one with the native code of each available platform, and `blockdb` itself, which
+//! lists them as optional dependencies.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use serde_json::{Map, Value, json};
+
+use crate::packages::npm_program;
+use crate::release::target::Target;
+use crate::step::Step;
+use crate::workspace::word;
+use crate::{folders, products, release, terminal, workspace};
+
+fn source() -> PathBuf {
+    workspace::root().join("node")
+}
+
+/// Builds, tests and packs the package, and tests the result in an empty project.
+pub fn run() -> anyhow::Result<()> {
+    build()?;
+    let ignored = word(&source().join(".prettierignore"));
+    let format = Step::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
+    let format = format.program(tool("prettier")).arg(ignored).arg(word(&source()));
+    format.run()?;
+    let options = ["--test", "--test-reporter=spec", "--test-timeout=120000"];
+    let test = Step::cargo("node tests", options).program("node");
+    test.args(test_files(&source())?).env("BLOCKDB_COMMAND", word(&products::command())).run()?;
+    pack_unoptimised().map(drop)
+}
+
+/// The test programs of the package in `folder`.
+pub fn test_files(folder: &Path) -> anyhow::Result<Vec<String>> {
+    let files = files(&folder.join("test"))?.into_iter().map(|file| word(&file));
+    Ok(files.filter(|file| file.ends_with(".test.mjs")).collect())
+}
+
+/// Builds the packages without testing them. Returns their files.
+pub fn packages() -> anyhow::Result<Vec<PathBuf>> {
+    build()?;
+    pack_unoptimised()
+}
+
+/// Builds the package in the source tree.
+fn build() -> anyhow::Result<()> {
+    tools()?;
+    products::build()?;
+    take_own("debug", &products::command())?;
+    compile()
+}
+
+/// Packs what [`build`] has built. The command is left out, because it is large without optimisation.
+fn pack_unoptimised() -> anyhow::Result<Vec<PathBuf>> {
+    pack(&workspace::target().join("node"), false, &[])
+}
+
+/// Builds the release packages in `dist/node` below the build folder. Native code built on other machines is included
+/// if it is in `node/native`.
+pub fn package() -> anyhow::Result<()> {
+    tools()?;
+    Step::cargo("node release", ["build", "--release", "-p", "blockdb-node", "--locked"]).run()?;
+    take_own("release", &products::release_command()?)?;
+    compile()?;
+    pack(&out(), true, &[])?;
+    release::describe(&out(), &CRATES, &[])
+}
+
+/// The crates that the packages contain.
+const CRATES: [&str; 2] = ["blockdb-node", "blockdb-cli"];
+
+/// The folder for release packages.
+pub fn out() -> PathBuf {
+    workspace::target().join("dist").join("node")
+}
+
+/// Like [`package`], but with the native code of `platforms`.
+pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
+    ensure!(
+        cfg!(windows) || !platforms.contains(&Target::WindowsX64),
+        "the Node package for Windows needs Microsoft's linker; build it on Windows or with .github/workflows/packages.yml"
+    );
+    tools()?;
+    let mut names = Vec::new();
+    for target in platforms {
+        let (system, processor) = target.machine();
+        let platform = platform_name(system, processor);
+        take_native(&target.node_library()?, &platform)?;
+        take_command(&target.command()?, &platform)?;
+        names.push(platform);
+    }
+    compile()?;
+    pack(&out(), true, &names)?;
+    let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
+    release::describe(&out(), &CRATES, &triples)
+}
+
+/// Adds the package `blockdb` to a folder with the packages of the platforms, which it lists as optional dependencies.
+pub fn package_of(folder: &Path) -> anyhow::Result<()> {
+    tools()?;
+    compile()?;
+    let packages = files(folder)?;
+    let names: Vec<&str> = packages
+        .iter()
+        .filter_map(|path| path.file_name().and_then(|name| name.to_str()))
+        .collect();
+    let platforms = platforms_of(&names, &loader()?);
+    ensure!(!platforms.is_empty(), "{} has no Node package of a platform", folder.display());
+    let staged = tempfile::tempdir()?;
+    stage(staged.path(), &platforms)?;
+    npm_pack(folder, &[staged.path().to_owned()])?;
+    try_out(&files(folder)?, true)
+}
+
+/// The platforms whose packages are among the files `names`, and that the package can load.
+fn platforms_of(names: &[&str], loader: &str) -> Vec<String> {
+    let ending = format!("-{}.tgz", env!("CARGO_PKG_VERSION"));
+    let platforms = names.iter().filter_map(|name| {
+        name.strip_prefix("blockdb-").and_then(|name| name.strip_suffix(ending.as_str()))
+    });
+    platforms.filter(|platform| loads(loader, platform)).map(str::to_owned).collect()
+}
+
+/// The compiled `src/native.ts`.
+fn loader() -> anyhow::Result<String> {
+    Ok(std::fs::read_to_string(source().join("dist").join("native.js"))?)
+}
+
+/// Whether [`loader`] knows the package of a platform.
+fn loads(loader: &str, platform: &str) -> bool {
+    loader.contains(&format!("require('@blockdb/{platform}')"))
+}
+
+/// Installs compiler, type definitions and formatter, unless the versions of the lock file are already installed.
+pub fn tools() -> anyhow::Result<()> {
+    let pins = std::fs::read_to_string(source().join("package-lock.json"))?;
+    let stamp = source().join("node_modules").join("installed");
+    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == pins) {
+        return Ok(());
+    }
+    let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
+    Step::cargo("node tools", install).program(npm_program("npm")).arg(word(&source())).run()?;
+    Ok(std::fs::write(stamp, pins)?)
+}
+
+/// Copies what was built for this machine, without debug information, because it is most of the files.
+fn take_own(profile: &str, command: &Path) -> anyhow::Result<()> {
+    let (prefix, suffix) = (std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX);
+    let built = workspace::target().join(profile).join(format!("{prefix}blockdb_node{suffix}"));
+    let native = take_native(&built, &platform())?;
+    let command = take_command(command, &platform())?;
+    // On Windows, debug information is in a separate file.
+    if cfg!(unix) {
+        Step::cargo("node strip", ["-S"]).program("strip").arg(word(&native)).quietly()?;
+        Step::cargo("node strip", ["-s"]).program("strip").arg(word(&command)).quietly()?;
+    }
+    Ok(())
+}
+
+/// Copies a native library to the folder where the package looks for it. Returns the path of the copy.
+fn take_native(built: &Path, platform: &str) -> anyhow::Result<PathBuf> {
+    let folder = source().join("native");
+    std::fs::create_dir_all(&folder)?;
+    let own = folder.join(format!("blockdb.{platform}.node"));
+    // A running program may use the old file, so delete it instead of overwriting it.
+    if own.exists() {
+        std::fs::remove_file(&own)?;
+    }
+    std::fs::copy(built, &own).with_context(|| word(built))?;
+    Ok(own)
+}
+
+/// Copies a command to the folder where the package looks for it. Returns the path of the copy.
+fn take_command(command: &Path, platform: &str) -> anyhow::Result<PathBuf> {
+    let folder = source().join("native").join(platform).join("bin");
+    folders::fresh(&folder)?;
+    let own = folder.join(command.file_name().context("the command has a name")?);
+    std::fs::copy(command, &own).with_context(|| word(command))?;
+    Ok(own)
+}
+
+/// The name of this machine's platform in Node's terms.
+fn platform() -> String {
+    let musl = if cfg!(target_env = "musl") { "-musl" } else { "" };
+    platform_name(std::env::consts::OS, std::env::consts::ARCH) + musl
+}
+
+/// The name of a platform in Node's terms. The arguments are names of `std::env::consts`.
+fn platform_name(system: &str, processor: &str) -> String {
+    let system = match system {
+        "macos" => "darwin",
+        "windows" => "win32",
+        other => other,
+    };
+    let processor = match processor {
+        "x86_64" => "x64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    format!("{system}-{processor}")
+}
+
+/// The program of an installed tool.
+pub fn tool(name: &str) -> PathBuf {
+    source().join("node_modules").join(".bin").join(npm_program(name))
+}
+
+fn compile() -> anyhow::Result<()> {
+    Step::cargo("node compile", ["-p"]).program(tool("tsc")).arg(word(&source())).run()
+}
+
+/// Builds the packages in `out` and tests them: those for the platforms in `only`, by default for all whose native code is
+/// available. Returns the files of those for this machine.
+fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<PathBuf>> {
+    let staged = out.join("staged");
+    if out.exists() {
+        std::fs::remove_dir_all(out)?;
+    }
+    std::fs::create_dir_all(&staged)?;
+    let license = description()?["license"].clone();
+    let (mut folders, mut platforms) = (Vec::new(), Vec::new());
+    let loader = loader()?;
+    for native in files(&source().join("native"))? {
+        let name = native.file_name().context("a file has a name")?.to_string_lossy().into_owned();
+        let platform = name.trim_start_matches("blockdb.").trim_end_matches(".node").to_owned();
+        if !only.is_empty() && !only.contains(&platform) {
+            continue;
+        }
+        ensure!(loads(&loader, &platform), "node/src/native.ts does not load @blockdb/{platform}");
+        let folder = staged.join(&platform);
+        std::fs::create_dir(&folder)?;
+        std::fs::copy(&native, folder.join(&name))?;
+        let command = source().join("native").join(&platform).join("bin");
+        if with_command && command.exists() {
+            folders::copy(&command, &folder.join("bin"))?;
+        }
+        write(&folder, &of_platform(&platform, &name, &license))?;
+        platforms.push(platform);
+        folders.push(folder);
+    }
+    let folder = staged.join("blockdb");
+    stage(&folder, &platforms)?;
+    folders.push(folder);
+    npm_pack(out, &folders)?;
+    std::fs::remove_dir_all(staged)?;
+    let packages = files(out)?;
+    try_out(&packages, with_command)?;
+    Ok(for_here(&packages))
+}
+
+/// Collects the files of the package `blockdb` in `folder`. It depends on the packages of `platforms`.
+fn stage(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
+    std::fs::create_dir_all(folder.join("dist"))?;
+    for file in files(&source().join("dist"))? {
+        let name = file.file_name().context("a file has a name")?;
+        std::fs::copy(&file, folder.join("dist").join(name))?;
+    }
+    std::fs::copy(source().join("README.md"), folder.join("README.md"))?;
+    std::fs::copy(workspace::root().join("LICENSE"), folder.join("LICENSE"))?;
+    let dependency = |platform: &String| {
+        (format!("@blockdb/{platform}"), Value::from(env!("CARGO_PKG_VERSION")))
+    };
+    write(folder, &published(description()?, platforms.iter().map(dependency).collect()))
+}
+
+/// Packs each folder, and writes the packages to `out`.
+fn npm_pack(out: &Path, folders: &[PathBuf]) -> anyhow::Result<()> {
+    let pack = Step::cargo("node pack", ["pack", "--silent", "--pack-destination"]);
+    let pack = pack.program(npm_program("npm")).arg(word(out));
+    pack.args(folders.iter().map(|folder| word(folder))).run()
+}
+
+/// The packages that npm installs on this machine: `blockdb`, and the one with the native code. npm refuses a file for
+/// another platform.
+fn for_here(packages: &[PathBuf]) -> Vec<PathBuf> {
+    let version = env!("CARGO_PKG_VERSION");
+    let names = [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", platform())];
+    let is_for_here = |path: &&PathBuf| names.iter().any(|name| path.ends_with(name));
+    packages.iter().filter(is_for_here).cloned().collect()
+}
+
+/// The `package.json` of the source folder.
+fn description() -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&std::fs::read_to_string(source().join("package.json"))?)?)
+}
+
+/// The description of the published package, which depends on those for `platforms`.
+fn published(mut package: Value, platforms: Map<String, Value>) -> Value {
+    if let Some(fields) = package.as_object_mut() {
+        fields.retain(|name, _| {
+            !["private", "scripts", "devDependencies", "prettier"].contains(&name.as_str())
+        });
+        fields.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
+        fields.insert("optionalDependencies".to_owned(), platforms.into());
+    }
+    package
+}
+
+fn of_platform(platform: &str, native: &str, license: &Value) -> Value {
+    let mut words = platform.split('-');
+    let (system, processor) = (words.next(), words.next());
+    let mut package = json!({
+        "name": format!("@blockdb/{platform}"),
+        "version": env!("CARGO_PKG_VERSION"),
+        "description": format!("The native code of blockdb for {platform}"),
+        "license": license,
+        "main": native,
+        "os": [system],
+        "cpu": [processor],
+    });
+    if system == Some("linux") {
+        package["libc"] = json!([words.next().unwrap_or("glibc")]);
+    }
+    package
+}
+
+/// Writes the `package.json` of a package.
+pub fn write(folder: &Path, package: &Value) -> anyhow::Result<()> {
+    Ok(std::fs::write(folder.join("package.json"), serde_json::to_string_pretty(package)?)?)
+}
+
+/// The files in a folder, sorted by name.
+fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+    let mut files = entries.collect::<anyhow::Result<Vec<_>>>()?;
+    files.retain(|path| path.is_file());
+    files.sort();
+    Ok(files)
+}
+
+/// A program that tests the installed package.
+const SMOKE: &str = "\
+import { check, open } from 'blockdb'
+import { createRequire } from 'node:module'
+const db = await open(process.argv[2])
+const events = await db.createCollection('events')
+await events.insert({ hello: 'world' }, { key: 'e-1' })
+const receipt = await events.prove('e-1')
+const { record } = check(receipt, { verifierKey: await db.verifierKey() })
+await db.close()
+const again = createRequire(import.meta.url)('blockdb/sync').open(process.argv[2])
+if (again.collection('events').get('e-1').document.hello !== record.document.hello) process.exit(1)
+console.log('the installed package works')
+";
+
+/// Creates a project in `folder`, and returns the path of its program. The argument of the program is a new database.
+pub fn smoke_project(folder: &Path) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(folder)?;
+    write(folder, &json!({ "private": true }))?;
+    let program = folder.join("smoke.mjs");
+    std::fs::write(&program, SMOKE)?;
+    Ok(program)
+}
+
+/// Installs the packages for this machine into an empty project, without access to a registry, and runs a program there.
+fn try_out(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
+    let packages = for_here(packages);
+    if packages.len() < 2 {
+        terminal::row(true, &format!("not tried: the packages have no code for {}", platform()));
+        return Ok(());
+    }
+    let project = tempfile::tempdir()?;
+    let program = smoke_project(project.path())?;
+    let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--prefix"];
+    let install = Step::cargo("node install", install).program(npm_program("npm"));
+    let install = install.arg(word(project.path()));
+    let smoke = Step::cargo("node smoke", []).program("node").arg(word(&program));
+    install.args(packages.iter().map(|package| word(package))).run()?;
+    smoke.arg(word(&project.path().join("data"))).run()?;
+    if with_command {
+        let command = project.path().join("node_modules/.bin").join(npm_program("blockdb"));
+        Step::cargo("node command", ["--version"]).program(command).run()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    /// The entries of a `package.json` with paths from the root of the source tree.
+    fn from_root(value: &Value) -> Value {
+        match value {
+            Value::String(text) if text == "native" || text.starts_with("dist") => {
+                format!("node/{text}").into()
+            }
+            Value::String(text) => text.replace("./dist/", "./node/dist/").into(),
+            Value::Array(values) => values.iter().map(from_root).collect(),
+            Value::Object(fields) => Value::Object(
+                fields.iter().map(|(name, it)| (name.clone(), from_root(it))).collect(),
+            ),
+            other => other.clone(),
+        }
+    }
+
+    #[test]
+    fn a_package_from_a_git_address_exports_what_the_published_one_does() {
+        let root = std::fs::read_to_string(workspace::root().join("package.json")).unwrap();
+        let mut root: Value = serde_json::from_str(&root).unwrap();
+        assert_eq!(root["scripts"], json!({ "prepare": "node node/prepare.mjs" }));
+        root["scripts"] = Value::Null;
+        let mut expected = from_root(&published(description().unwrap(), Default::default()));
+        expected["scripts"] = Value::Null;
+        expected["optionalDependencies"] = Value::Null;
+        root["optionalDependencies"] = Value::Null;
+        assert_eq!(root, expected);
+    }
+
+    #[test]
+    fn a_release_depends_on_the_packages_of_the_platforms_that_it_contains() {
+        let version = env!("CARGO_PKG_VERSION");
+        let loader = "require('@blockdb/linux-x64') require('@blockdb/win32-x64')";
+        let names =
+            ["linux-x64", "verifier", "win32-x64"].map(|it| format!("blockdb-{it}-{version}.tgz"));
+        let others = [format!("blockdb-{version}.tgz"), "blockdb-linux-x64-0.0.0.tgz".to_owned()];
+        let names: Vec<&str> = names.iter().chain(&others).map(String::as_str).collect();
+        assert_eq!(platforms_of(&names, loader), ["linux-x64", "win32-x64"]);
+    }
+
+    #[test]
+    fn only_packages_for_this_machine_are_installed() {
+        let version = env!("CARGO_PKG_VERSION");
+        let names =
+            [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", platform())];
+        let here = names.map(|name| Path::new("out").join(name));
+        let mut packages = here.to_vec();
+        packages.push(format!("out/blockdb-other-{version}.tgz").into());
+        assert_eq!(for_here(&packages), here);
+    }
+
+    #[test]
+    fn platforms_have_the_names_that_node_gives_them() {
+        let names = Target::value_variants().iter().map(|target| {
+            let (system, processor) = target.machine();
+            platform_name(system, processor)
+        });
+        let expected = ["linux-x64", "linux-arm64", "win32-x64", "darwin-x64", "darwin-arm64"];
+        assert_eq!(names.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn types_come_first_in_the_conditions_of_the_published_package() {
+        let published = published(description().unwrap(), Default::default());
+        for entry in [".", "./sync"] {
+            for way in ["import", "require"] {
+                let conditions = published["exports"][entry][way].as_object().unwrap();
+                assert_eq!(conditions.keys().collect::<Vec<_>>(), ["types", "default"]);
+            }
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! `test --swift`: tests the SDK in bindings/mobile/swift on Linux. Few machines have Swift, so the script
+//! bindings/mobile/swift/test.sh installs a Debian with Swift below the build folder. A full run does not include
+//! this.
+
+use crate::languages::kotlin;
+use crate::step::Step;
+use crate::{folders, products, workspace};
+
+/// Builds the library and the command on this system, and tests the package inside that Debian.
+pub fn run() -> anyhow::Result<()> {
+    products::build()?;
+    let library = kotlin::library();
+    let sources = workspace::target().join("sdk/generated/swift");
+    folders::fresh(&sources)?;
+    kotlin::bindgen("swift", &library, &sources)?.run()?;
+    let script = workspace::root().join("bindings/mobile/swift/test.sh");
+    let words = [script, workspace::target()].map(|path| path.to_string_lossy().into_owned());
+    Step::cargo("swift", []).program("sh").args(words).run()
+}

@@ -1,0 +1,214 @@
+//! Describes the files of a release. `SHA256SUMS` has their checksums, in the format of `sha256sum --check`.
+//! `blockdb.cdx.json` lists the crates from which they are built, in the format CycloneDX 1.6.
+
+pub mod archives;
+pub mod sql_package;
+pub mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Context;
+use clap::ValueEnum;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::checks::sql;
+use crate::languages::{node, python};
+use crate::release::target::Target;
+use crate::step::Step;
+use crate::workspace::word;
+
+const COMPONENTS: &str = "blockdb.cdx.json";
+/// The list for `blockdb-sql`, which has a workspace of its own.
+const SQL_COMPONENTS: &str = "blockdb-sql.cdx.json";
+const CHECKSUMS: &str = "SHA256SUMS";
+/// The identifier of the release itself in the list of components.
+const RELEASE: &str = "release";
+
+/// Completes a release whose packages were built on several machines and copied to `folder`. Adds the parts that are the
+/// same for all platforms, and describes the files.
+pub fn complete(folder: &Path) -> anyhow::Result<()> {
+    node::package_of(folder)?;
+    python::source_distribution(folder)?;
+    let platforms: Vec<&str> =
+        Target::value_variants().iter().map(|platform| platform.triple_of_releases()).collect();
+    describe_sql(folder, &platforms)?;
+    describe(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
+}
+
+/// Writes both files for the packages in `folder`, which are built from the workspace members `roots` for `platforms`, by
+/// default for this machine.
+pub fn describe(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Result<()> {
+    write(folder, COMPONENTS, &components(&metadata("Cargo.toml", platforms)?, roots)?)
+}
+
+/// [`describe`] for the packages of `blockdb-sql`.
+pub fn describe_sql(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
+    let metadata = metadata(sql::MANIFEST, platforms)?;
+    write(folder, SQL_COMPONENTS, &components(&metadata, &[sql_package::PROGRAM])?)
+}
+
+fn write(folder: &Path, name: &str, components: &Value) -> anyhow::Result<()> {
+    std::fs::write(folder.join(name), serde_json::to_string_pretty(components)? + "\n")?;
+    Ok(std::fs::write(folder.join(CHECKSUMS), checksums(folder)?)?)
+}
+
+/// The packages of the workspace and their dependencies on `platforms`, as cargo resolves them without a compiler.
+fn metadata(manifest: &str, platforms: &[&str]) -> anyhow::Result<Value> {
+    let version = Step::cargo("release platform", ["-vV"]).program("rustc").output()?;
+    let own = version.lines().find_map(|line| line.strip_prefix("host: "));
+    let own = [own.context("`rustc -vV` names no host")?];
+    let platforms = if platforms.is_empty() { &own[..] } else { platforms };
+    let filters = platforms.iter().map(|platform| format!("--filter-platform={platform}"));
+    let metadata = ["metadata", "--format-version", "1", "--locked", "--manifest-path", manifest];
+    Ok(serde_json::from_str(&Step::cargo("release crates", metadata).args(filters).output()?)?)
+}
+
+/// Lists `roots` and their dependencies, without those that only tests and build scripts need.
+fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let packages: BTreeMap<String, Value> = list(&metadata["packages"])
+        .into_iter()
+        .map(|package| (text(&package["id"]), package))
+        .collect();
+    let uses: BTreeMap<String, Vec<String>> = list(&metadata["resolve"]["nodes"])
+        .iter()
+        .map(|node| (text(&node["id"]), list(&node["deps"])))
+        .map(|(id, deps)| {
+            let is_linked =
+                |dep: &&Value| list(&dep["dep_kinds"]).iter().any(|it| it["kind"].is_null());
+            (id, deps.iter().filter(is_linked).map(|dep| text(&dep["pkg"])).collect())
+        })
+        .collect();
+    let mut next = Vec::new();
+    for root in roots {
+        let found = packages.iter().find(|(_, it)| it["name"] == **root && it["source"].is_null());
+        next.push(found.with_context(|| format!("the workspace has no crate {root}"))?.0.clone());
+    }
+
+    let name = |id: &String| {
+        let package = &packages[id];
+        format!("{}@{}", text(&package["name"]), text(&package["version"]))
+    };
+    let own: Vec<String> = next.iter().map(name).collect();
+    let mut dependencies = vec![json!({ "ref": RELEASE, "dependsOn": own })];
+    let (mut components, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if !seen.insert(id.clone()) {
+            continue;
+        }
+        let used = uses.get(&id).cloned().unwrap_or_default();
+        let names: BTreeSet<String> = used.iter().map(name).collect();
+        dependencies.push(json!({ "ref": name(&id), "dependsOn": names }));
+        components.push(component(&packages[&id], &name(&id)));
+        next.extend(used);
+    }
+    components.sort_by_key(|component| text(&component["bom-ref"]));
+    dependencies.sort_by_key(|dependency| text(&dependency["ref"]));
+    let release = json!({
+        "type": "application",
+        "bom-ref": RELEASE,
+        "name": "blockdb",
+        "version": env!("CARGO_PKG_VERSION"),
+    });
+    Ok(json!({
+        "bomFormat": "CycloneDX",
+        "specVersion": "1.6",
+        "version": 1,
+        "metadata": { "component": release },
+        "components": components,
+        "dependencies": dependencies,
+    }))
+}
+
+fn component(package: &Value, reference: &str) -> Value {
+    let mut component = json!({
+        "type": "library",
+        "bom-ref": reference,
+        "name": package["name"],
+        "version": package["version"],
+    });
+    if let Some(license) = package["license"].as_str() {
+        // Old crates separate alternatives by a slash, which SPDX does not know.
+        let expression = license.replace(" / ", " OR ").replace('/', " OR ");
+        component["licenses"] = json!([{ "expression": expression }]);
+    }
+    // Crates of this workspace are not in the registry.
+    if !package["source"].is_null() {
+        component["purl"] = format!("pkg:cargo/{reference}").into();
+    }
+    component
+}
+
+/// The checksum and the name of each file in `folder`, sorted by name.
+fn checksums(folder: &Path) -> anyhow::Result<String> {
+    let mut lines = BTreeMap::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_name().context("a file has a name")?.to_string_lossy().into_owned();
+        if path.is_file() && name != CHECKSUMS {
+            let bytes = std::fs::read(&path).with_context(|| word(&path))?;
+            let hash: String =
+                Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+            lines.insert(name.clone(), format!("{hash}  {name}\n"));
+        }
+    }
+    Ok(lines.into_values().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_lists_linked_crates_and_not_those_of_tests_and_build_scripts() {
+        let package = |name: &str, source: Value| {
+            let (version, license) = ("1.0.0", "MIT/Apache-2.0");
+            json!({ "id": name, "name": name, "version": version, "license": license, "source": source })
+        };
+        let dep = |name: &str, kind: Value| json!({ "pkg": name, "dep_kinds": [{ "kind": kind }] });
+        let metadata = json!({
+            "packages": [
+                package("own", Value::Null),
+                package("linked", json!("registry")),
+                package("deep", json!("registry")),
+                package("tested", json!("registry")),
+                package("built", json!("registry")),
+            ],
+            "resolve": { "nodes": [
+                { "id": "own", "deps": [
+                    dep("linked", Value::Null), dep("tested", json!("dev")), dep("built", json!("build")),
+                ] },
+                { "id": "linked", "deps": [dep("deep", Value::Null)] },
+                { "id": "deep", "deps": [] },
+            ] },
+        });
+        let list = components(&metadata, &["own"]).unwrap();
+        let names: Vec<&Value> =
+            list["components"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
+        assert_eq!(names, ["deep", "linked", "own"]);
+        assert_eq!(list["components"][0]["purl"], "pkg:cargo/deep@1.0.0");
+        assert_eq!(list["components"][0]["licenses"][0]["expression"], "MIT OR Apache-2.0");
+        assert_eq!(
+            list["dependencies"][2],
+            json!({ "ref": "own@1.0.0", "dependsOn": ["linked@1.0.0"] })
+        );
+        assert!(components(&metadata, &["linked"]).is_err());
+    }
+
+    #[test]
+    fn checksums_have_the_format_of_sha256sum_and_leave_out_their_own_file() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [("b.tgz", "abc"), ("a.whl", ""), (CHECKSUMS, "old")] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        // The hashes of the empty text and of "abc" are those of FIPS 180-4.
+        assert_eq!(
+            checksums(folder.path()).unwrap(),
+            "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  a.whl\n\
+             ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  b.tgz\n"
+        );
+    }
+}

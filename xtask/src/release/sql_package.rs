@@ -1,0 +1,147 @@
+//! `package sql`: builds `blockdb-sql` for each platform, and packs it as an archive and as a wheel. The wheel has no Python
+//! code, only the program as a script. The extra `sql` of the package `blockdb` depends on it.
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+
+use crate::languages::python;
+use crate::release::archives;
+use crate::release::target::Target;
+use crate::step::Step;
+use crate::workspace::word;
+use crate::{folders, packages, release, terminal, workspace};
+
+pub const PROGRAM: &str = "blockdb-sql";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A program that writes a wheel ("Binary distribution format" of the Python Packaging User Guide).
+const WHEEL: &str = r#"
+import base64, hashlib, pathlib, sys, zipfile
+program, licence, version, tag, out = sys.argv[1:]
+name, program = f'blockdb_sql-{version}', pathlib.Path(program)
+metadata = f'''Metadata-Version: 2.4
+Name: blockdb-sql
+Version: {version}
+Summary: Read-only SQL and a PostgreSQL port for BlockDB
+License-Expression: Apache-2.0
+License-File: LICENSE
+'''
+wheel = f'Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: py3-none-{tag}\n'
+files = {
+    f'{name}.data/scripts/blockdb-sql{program.suffix}': program.read_bytes(),
+    f'{name}.dist-info/licenses/LICENSE': pathlib.Path(licence).read_bytes(),
+    f'{name}.dist-info/METADATA': metadata.encode(),
+    f'{name}.dist-info/WHEEL': wheel.encode(),
+}
+digest = lambda data: base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b'=').decode()
+record = ''.join(f'{path},sha256={digest(data)},{len(data)}\n' for path, data in files.items())
+files[f'{name}.dist-info/RECORD'] = f'{record}{name}.dist-info/RECORD,,\n'.encode()
+with zipfile.ZipFile(f'{out}/{name}-py3-none-{tag}.whl', 'w') as archive:
+    for path, data in files.items():
+        entry = zipfile.ZipInfo(path)
+        entry.create_system = 3
+        entry.external_attr = (0o100755 if '.data/' in path else 0o100644) << 16
+        archive.writestr(entry, data, zipfile.ZIP_DEFLATED)
+"#;
+
+/// Builds the packages in `dist/sql` below the build folder, and tries the wheel for this machine. `program` was built for
+/// this machine, and replaces the release build.
+pub fn package(platforms: &[Target], program: Option<&Path>) -> anyhow::Result<()> {
+    let is_here = matches!(platforms, [platform] if platform.runs_here());
+    ensure!(program.is_none() || is_here, "--program is for this machine; leave out --platform");
+    let out = workspace::target().join("dist").join("sql");
+    folders::fresh(&out)?;
+    for platform in platforms {
+        match program {
+            Some(program) => pack(*platform, program, &local_tag(*platform), &out)?,
+            None => pack(*platform, &platform.sql_program()?, tag(*platform), &out)?,
+        }
+    }
+    if platforms.iter().any(|platform| platform.runs_here()) {
+        try_out(&out)?;
+    }
+    let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
+    release::describe_sql(&out, &triples)
+}
+
+/// The systems on which a release build runs, as pip names them.
+fn tag(platform: Target) -> &'static str {
+    match platform {
+        Target::LinuxX64 => "manylinux_2_17_x86_64",
+        Target::LinuxArm64 => "manylinux_2_17_aarch64",
+        Target::WindowsX64 => "win_amd64",
+        Target::MacosX64 => "macosx_10_12_x86_64",
+        Target::MacosArm64 => "macosx_11_0_arm64",
+    }
+}
+
+/// Another build can need a newer glibc, so its tag promises no version.
+fn local_tag(platform: Target) -> String {
+    tag(platform).replace("manylinux_2_17", "linux")
+}
+
+fn pack(platform: Target, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
+    archives::pack(PROGRAM, platform, program, out)?;
+    let licence = workspace::root().join("LICENSE");
+    packages::python_step("sql wheel", ["-c", WHEEL])?
+        .args([word(program), word(&licence), VERSION.to_owned(), tag.to_owned(), word(out)])
+        .quietly()
+}
+
+/// Installs the wheel into a fresh environment, and runs the program. If `package python` has run before, it installs
+/// `blockdb[sql]`, and runs a query with its command.
+fn try_out(out: &Path) -> anyhow::Result<()> {
+    let fresh = tempfile::tempdir()?;
+    let environment = fresh.path().join("venv");
+    packages::python_step("sql environment", ["-m", "venv"])?.arg(word(&environment)).quietly()?;
+    let own = packages::interpreter(&environment);
+    let run = |step: Step| step.program(&own).within(fresh.path());
+    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
+    let install = run(Step::cargo("sql install", pip)).arg(format!("--find-links={}", word(out)));
+    if !python::out().exists() {
+        install.arg(PROGRAM).quietly()?;
+        let program = own.parent().context("the interpreter has a folder")?.join(PROGRAM);
+        Step::cargo("sql program", ["--version"]).program(program).quietly()?;
+        terminal::row(false, "`blockdb[sql]` was not tried; run `package python` first");
+        return Ok(());
+    }
+    install.arg(format!("--find-links={}", word(&python::out()))).arg("blockdb[sql]").run()?;
+    run(Step::cargo("sql data", ["-c", python::SMOKE, "data"])).quietly()?;
+    let query = ["-m", "blockdb", "--db", "data", "sql", "select hello from \"default\""];
+    let answer = run(Step::cargo("sql query", query)).output()?;
+    ensure!(answer.trim() == "world", "the query has returned {answer:?} instead of \"world\"");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_extra_of_python_and_the_program_have_the_version_of_the_release() {
+        let read = |name: &str| std::fs::read_to_string(workspace::root().join(name)).unwrap();
+        let extra = format!("sql = [\"{PROGRAM}=={VERSION}\"]");
+        assert!(read("python/pyproject.toml").lines().any(|line| line == extra));
+        let version = format!("version = \"{VERSION}\"");
+        assert!(read(crate::checks::sql::MANIFEST).lines().any(|line| line == version));
+    }
+
+    #[test]
+    fn the_archive_and_the_wheel_have_the_program() {
+        let folder = tempfile::tempdir().unwrap();
+        let program = folder.path().join(PROGRAM);
+        std::fs::write(&program, "built").unwrap();
+        pack(Target::LinuxArm64, &program, tag(Target::LinuxArm64), folder.path()).unwrap();
+        let list = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
+            w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
+            s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \
+            t = tarfile.open(f'{n}.tar.gz').extractfile(f'{n}/blockdb-sql'); \
+            print(w.read(s), oct(s.external_attr >> 16), t.read())";
+        let step = packages::python_step("list", ["-c", list, VERSION]).unwrap();
+        assert_eq!(
+            step.within(folder.path()).output().unwrap().trim(),
+            "b'built' 0o100755 b'built'"
+        );
+    }
+}

@@ -1,0 +1,265 @@
+//! The platforms of release packages, and how this machine builds for them:
+//!
+//! | platform | compiler | can be built on |
+//! |---|---|---|
+//! | Linux | zig, which links with an old glibc | all systems |
+//! | Windows | Microsoft's, on other systems that of mingw | all systems, the Node package only on Windows |
+//! | macOS | Apple's | macOS |
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::ValueEnum;
+
+use crate::checks::sql;
+use crate::step::Step;
+use crate::workspace::word;
+use crate::{packages, tools, workspace};
+
+/// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
+const GLIBC: &str = "2.17";
+
+/// A platform with release packages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Target {
+    /// Linux on x64, with glibc 2.17 or later
+    #[value(name = "linux-x64")]
+    LinuxX64,
+    /// Linux on ARM64, with glibc 2.17 or later
+    #[value(name = "linux-arm64")]
+    LinuxArm64,
+    /// Windows on x64
+    #[value(name = "windows-x64")]
+    WindowsX64,
+    /// macOS on Intel processors
+    #[value(name = "macos-x64")]
+    MacosX64,
+    /// macOS on Apple's processors
+    #[value(name = "macos-arm64")]
+    MacosArm64,
+}
+
+impl Target {
+    /// The name on the command line and in the names of archives.
+    pub fn name(self) -> &'static str {
+        match self {
+            Target::LinuxX64 => "linux-x64",
+            Target::LinuxArm64 => "linux-arm64",
+            Target::WindowsX64 => "windows-x64",
+            Target::MacosX64 => "macos-x64",
+            Target::MacosArm64 => "macos-arm64",
+        }
+    }
+
+    /// System and processor, as `std::env::consts` names them.
+    pub fn machine(self) -> (&'static str, &'static str) {
+        match self {
+            Target::LinuxX64 => ("linux", "x86_64"),
+            Target::LinuxArm64 => ("linux", "aarch64"),
+            Target::WindowsX64 => ("windows", "x86_64"),
+            Target::MacosX64 => ("macos", "x86_64"),
+            Target::MacosArm64 => ("macos", "aarch64"),
+        }
+    }
+
+    /// Whether programs for this platform run on this machine.
+    pub fn runs_here(self) -> bool {
+        self.machine() == (std::env::consts::OS, std::env::consts::ARCH)
+            && !cfg!(target_env = "musl")
+    }
+
+    /// The platform of this machine, if it has release packages.
+    pub fn here() -> Option<Self> {
+        Target::value_variants().iter().copied().find(|target| target.runs_here())
+    }
+
+    /// Whether this is Linux, whose packages depend on glibc.
+    fn is_linux(self) -> bool {
+        self.machine().0 == "linux"
+    }
+
+    /// The name of the platform for the compiler of this machine.
+    pub fn triple(self) -> &'static str {
+        self.triple_on(std::env::consts::OS)
+    }
+
+    /// The name of the platform for the compiler of the machine that builds releases.
+    pub fn triple_of_releases(self) -> &'static str {
+        self.triple_on(self.machine().0)
+    }
+
+    fn triple_on(self, system: &str) -> &'static str {
+        match self {
+            Target::LinuxX64 => "x86_64-unknown-linux-gnu",
+            Target::LinuxArm64 => "aarch64-unknown-linux-gnu",
+            Target::WindowsX64 if system == "windows" => "x86_64-pc-windows-msvc",
+            Target::WindowsX64 => "x86_64-pc-windows-gnu",
+            Target::MacosX64 => "x86_64-apple-darwin",
+            Target::MacosArm64 => "aarch64-apple-darwin",
+        }
+    }
+
+    /// Returns an error if this machine cannot build for the platform. The error names the missing tool.
+    pub fn check(self) -> anyhow::Result<()> {
+        let (system, _) = self.machine();
+        ensure!(
+            system != "macos" || cfg!(target_os = "macos"),
+            "packages for macOS need Apple's SDK; build them on a Mac or with .github/workflows/packages.yml"
+        );
+        if system == "windows" && !cfg!(windows) {
+            ensure!(
+                tools::is_installed("x86_64-w64-mingw32-gcc"),
+                "x86_64-w64-mingw32-gcc is missing: apt-get install gcc-mingw-w64-x86-64"
+            );
+        }
+        let triple = self.triple();
+        ensure!(
+            tools::has_library(triple)?,
+            "the standard library for {triple} is missing: rustup target add {triple}"
+        );
+        Ok(())
+    }
+
+    /// Builds the command for a release, and returns its path.
+    pub fn command(self) -> anyhow::Result<PathBuf> {
+        self.build("command", "--bins")?;
+        Ok(self.results().join(self.command_name()))
+    }
+
+    /// Builds `blockdb-sql` for a release, and returns its path.
+    pub fn sql_program(self) -> anyhow::Result<PathBuf> {
+        let folder = format!("--target-dir={}", word(&workspace::target()));
+        self.release_build("sql")?
+            .arg(format!("--manifest-path={}", sql::MANIFEST))
+            .arg(folder)
+            .run()?;
+        Ok(self.results().join(self.command_name().replace("blockdb", "blockdb-sql")))
+    }
+
+    /// The file name of the command.
+    pub fn command_name(self) -> &'static str {
+        if self == Target::WindowsX64 { "blockdb.exe" } else { "blockdb" }
+    }
+
+    /// Builds the native library of the Node package for a release, and returns its path.
+    pub fn node_library(self) -> anyhow::Result<PathBuf> {
+        self.build("Node library", "--lib")?;
+        Ok(self.results().join(self.library_name("blockdb-node")))
+    }
+
+    fn library_name(self, package: &str) -> String {
+        let name = package.replace('-', "_");
+        match self.machine().0 {
+            "windows" => format!("{name}.dll"),
+            "macos" => format!("lib{name}.dylib"),
+            _ => format!("lib{name}.so"),
+        }
+    }
+
+    /// The folder in which cargo stores the results.
+    fn results(self) -> PathBuf {
+        workspace::target().join(self.triple()).join("release")
+    }
+
+    /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
+    /// have the same features and are compiled once.
+    fn build(self, name: &str, selection: &str) -> anyhow::Result<()> {
+        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
+        self.release_build(name)?.arg(selection).args(crates).run()
+    }
+
+    fn release_build(self, name: &str) -> anyhow::Result<Step> {
+        let name = format!("{} {name}", self.name());
+        let step = if self.is_linux() {
+            let zigbuild = zig()?.with_file_name("cargo-zigbuild");
+            let target = format!("{}.{GLIBC}", self.triple());
+            let build = Step::cargo(&name, ["zigbuild", "--target"]).program(zigbuild).arg(target);
+            self.prepare(build)?
+        } else {
+            self.prepare(Step::cargo(&name, ["build", "--target", self.triple()]))?
+        };
+        Ok(step.args(["--release", "--locked"].map(str::to_owned)))
+    }
+
+    /// The options with which maturin builds a wheel for the platform.
+    pub fn wheel_options(self) -> Vec<String> {
+        let mut options = vec!["--target".to_owned(), self.triple().to_owned()];
+        if self.is_linux() {
+            let oldest = format!("manylinux_{}", GLIBC.replace('.', "_"));
+            options.extend(["--zig".to_owned(), "--compatibility".to_owned(), oldest]);
+        }
+        options
+    }
+
+    /// The build folder of maturin. For Linux it calls zig through another script than cargo-zigbuild does. In a common
+    /// folder, cargo would take that for another linker, and compile everything again each time.
+    pub fn wheel_folder(self) -> PathBuf {
+        if self.is_linux() { workspace::target().join("maturin") } else { workspace::target() }
+    }
+
+    /// Sets the variables that every release build for the platform needs, also that of maturin.
+    pub fn prepare(self, step: Step) -> anyhow::Result<Step> {
+        // The linker removes symbols, because `strip` only knows files of its own system.
+        let step = step.env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
+        if self.is_linux() {
+            return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", word(&zig()?)));
+        }
+        Ok(step)
+    }
+}
+
+/// Installs zig, and returns the Python interpreter that runs it.
+fn zig() -> anyhow::Result<PathBuf> {
+    packages::python_with("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_platform_has_the_name_of_the_command_line() {
+        for target in Target::value_variants() {
+            let value = target.to_possible_value().unwrap();
+            assert_eq!(value.get_name(), target.name());
+        }
+    }
+
+    #[test]
+    fn windows_packages_are_built_with_the_compiler_of_the_system() {
+        assert_eq!(Target::WindowsX64.triple_on("linux"), "x86_64-pc-windows-gnu");
+        assert_eq!(Target::WindowsX64.triple_on("windows"), "x86_64-pc-windows-msvc");
+        assert_eq!(Target::WindowsX64.triple_of_releases(), "x86_64-pc-windows-msvc");
+        assert_eq!(Target::MacosArm64.triple_on("linux"), Target::MacosArm64.triple_of_releases());
+    }
+
+    #[test]
+    fn native_libraries_are_found_under_the_name_that_each_linker_gives_them() {
+        let names = [Target::LinuxArm64, Target::WindowsX64, Target::MacosX64]
+            .map(|target| target.library_name("blockdb-node"));
+        assert_eq!(names, ["libblockdb_node.so", "blockdb_node.dll", "libblockdb_node.dylib"]);
+    }
+
+    #[test]
+    fn only_wheels_for_linux_name_a_version_of_glibc() {
+        let options = |target: Target| target.wheel_options().join(" ");
+        assert_eq!(
+            options(Target::LinuxArm64),
+            "--target aarch64-unknown-linux-gnu --zig --compatibility manylinux_2_17"
+        );
+        assert_eq!(options(Target::MacosArm64), "--target aarch64-apple-darwin");
+    }
+
+    #[test]
+    fn at_most_one_platform_runs_here() {
+        let here = Target::value_variants().iter().filter(|target| target.runs_here());
+        assert!(here.count() <= 1);
+    }
+
+    #[cfg(not(target_os = "macos"))]
+    #[test]
+    fn packages_for_macos_are_refused_elsewhere_with_a_machine_that_builds_them() {
+        let error = Target::MacosArm64.check().unwrap_err().to_string();
+        assert!(error.ends_with("with .github/workflows/packages.yml"), "{error}");
+    }
+}
