@@ -17,15 +17,15 @@ use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
 };
 
-use crate::access::{Access, Caller, FeedPlace};
-use crate::backups::Backups;
-use crate::cluster::Contact;
-use crate::commits::Commits;
 use crate::config::{AuthSettings, Limits};
-use crate::inserts::Inserts;
-use crate::requests::Presence;
-use crate::sharing::Shares;
-use crate::transactions::Transactions;
+use crate::jobs::backups::Backups;
+use crate::node::cluster::Contact;
+use crate::requests::access::{Access, Caller, FeedPlace};
+use crate::requests::commits::Commits;
+use crate::requests::front::Presence;
+use crate::requests::inserts::Inserts;
+use crate::requests::sharing::Shares;
+use crate::requests::transactions::Transactions;
 
 /// The state of a server for one caller; cheap to clone.
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]

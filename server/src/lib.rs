@@ -15,54 +15,31 @@
 //! Each request uses bounded memory and time, and a panic ends only the request that caused it. A storage error after
 //! which the engine stops writing ends the process, so that no client gets a wrong answer.
 
-pub mod access;
 pub mod app;
-mod attesting;
-pub mod backups;
 mod beat;
-mod calls;
-pub mod cluster;
-pub mod commits;
 pub mod config;
-mod connections;
-pub mod cosigning;
-mod cursors;
-mod endings;
-mod groups;
 pub mod grpc;
-mod guests;
 mod health;
 pub mod http;
-mod identity;
-mod inserts;
+pub mod jobs;
 mod logs;
-mod metrics;
-mod monitor;
+pub mod node;
 pub mod process;
-mod publishing;
-mod readiness;
-mod requests;
+pub mod requests;
 mod running;
-pub mod serve;
-mod sharing;
-mod signals;
-mod socket;
-pub mod stream;
-pub mod timestamping;
-mod tls;
-pub mod transactions;
+mod transport;
 pub mod witness;
 
 use blockdb::{Options, Result};
 
 pub use app::App;
 pub use config::{Config, Sources};
-pub use process::{NodeFolder, run, run_node};
-pub use readiness::check_ready;
-pub use serve::Server;
+pub use health::readiness::check_ready;
+pub use process::serve::Server;
 #[cfg(windows)]
-pub use signals::begin_service;
-pub use tls::names_of;
+pub use process::signals::begin_service;
+pub use process::{NodeFolder, run, run_node};
+pub use transport::tls::names_of;
 
 /// Lets several processes use a folder at the same time. The first one that opens it serves the others over a Unix socket in
 /// the folder, or on Windows over a port of this machine. When it ends, another one takes over. Their calls continue, and no
@@ -79,5 +56,5 @@ pub use tls::names_of;
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn shared(options: Options) -> Result<Options> {
-    Ok(options.shared_by(std::sync::Arc::new(guests::Guests)))
+    Ok(options.shared_by(std::sync::Arc::new(process::guests::Guests)))
 }

@@ -14,14 +14,14 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::app::App;
-use crate::attesting::Attesting;
-use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::groups::{self, Replicas};
 use crate::grpc::Service;
-use crate::metrics::Metrics;
-use crate::monitor::Report;
-use crate::tls::Tls;
+use crate::health::metrics::Metrics;
+use crate::health::monitor::Report;
+use crate::jobs::attesting::Attesting;
+use crate::node::cluster::Cluster;
+use crate::node::groups::{self, Replicas};
+use crate::transport::tls::Tls;
 
 /// The phases of a server, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

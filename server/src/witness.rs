@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::config::LogSettings;
 use crate::process::on_runtime;
-use crate::signals::{Asked, Signals};
+use crate::process::signals::{Asked, Signals};
 
 /// How often the file with the logs is checked for changes.
 const LOOK_AT_FILE: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use blockdb::cluster::receiving::ReceivingFolder;
 use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote, founding};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
 use blockdb_proto::cluster as wire;
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 
 use crate::shell::cluster::{Cluster, free_ports};
 use crate::shell::server::Server;

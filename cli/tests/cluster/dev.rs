@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 
 use crate::shell::{Shell, process};
 

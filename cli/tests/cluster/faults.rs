@@ -38,7 +38,7 @@ use blockdb::cluster::comparing::ends;
 use blockdb::cluster::{Member, founding};
 use blockdb::host::simulated::Dice;
 use blockdb::{Db, Options};
-use blockdb_server::cluster::{Order, Question, ask, order};
+use blockdb_server::node::cluster::{Order, Question, ask, order};
 use machines::{MACHINES, Machines};
 use rustix::process::{Pid, Signal, kill_process};
 use work::{SHELVES, Work};

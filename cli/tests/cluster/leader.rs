@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db, doc};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 
 use crate::is_full;
 use crate::shell::Shell;

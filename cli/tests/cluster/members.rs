@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, ConnectOptions, Db, Reads, VerifyOptions, doc};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 
 use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, free_ports};

@@ -2,7 +2,7 @@
 
 use blockdb::cluster::{Member, founding};
 use blockdb::{CollectionOptions, Db, Options, doc};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 
 use crate::copying::interrupt_copy;
 use crate::shell::Shell;

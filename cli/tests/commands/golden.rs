@@ -153,7 +153,7 @@ fn an_encrypted_database_keeps_its_records_rules_and_erasures_also_after_a_resto
 fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
     for golden in archives() {
         let bucket = golden.0.path("bucket").display().to_string();
-        blockdb_server::backups::fetch(&bucket, &golden.0.path("fetched")).unwrap();
+        blockdb_server::jobs::backups::fetch(&bucket, &golden.0.path("fetched")).unwrap();
         for backup in ["fetched", "copy"] {
             let db = format!("from-{backup}");
             golden.ok(&db, &format!("blockdb restore {backup}"));

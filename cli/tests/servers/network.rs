@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, doc};
-use blockdb_server::cluster::{Question, ask_as};
+use blockdb_server::node::cluster::{Question, ask_as};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, date_time_ymd,

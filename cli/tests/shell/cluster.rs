@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::cluster::{Member, founding};
 use blockdb::{ConnectOptions, Db, Options};
-use blockdb_server::cluster::{Question, ask_as};
+use blockdb_server::node::cluster::{Question, ask_as};
 
 use super::server::Server;
 

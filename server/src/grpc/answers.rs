@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::app::App;
 use crate::grpc::messages::Groups;
-use crate::stream::Pieces;
+use crate::requests::stream::Pieces;
 
 /// The response to a call, or the status of its failure.
 pub type Answer<T> = Result<Response<T>, Status>;

@@ -4,9 +4,9 @@ use blockdb::api::remote::wire;
 use blockdb::{CollectionOptions, IndexOptions, Result};
 use blockdb_proto::v1;
 
-use crate::cursors;
 use crate::grpc::answers::{Answer, Received, administer, answer};
 use crate::grpc::messages::part;
+use crate::requests::cursors;
 
 pub async fn create_collection(
     received: Received<v1::CreateCollectionRequest>,

@@ -12,10 +12,10 @@ use blockdb::{Error, VerifyOptions};
 use blockdb_proto::v1;
 use tonic::Response;
 
-use crate::cursors;
 use crate::grpc::answers::{Answer, Answers, Received, administer, stream};
 use crate::grpc::messages::divide;
 use crate::grpc::operations::Reports;
+use crate::requests::cursors;
 
 pub async fn verify(received: Received<v1::VerifyRequest>) -> Answer<Answers<v1::VerifyResponse>> {
     let Received { app, request, .. } = received;

@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 use crate::app::App;
 use crate::grpc::answers::{Answers, Form, PIECE_BYTES, stream};
 use crate::grpc::messages::Groups;
-use crate::stream::{Pieces, with_outcome};
+use crate::requests::stream::{Pieces, with_outcome};
 
 /// Events in one message. Large documents end a message earlier, at [`PIECE_BYTES`].
 const EVENTS_MAX: usize = 256;

@@ -24,7 +24,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::pb::{v1, v1alpha};
 
 use crate::app::App;
-use crate::cluster::Admin;
+use crate::node::cluster::Admin;
 
 pub use service::Service;
 

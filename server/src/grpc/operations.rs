@@ -12,7 +12,7 @@ use blockdb_proto::v1;
 use crate::app::App;
 use crate::grpc::answers::{Answer, Answers, Received, administer, answer, ready, stream};
 use crate::grpc::messages::divide;
-use crate::stream::Pieces;
+use crate::requests::stream::Pieces;
 
 /// Reports the progress of a long operation to its client.
 pub struct Reports<'p, T> {

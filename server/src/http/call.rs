@@ -28,7 +28,7 @@ use super::problem::Problem;
 use super::route::{Answer, Route};
 use super::shared::{Room, Shared};
 use crate::app::App;
-use crate::requests::limits;
+use crate::requests::front::limits;
 
 /// The default page size.
 const PAGE_RECORDS: u64 = 100;

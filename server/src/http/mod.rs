@@ -6,40 +6,26 @@
 //!   routes         └─▶ the page at /
 //! ```
 //!
-//! Each module declares its routes next to their handlers, with parameters, body and responses. A request may only have
+//! Each module of `routes` declares its routes next to their handlers, with parameters, body and responses. A request may only have
 //! parameters that its route declares, so the OpenAPI document always matches the server.
 //!
 //! Long bodies are streamed: imports as lines, responses as `application/x-ndjson`, feeds as `text/event-stream`. Only
 //! a few pieces are buffered between a thread of the database and a connection. The server gives up a client that makes
 //! no progress for `limits.idle_ms`.
 
-mod access;
 mod answer;
 mod call;
-mod changes;
 mod codings;
-mod collections;
-mod database;
-mod feed;
-mod import;
-mod keys;
 mod lists;
 mod openapi;
-mod operations;
 mod page;
 mod problem;
-mod proofs;
-mod queries;
-mod records;
 mod route;
+mod routes;
 mod schema;
 mod shared;
 mod spool;
-mod steps;
 mod stream;
-mod tags;
-mod tlog;
-mod transactions;
 
 use std::sync::Arc;
 
@@ -60,36 +46,16 @@ use crate::app::App;
 pub use self::answer::EVENTS;
 use self::answer::OCTETS;
 use self::call::Call;
-pub use self::feed::error_event;
 pub use self::problem::{Problem, Refusal};
 use self::route::Route;
+pub use self::routes::feed::error_event;
 use self::shared::Shared;
-
-/// All routes of the OpenAPI document.
-fn routes() -> Vec<Route> {
-    let mut routes: Vec<Route> = [
-        collections::routes(),
-        records::routes(),
-        queries::routes(),
-        changes::routes(),
-        transactions::routes(),
-        proofs::routes(),
-        tlog::routes(),
-        database::routes(),
-        access::routes(),
-    ]
-    .into_iter()
-    .flatten()
-    .collect();
-    routes.extend(operations::routes(&routes));
-    routes
-}
 
 /// The HTTP interface over `app`. Unknown paths and methods get a problem document. The limits that apply to all
 /// requests are enforced earlier, by `requests`.
 pub fn router(app: App) -> Router {
     let shared = Arc::new(Shared::new(app));
-    let routes = routes();
+    let routes = routes::all();
     let document = HeaderValue::from_static("application/json");
     let page_type = HeaderValue::from_static("text/html; charset=utf-8");
     let mut router = Router::new()
@@ -113,7 +79,7 @@ pub fn router(app: App) -> Router {
         .method_not_allowed_fallback(wrong_method)
         .layer(RequestDecompressionLayer::new().pass_through_unaccepted(true))
         .layer(CompressionLayer::new().compress_when(compressed))
-        .layer(axum::middleware::from_fn(tags::finish))
+        .layer(axum::middleware::from_fn(routes::tags::finish))
         .layer(axum::middleware::from_fn(codings::normalize))
 }
 
@@ -183,7 +149,7 @@ mod tests {
 
     #[test]
     fn every_operation_of_the_catalogue_has_its_route() {
-        let served: Vec<String> = routes()
+        let served: Vec<String> = routes::all()
             .iter()
             .map(|route| format!("{} {}", route.method, openapi::template(&route.path)))
             .collect();
@@ -198,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_link_names_an_existing_operation_and_one_of_its_parameters() {
-        let routes = routes();
+        let routes = routes::all();
         for link in routes.iter().flat_map(|route| &route.links) {
             let other = routes.iter().find(|route| route.name == link.operation);
             let other = other.unwrap_or_else(|| panic!("there is no {}", link.operation));
@@ -208,7 +174,7 @@ mod tests {
 
     #[test]
     fn no_operation_has_the_name_of_another() {
-        let routes = routes();
+        let routes = routes::all();
         let mut names: Vec<&str> = routes.iter().map(|route| &*route.name).collect();
         let count = names.len();
         names.sort_unstable();

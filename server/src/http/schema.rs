@@ -7,6 +7,8 @@ use blockdb::Code;
 use blockdb::limits::{COLLECTION_NAME_BYTES_MAX, KEY_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde_json::{Map, Value, json};
 
+use super::routes::{access, operations};
+
 /// A string.
 pub fn text() -> Value {
     json!({ "type": "string" })
@@ -235,7 +237,7 @@ fn simplify(schema: &mut Value) {
 /// All named schemas.
 pub fn components() -> Value {
     let mut components = records();
-    for more in [super::access::components(), super::operations::components()] {
+    for more in [access::components(), operations::components()] {
         if let (Value::Object(all), Value::Object(more)) = (&mut components, more) {
             all.extend(more);
         }

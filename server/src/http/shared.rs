@@ -7,7 +7,7 @@ use blockdb::{Code, Error, Result};
 
 use crate::app::App;
 use crate::config::Limits;
-use crate::sharing::{BodyForm, TenantBody};
+use crate::requests::sharing::{BodyForm, TenantBody};
 
 /// The shared state.
 pub struct Shared {
@@ -78,7 +78,7 @@ impl Drop for Room {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sharing::Shares;
+    use crate::requests::sharing::Shares;
 
     #[test]
     fn bodies_share_one_limit_and_free_their_part_of_it() {

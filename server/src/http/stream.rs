@@ -1,4 +1,4 @@
-//! Responses of any length, streamed by `crate::stream`: one JSON text per line, or one long JSON text.
+//! Responses of any length, streamed by `crate::requests::stream`: one JSON text per line, or one long JSON text.
 //!
 //! After an error the connection is closed without the end mark of the body, so that the client knows that the response
 //! is incomplete.
@@ -15,7 +15,7 @@ use super::answer::{JSON, NDJSON, typed};
 use super::call::Call;
 use super::route::Answer;
 use crate::app::App;
-use crate::stream::Pieces;
+use crate::requests::stream::Pieces;
 
 /// Lines are collected up to this size before they are sent.
 const PIECE_BYTES: usize = 32 << 10;

@@ -3,7 +3,7 @@
 use blockdb::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
 use blockdb::api::catalogue::ADMINISTRATION;
 use blockdb::{Code, ConnectOptions, Db, Result};
-use blockdb_server::cluster::{AddGroupsRequest, Order, Question, ask_as, order};
+use blockdb_server::node::cluster::{AddGroupsRequest, Order, Question, ask_as, order};
 use serde_json::{Value, json};
 
 use crate::operations::{expected_of, fresh};

@@ -1,4 +1,4 @@
-//! The background tasks of the nodes, at the intervals of `server/src/groups/chores.rs`.
+//! The background tasks of the nodes, at the intervals of `server/src/node/groups/chores.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,11 +5,11 @@ use std::path::Path;
 use blockdb::cluster::recovering::{self, Newest, continues};
 use blockdb::cluster::{Member, founding};
 use blockdb::{Code, ConnectOptions, Error, Options, Result};
-use blockdb_server::cluster::{
+use blockdb_server::config::Config;
+use blockdb_server::node::cluster::{
     Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced,
     full_status, running_cluster, status_to_json,
 };
-use blockdb_server::config::Config;
 use clap::{Args, Subcommand};
 
 use super::groups;

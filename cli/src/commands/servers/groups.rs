@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use blockdb::{Code, ConnectOptions, Error, Result};
-use blockdb_server::cluster::{
+use blockdb_server::node::cluster::{
     AddGroupsRequest, GroupsResponse, Order, PlaceStatus, PlannedStep, order,
 };
 use clap::{Args, Subcommand, ValueEnum};

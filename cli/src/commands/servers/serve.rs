@@ -7,7 +7,9 @@ use blockdb::Result;
 use blockdb::api::remote::Credentials;
 use blockdb::cluster::founding;
 use blockdb::{Code, Error};
-use blockdb_server::cluster::{JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced};
+use blockdb_server::node::cluster::{
+    JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,
+};
 use blockdb_server::{Config, NodeFolder, Sources};
 use clap::Args;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, RestoreReport, Timestamp};
 #[cfg(feature = "server")]
-use blockdb_server::backups::folder_of;
+use blockdb_server::jobs::backups::folder_of;
 use clap::Args;
 
 use crate::args::Cli;
@@ -139,7 +139,7 @@ fn folder_of(_: &str) -> Option<PathBuf> {
 
 #[cfg(feature = "server")]
 fn fetch(address: &str, folder: &Path) -> blockdb::Result<()> {
-    blockdb_server::backups::fetch(address, folder)
+    blockdb_server::jobs::backups::fetch(address, folder)
 }
 
 #[cfg(not(feature = "server"))]

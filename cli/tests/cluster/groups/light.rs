@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blockdb::{ConnectOptions, Db, doc};
-use blockdb_server::cluster::{Question, ask_as};
+use blockdb_server::node::cluster::{Question, ask_as};
 
 use super::Stage;
 use crate::shell::cluster::Cluster;

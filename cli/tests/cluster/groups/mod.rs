@@ -17,7 +17,7 @@ mod whole;
 use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db};
-use blockdb_server::cluster::{GroupsResponse, Order, order};
+use blockdb_server::node::cluster::{GroupsResponse, Order, order};
 
 use crate::shell::cluster::Cluster;
 use crate::shell::{Ran, Shell};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::{Code, ConnectOptions, Db, doc};
-use blockdb_server::cluster::{GroupsResponse, Question, ask};
+use blockdb_server::node::cluster::{GroupsResponse, Question, ask};
 
 use super::Stage;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::cluster::{Member, Membership, founding};
 use blockdb::{Db, Options};
-use blockdb_server::cluster::{Question, ask};
+use blockdb_server::node::cluster::{Question, ask};
 use serde_json::{Value, json};
 
 use super::relay::{self, Links, Sender};

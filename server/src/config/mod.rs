@@ -1,0 +1,538 @@
+//! All settings of a server in one typed structure, with their names, meanings and defaults. `sources.rs` applies
+//! files, environment variables and flags to the defaults. The table in `docs/reference/configuration.md` is generated from this
+//! list.
+
+pub mod hosts;
+mod level;
+mod sources;
+
+use std::io::Read;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+
+use blockdb::access::Pattern;
+use blockdb::{Durability, Error, Result};
+use serde::{Deserialize, Serialize};
+use toml::Value;
+use tracing_subscriber::EnvFilter;
+
+use crate::jobs::{backups, cosigning, publishing, timestamping};
+
+pub use sources::Sources;
+
+/// Size limit for files of operators. Configurations, certificates and keys have some kilobytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Larger values of `limits.body_bytes_max` act like this one. A body is held in memory as a whole, and the engine accepts
+/// no larger batch.
+const BODY_BYTES_MAX: u32 = 64 << 20;
+
+/// A setting, for the documentation and for reloads.
+#[derive(Debug)]
+pub struct Setting {
+    /// The table of the configuration file that contains it.
+    pub section: &'static str,
+    /// Its name in that table.
+    pub name: &'static str,
+    /// Its description, in lines.
+    pub about: &'static [&'static str],
+    /// `live` if a running server applies changes, `start` if they need a restart, `partly` if a running server only
+    /// applies a part of them.
+    pub changes: &'static str,
+}
+
+macro_rules! settings {
+    ($(
+        $(#[doc = $section_about:literal])+
+        $section:ident: $type:ident {
+            $( $(#[doc = $about:literal])+ $changes:ident $name:ident: $kind:ty = $default:expr; )+
+        }
+    )+) => {
+        /// The configuration of a server.
+        #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub struct Config {
+            $( $(#[doc = $section_about])+ pub $section: $type, )+
+            /// Whether the server accepts all clients on any address. Only the flag `--insecure` sets this.
+            #[serde(skip)]
+            pub insecure: bool,
+        }
+
+        $(
+            $(#[doc = $section_about])+
+            #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+            #[serde(default, deny_unknown_fields)]
+            pub struct $type {
+                $( $(#[doc = $about])+ pub $name: $kind, )+
+            }
+
+            impl Default for $type {
+                fn default() -> Self {
+                    $type { $( $name: $default, )+ }
+                }
+            }
+        )+
+
+        /// All settings, in the order of the documentation.
+        pub const SETTINGS: &[Setting] = &[$($(
+            Setting {
+                section: stringify!($section),
+                name: stringify!($name),
+                about: &[$($about),+],
+                changes: stringify!($changes),
+            },
+        )+)+];
+    };
+}
+
+settings! {
+    /// The process and its database.
+    server: ServerSettings {
+        /// Address and port for HTTP and gRPC. An address that other machines can reach needs `tls` and `auth`.
+        start listen: String = "127.0.0.1:7420".to_owned();
+        /// Host names under which clients reach the server through a proxy, as `["db.example.com"]`; in
+        /// the environment separated by commas. Addresses and `localhost` are always accepted.
+        live hosts: Vec<String> = Vec::new();
+        /// Web pages that may use the server from browsers, as `["https://app.example.com"]`. Pages of the server's own host always
+        /// may.
+        start origins: Vec<String> = Vec::new();
+        /// Memory of the database in MiB: caches, memtables, buffers. A running server only adjusts the block cache, which
+        /// gets half of it. The process needs about 100 MiB more, and the leader of a cluster about 150 MiB more.
+        partly memory_mb: u32 = 256;
+        /// When an acknowledged write is on disk: `sync`, `interval:<ms>` or `none`.
+        start durability: String = "sync".to_owned();
+        /// How long running calls may continue after a signal to stop.
+        live shutdown_ms: u32 = 10_000;
+    }
+    /// Encryption of connections. `blockdb certs` creates the files, and the flag `--certs FOLDER` sets all of them.
+    tls: TlsSettings {
+        /// PEM file with the server's certificate, followed by the intermediate certificates. Files are read again when
+        /// they change.
+        live certificate: String = String::new();
+        /// PEM file with the private key of `certificate`.
+        live key: String = String::new();
+        /// PEM file with the authorities that sign the certificates of clients and nodes.
+        live authority: String = String::new();
+        /// Whether clients need a certificate too. It does not replace their token.
+        live client_certificates: bool = false;
+        /// PEM file with the certificate that this node shows to the other nodes of its cluster.
+        live node_certificate: String = String::new();
+        /// PEM file with the private key of `node_certificate`.
+        live node_key: String = String::new();
+    }
+    /// Encryption of the database's files. See `docs/operate/security.md`. Every node of a cluster has its own settings.
+    encryption: EncryptionSettings {
+        /// File with the master key. It replaces the one in `BLOCKDB_MASTER_KEY`.
+        start master_key: String = String::new();
+        /// Program that prints the master key. It replaces the one in `BLOCKDB_MASTER_KEY_COMMAND`.
+        start master_key_command: String = String::new();
+    }
+    /// Who may use the server. See `docs/operate/security.md`.
+    auth: AuthSettings {
+        /// Whether every client needs a token. The first start creates an administrator.
+        start required: bool = false;
+        /// Collections whose reads are recorded in the audit log, as `["payroll", "acme.*"]`.
+        live audited_reads: Vec<String> = Vec::new();
+        /// PEM file with the public key of an identity provider. Its JSON Web Tokens are then accepted.
+        live jwt_key: String = String::new();
+        /// The only accepted algorithm: `EdDSA`, `ES256` or `RS256`.
+        live jwt_algorithm: String = "RS256".to_owned();
+        /// The only accepted issuer.
+        live jwt_issuer: String = String::new();
+        /// The only accepted audience.
+        live jwt_audience: String = String::new();
+        /// The claim that contains roles, such as `writer` or `writer@acme.*`.
+        live jwt_roles_claim: String = "roles".to_owned();
+    }
+    /// A node of a cluster. See `docs/operate/cluster.md`.
+    cluster: ClusterSettings {
+        /// Interval at which the leader contacts the other nodes. All nodes need the same value. Further groups do
+        /// not use it: their interval is two fifths of their `election_ms`.
+        start heartbeat_ms: u32 = 100;
+        /// A node asks for votes after three to four times this time without a message from the leader. A message to
+        /// another node and back must take less than four fifths of it. Use at least five times `heartbeat_ms`. All nodes
+        /// need the same value.
+        start election_ms: u32 = 500;
+        /// Whether this node takes the lead whenever it can.
+        start prefers_lead: bool = false;
+        /// The region of this node. The replicas of each further group are spread over the regions.
+        live region: String = String::new();
+        /// How much of its log the leader keeps in MiB while another node lacks entries. A node that lacks deleted entries copies
+        /// all data again.
+        start log_mb: u32 = 1024;
+        /// How long the leader keeps erased documents in its log while another node lacks these entries, in seconds. After that,
+        /// the node has to copy all data again.
+        start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
+    }
+    /// Witnesses, which cosign the checkpoints of all collections. See `docs/audit/verification.md`.
+    witness: WitnessSettings {
+        /// URLs and verifier keys of witnesses, as `["https://w1.example.com w1.example.com+20324abe+BCms…"]`.
+        live witnesses: Vec<String> = Vec::new();
+        /// How many of them must sign: `all`, `any`, or a number, as `2 of 3`. Receipts contain the last checkpoint that so
+        /// many have signed.
+        live policy: String = "all".to_owned();
+        /// Time limit for an answer of a witness. Writes and reads never wait for it.
+        live timeout_ms: u32 = 5000;
+    }
+    /// Copies of signed checkpoints outside of the server. See `docs/audit/verification.md`.
+    publish: PublishSettings {
+        /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none. The
+        /// credentials of a bucket are in `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+        live place: String = String::new();
+        /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
+        live endpoint: String = String::new();
+        /// Region of the bucket. It replaces the one in `AWS_REGION`.
+        live region: String = String::new();
+        /// Object lock keeps the stored version of a copy for this number of days. The bucket must have object lock. 0 to set no retention.
+        live retain_days: u32 = 0;
+        /// Interval at which new checkpoints are copied.
+        live interval_ms: u32 = 30_000;
+        /// Time limit for an answer of the storage. Writes and reads never wait for it.
+        live timeout_ms: u32 = 10_000;
+    }
+    /// Scheduled backups. See `docs/operate/backup.md`.
+    backup: BackupSettings {
+        /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`. Empty to make none.
+        live place: String = String::new();
+        /// When to make them: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
+        live schedule: String = "6h".to_owned();
+        /// Folder for the local copy from which a backup in a bucket is stored. It needs about as much space as the
+        /// database.
+        live copy: String = String::new();
+        /// Lets a restored database continue the backups of its original. The error of its first backup names the value, as
+        /// `restore-1797490000123`.
+        live take_over: String = String::new();
+        /// How many of the newest states a backup keeps.
+        live keep_last: u32 = 24;
+        /// For how many days it also keeps the last state of each.
+        live keep_daily: u32 = 31;
+        /// For how many weeks it also keeps the last state of each.
+        live keep_weekly: u32 = 0;
+        /// For how many months it also keeps the last state of each.
+        live keep_monthly: u32 = 12;
+    }
+    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/verification.md`.
+    timestamp: TimestampSettings {
+        /// URL of the authority, as `https://tsa.example.com/tsr`. Without it, no time stamps are requested.
+        live url: String = String::new();
+        /// PEM file with the certificate of the authority, or of the one that has issued it. The server verifies each time
+        /// stamp with it.
+        live certificate: String = String::new();
+        /// Minimum time between two time stamps of a collection. The database keeps each one, in about 5 kB.
+        live interval_s: u32 = 3600;
+        /// Time limit for an answer of the authority. Writes and reads never wait for it.
+        live timeout_ms: u32 = 10_000;
+    }
+    /// Limits for clients. The server refuses requests and connections beyond them.
+    limits: Limits {
+        /// Open connections.
+        live connections_max: u32 = 1024;
+        /// Open connections from one address.
+        live connections_per_address_max: u32 = 128;
+        /// Time from the first byte of a request to the end of its header.
+        live header_read_ms: u32 = 10_000;
+        /// Time after which the server closes a connection without requests, and gives up a client that stops sending a
+        /// body or reading an answer.
+        live idle_ms: u32 = 60_000;
+        /// Concurrent HTTP/2 streams of one connection.
+        live streams_max: u32 = 100;
+        /// Size of all header fields of a request in bytes.
+        live header_bytes_max: u32 = 16 << 10;
+        /// Size of a JSON body in bytes, also after decompression. Values above 67108864 (64 MiB) act like this one.
+        live body_bytes_max: u32 = BODY_BYTES_MAX;
+        /// Size of the bodies of all current requests in bytes, also after decompression. Streams of lines or messages do
+        /// not count.
+        live bodies_bytes_max: u32 = 256 << 20;
+        /// Calls that run in the database at the same time.
+        live calls_max: u32 = 64;
+        /// Calls that wait because `calls_max` calls are running. Further calls are refused with `rate_limited`. At most
+        /// 3072 calls run or wait.
+        live queue_max: u32 = 1024;
+        /// The largest share of these calls, of streams, of `bodies_bytes_max` and of the processors that one tenant can
+        /// use.
+        live tenant_share_max: f64 = 0.5;
+    }
+    /// The log, which is written to standard error.
+    log: LogSettings {
+        /// `error`, `warn`, `info`, `debug` or `trace`. Modules can have their own level: `info,blockdb_server=debug`
+        /// logs a line for each request. Without a level for all modules, the others use `info`.
+        live level: String = "info".to_owned();
+        /// `text`, or `json` with one object per line.
+        start format: LogFormat = LogFormat::Text;
+        /// Address to which OpenTelemetry traces are sent with OTLP over gRPC, as `http://127.0.0.1:4317`. Empty to
+        /// send none. A request has a span only if `level` logs its line. Needs the feature `otel`.
+        start traces: String = String::new();
+    }
+    /// Health checks, and the verification of samples of the log.
+    health: HealthSettings {
+        /// Interval of the health checks for `/health/ready`, and of the alerts.
+        live interval_ms: u32 = 5000;
+        /// Interval at which a sample of the log is verified.
+        live sample_interval_ms: u32 = 60_000;
+        /// Records in a sample. All collections share the samples, and each continues where it was interrupted, so that
+        /// everything is verified over time.
+        live sample_records: u32 = 10_000;
+        /// Warning: a collection was not verified completely for more days. 0 for no limit.
+        live verified_days_max: u32 = 30;
+    }
+    /// When an alert is raised. Shares and counts are those of the last minute.
+    alerts: Thresholds {
+        /// Critical, and the server is not ready: less free disk space for the database.
+        live disk_free_bytes_min: u64 = 1 << 30;
+        /// Critical: a larger share of requests failed because of the server.
+        live error_share_max: f64 = 0.05;
+        /// Warning: more than one request in a hundred takes longer.
+        live latency_ms_max: u32 = 1000;
+        /// Warning: a larger share of the memory for memtables, or for records that are not in the ledger yet, is used.
+        /// Writers wait when all of it is used.
+        live memory_share_max: f64 = 0.9;
+        /// Warning: a collection has more tables on level 0, because compaction is late.
+        live level0_tables_max: u32 = 16;
+        /// Warning: the server refused more connections, or closed them after a timeout.
+        live connections_lost_max: u32 = 100;
+        /// Warning: a certificate expires in fewer days.
+        live certificate_days_min: u32 = 14;
+        /// Warning: the cluster has elected more leaders in a minute. Planned transfers of the lead do not count.
+        live elections_max: u32 = 5;
+        /// Warning: the next backup is late by more minutes.
+        live backup_minutes_max: u32 = 60;
+    }
+    /// What `/metrics` shows.
+    metrics: MetricsSettings {
+        /// Number of collections that have their own metrics. These are the largest ones; the others are summed.
+        live collections_max: u32 = 100;
+    }
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Plain text.
+    Text,
+    /// One object a line.
+    Json,
+}
+
+impl Limits {
+    /// The largest JSON body in bytes.
+    pub fn body_bytes(&self) -> u64 {
+        self.body_bytes_max.min(BODY_BYTES_MAX).into()
+    }
+
+    /// The size of all request bodies of a tenant.
+    pub fn tenant_bodies_bytes(&self) -> u64 {
+        (f64::from(self.bodies_bytes_max) * self.tenant_share_max.min(1.0)) as u64
+    }
+}
+
+impl Config {
+    /// The value of a setting.
+    fn value(&self, setting: &Setting) -> Value {
+        let whole = toml::Table::try_from(self).expect("every setting has a form in TOML");
+        whole[setting.section][setting.name].clone()
+    }
+
+    /// The settings whose values differ in `other`.
+    pub fn differing(&self, other: &Config) -> Vec<&'static Setting> {
+        SETTINGS.iter().filter(|setting| self.value(setting) != other.value(setting)).collect()
+    }
+
+    /// Describes settings that do not act as written. The server runs with them, as earlier versions did.
+    pub fn warnings(&self) -> Vec<String> {
+        let given = self.limits.body_bytes_max;
+        let acts = self.limits.body_bytes();
+        let warning =
+            || format!("limits.body_bytes_max is {given}, but a body has at most {acts} bytes");
+        (u64::from(given) > acts).then(warning).into_iter().collect()
+    }
+
+    /// Refuses settings with which no server can run. The error names the setting.
+    pub fn check(&self) -> Result<()> {
+        for setting in SETTINGS {
+            let is_positive = match self.value(setting) {
+                // 0 means no limit.
+                _ if matches!(setting.name, "retain_days" | "verified_days_max") => true,
+                // 0 means that no such states are kept.
+                _ if setting.section == "backup" => true,
+                Value::Integer(number) => number > 0,
+                Value::Float(number) => number > 0.0,
+                _ => true,
+            };
+            if !is_positive {
+                let (section, name) = (setting.section, setting.name);
+                return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
+            }
+        }
+        Durability::parse(&self.server.durability)
+            .map_err(|error| Error::invalid(format!("server.durability: {}", error.detail())))?;
+        self.log.filter()?;
+        hosts::check(&self.server.hosts)?;
+        hosts::check_origins(&self.server.origins)?;
+        cosigning::settings::read(&self.witness)?;
+        publishing::open(&self.publish)?;
+        backups::check(&self.backup)?;
+        timestamping::check(&self.timestamp)?;
+        let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
+        let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
+        for (is_wrong, detail) in [
+            (
+                self.cluster.election_ms < self.cluster.heartbeat_ms.saturating_mul(5),
+                "cluster.election_ms must be at least five times cluster.heartbeat_ms",
+            ),
+            (
+                certificate.is_empty() != key.is_empty(),
+                "tls.certificate and tls.key must be set together",
+            ),
+            (
+                node_certificate.is_empty() != node_key.is_empty(),
+                "tls.node_certificate and tls.node_key must be set together",
+            ),
+            (
+                needs_authority && authority.is_empty(),
+                "tls.authority is missing: it signs the certificates of clients and nodes",
+            ),
+            (
+                !self.encryption.master_key.is_empty()
+                    && !self.encryption.master_key_command.is_empty(),
+                "set either encryption.master_key or encryption.master_key_command, not both",
+            ),
+        ] {
+            if is_wrong {
+                return Err(Error::invalid(detail));
+            }
+        }
+        for pattern in &self.auth.audited_reads {
+            Pattern::parse(pattern).map_err(|error| {
+                Error::invalid(format!("auth.audited_reads: {}", error.detail()))
+            })?;
+        }
+        if !self.log.traces.is_empty() && !cfg!(feature = "otel") {
+            return Err(Error::invalid("log.traces needs a build with the feature otel"));
+        }
+        self.listen_address().map(drop)
+    }
+
+    /// The address to listen on. An address that other machines can reach needs TLS and authentication.
+    pub fn listen_address(&self) -> Result<SocketAddr> {
+        let listen = &self.server.listen;
+        let refuse = |why: &str| Error::invalid(format!("the address {listen:?} {why}"));
+        let address = listen
+            .to_socket_addrs()
+            .ok()
+            .and_then(|mut found| found.next())
+            .ok_or_else(|| refuse("is invalid; use host and port, such as 127.0.0.1:7420"))?;
+        match address.ip().is_loopback() || self.may_be_public() {
+            true => Ok(address),
+            false => Err(refuse(
+                "can be reached by other machines, so it needs TLS and authentication. `blockdb certs ./certs \
+                 --host NAME` creates certificates, and `blockdb serve --certs ./certs --auth` uses them. \
+                 --insecure serves all clients without either",
+            )),
+        }
+    }
+
+    /// Whether the server may listen on addresses that other machines can reach.
+    fn may_be_public(&self) -> bool {
+        self.insecure || (!self.tls.certificate.is_empty() && self.auth.required)
+    }
+
+    /// The address on which a node of a cluster listens for clients. A host name is the public name of its machine, which
+    /// can be a loopback address there, or belong to a router. So the node listens on all addresses, if it may.
+    pub fn node_listen_address(&self) -> Result<SocketAddr> {
+        let (address, listen) = (self.listen_address()?, &self.server.listen);
+        let is_name = listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
+        match is_name && self.may_be_public() {
+            true => Ok((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+            false => Ok(address),
+        }
+    }
+
+    /// The configuration as a TOML file, with a description of each setting.
+    pub fn to_documented_toml(&self) -> String {
+        let mut text = String::new();
+        let mut section = "";
+        for setting in SETTINGS {
+            if setting.section != section {
+                section = setting.section;
+                let gap = if text.is_empty() { "" } else { "\n" };
+                text.push_str(&format!("{gap}[{section}]\n"));
+            }
+            setting.about.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
+            text.push_str(&format!("{} = {}\n", setting.name, self.value(setting)));
+        }
+        text
+    }
+}
+
+/// Reads the file at `path`, the value of the setting `name`.
+#[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
+pub fn read_file(name: &str, path: &str) -> Result<Vec<u8>> {
+    let refuse = |error: std::io::Error| {
+        Error::invalid(format!("{name}: the file {path:?} cannot be read: {error}"))
+    };
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path).map_err(refuse)?;
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refuse)?;
+    match bytes.len() as u64 > FILE_BYTES_MAX {
+        true => Err(Error::too_large(name, bytes.len() as u64, FILE_BYTES_MAX)),
+        false => Ok(bytes),
+    }
+}
+
+impl LogSettings {
+    /// The filter for log lines.
+    pub fn filter(&self) -> Result<EnvFilter> {
+        let levels = level::parse(&self.level)?;
+        EnvFilter::builder().parse(levels).map_err(|error| level::refused(&self.level, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All settings as a Markdown table, for the documentation.
+    fn to_markdown() -> String {
+        let defaults = Config::default();
+        let mut table = "| setting | default | changes | |\n|---|---|---|---|\n".to_owned();
+        for setting in SETTINGS {
+            let Setting { section, name, about, changes } = setting;
+            let about: Vec<&str> = about.iter().map(|line| line.trim()).collect();
+            let (value, about) = (defaults.value(setting), about.join(" "));
+            table.push_str(&format!("| `{section}.{name}` | `{value}` | {changes} | {about} |\n"));
+        }
+        table
+    }
+
+    #[test]
+    fn the_documentation_lists_every_setting_as_it_is() {
+        let page = include_str!("../../../docs/reference/configuration.md");
+        let table = to_markdown();
+        assert!(
+            page.contains(&table),
+            "docs/reference/configuration.md needs this table:\n{table}"
+        );
+    }
+
+    #[test]
+    fn the_age_limit_of_verification_can_be_0_but_the_health_interval_cannot() {
+        let mut config = Config::default();
+        config.health.verified_days_max = 0;
+        config.check().unwrap();
+        config.health.interval_ms = 0;
+        assert!(config.check().is_err());
+    }
+
+    #[test]
+    fn a_node_with_a_host_name_listens_on_all_addresses_only_with_certificates_and_tokens() {
+        let mut config = Config::default();
+        // Another way to write a name that every machine knows.
+        config.server.listen = "LOCALHOST:7420".to_owned();
+        assert!(config.node_listen_address().unwrap().ip().is_loopback());
+        config.tls.certificate = "server.crt".to_owned();
+        assert!(config.node_listen_address().unwrap().ip().is_loopback());
+        config.auth.required = true;
+        assert_eq!(config.node_listen_address().unwrap().to_string(), "0.0.0.0:7420");
+        config.server.listen = "127.0.0.1:7420".to_owned();
+        assert!(config.node_listen_address().unwrap().ip().is_loopback());
+    }
+}

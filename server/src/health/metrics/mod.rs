@@ -1,0 +1,227 @@
+//! Metrics for `/metrics`, in the OpenMetrics text format. This module counts the server's own metrics. `engine.rs`
+//! reads those of the engine at each scrape.
+
+mod backups;
+mod cluster;
+mod engine;
+mod published;
+mod witnesses;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+use crate::app::App;
+use crate::config::Config;
+use crate::health::monitor::{Alert, Check, OldestCheck, Sample};
+use crate::jobs::{cosigning, publishing};
+use crate::node::cluster::Cluster;
+use crate::node::groups::Replicas;
+use crate::requests::front::{Call, Kind, Outcome};
+
+/// The content type of [`Metrics::to_text`].
+pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByOutcome {
+    kind: &'static str,
+    protocol: &'static str,
+    outcome: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByCall {
+    kind: &'static str,
+    protocol: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByReason {
+    reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByCheck {
+    check: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByAlert {
+    alert: &'static str,
+    severity: &'static str,
+}
+
+type Seconds = Family<ByCall, Histogram, fn() -> Histogram>;
+
+/// The server's own counters, and the registry of all metrics.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Registry,
+    requests: Family<ByOutcome, Counter>,
+    seconds: Seconds,
+    /// Open connections.
+    pub connections: Gauge,
+    connections_lost: Family<ByReason, Counter>,
+    checks: Family<ByCheck, Gauge>,
+    alerts: Family<ByAlert, Gauge>,
+    verified_records: Counter,
+    verification_faults: Counter,
+    verification_seconds: Histogram,
+    verification_age: Gauge,
+    totals: Totals,
+    cluster: Option<Arc<Cluster>>,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    requests: AtomicU64,
+    failed: AtomicU64,
+    slow: AtomicU64,
+    connections_lost: AtomicU64,
+}
+
+/// Totals since the start. Alerts use the differences between them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Requests answered.
+    pub requests: u64,
+    /// Requests that failed through no fault of their clients.
+    pub failed: u64,
+    /// Requests that took longer than `alerts.latency_ms_max`.
+    pub slow: u64,
+    /// Connections that were refused, or closed after a timeout.
+    pub connections_lost: u64,
+    /// The term of the cluster, which each election raises.
+    pub terms: u64,
+    /// Elections in which a leader has transferred the lead as planned.
+    pub planned_terms: u64,
+}
+
+/// Buckets from 50 us, the time of a cached read, to 26 s.
+fn latencies() -> Histogram {
+    Histogram::new(exponential_buckets(50e-6, 2.0, 20))
+}
+
+impl Metrics {
+    /// Registers the server's own metrics, and those of the engine behind `app`, the witnesses, the place for
+    /// copies of checkpoints, the cluster, and the `replicas` of its further groups.
+    pub fn new(
+        app: &App,
+        config: &Arc<ArcSwap<Config>>,
+        (witnesses, published): (&Arc<cosigning::Standing>, &Arc<publishing::Standing>),
+        cluster: Option<&Arc<Cluster>>,
+        replicas: &Replicas,
+    ) -> Self {
+        let mut metrics = Metrics {
+            registry: Registry::with_prefix("blockdb"),
+            requests: Family::default(),
+            seconds: Seconds::new_with_constructor(latencies),
+            connections: Gauge::default(),
+            connections_lost: Family::default(),
+            checks: Family::default(),
+            alerts: Family::default(),
+            verified_records: Counter::default(),
+            verification_faults: Counter::default(),
+            verification_seconds: latencies(),
+            verification_age: Gauge::default(),
+            totals: Totals::default(),
+            cluster: cluster.cloned(),
+        };
+        let registry = &mut metrics.registry;
+        registry.register("requests", "Requests answered", metrics.requests.clone());
+        registry.register(
+            "request_seconds",
+            "Time from request to response",
+            metrics.seconds.clone(),
+        );
+        registry.register("connections", "Open connections", metrics.connections.clone());
+        let about = "Connections refused, or closed after a timeout";
+        registry.register("connections_lost", about, metrics.connections_lost.clone());
+        registry.register("health_check", "1 while a check passes", metrics.checks.clone());
+        registry.register("alert", "1 while an alert is raised", metrics.alerts.clone());
+        let about = "Records verified by sampling";
+        registry.register("verified_records", about, metrics.verified_records.clone());
+        let about = "Faults found by sampling";
+        registry.register("verification_faults", about, metrics.verification_faults.clone());
+        let about = "Time to verify a sample";
+        registry.register("verification_seconds", about, metrics.verification_seconds.clone());
+        let about = "Time since the oldest complete verification of a collection";
+        let age = metrics.verification_age.clone();
+        registry.register("verification_age_seconds", about, age);
+        registry.register_collector(Box::new(engine::Figures::new(app, config, replicas)));
+        registry.register_collector(Box::new(witnesses::Figures(witnesses.clone())));
+        registry.register_collector(Box::new(published::Figures(published.clone())));
+        registry.register_collector(Box::new(backups::Figures(app.backups.clone())));
+        if let Some(cluster) = cluster {
+            registry
+                .register_collector(Box::new(cluster::Figures(cluster.clone(), replicas.clone())));
+        }
+        metrics
+    }
+
+    /// All metrics as text. Reads from the engine, so it may block.
+    pub fn to_text(&self) -> Result<String, std::fmt::Error> {
+        let mut text = String::with_capacity(16 << 10);
+        prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
+        Ok(text)
+    }
+
+    /// Counts a request that was answered.
+    pub fn request(&self, call: &Call, outcome: Outcome, took: Duration, slow: bool) {
+        let (kind, protocol) = (call.kind.as_str(), call.protocol.as_str());
+        self.requests.get_or_create(&ByOutcome { kind, protocol, outcome: outcome.as_str() }).inc();
+        if call.kind != Kind::Feed {
+            self.seconds.get_or_create(&ByCall { kind, protocol }).observe(took.as_secs_f64());
+        }
+        self.totals.requests.fetch_add(1, Ordering::Relaxed);
+        self.totals.failed.fetch_add(u64::from(outcome == Outcome::Failed), Ordering::Relaxed);
+        self.totals.slow.fetch_add(u64::from(slow), Ordering::Relaxed);
+    }
+
+    /// Counts a connection that was refused, or closed after a timeout.
+    pub fn connection_lost(&self, reason: &'static str) {
+        self.connections_lost.get_or_create(&ByReason { reason }).inc();
+        self.totals.connections_lost.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Sets the metric of a health check.
+    pub fn check(&self, name: &'static str, check: &Check) {
+        self.checks.get_or_create(&ByCheck { check: name }).set(i64::from(check.ok));
+    }
+
+    /// Sets the metric of an alert.
+    pub fn alert(&self, alert: Alert, raised: bool) {
+        let (alert, severity) = (alert.as_str(), alert.severity().as_str());
+        self.alerts.get_or_create(&ByAlert { alert, severity }).set(i64::from(raised));
+    }
+
+    /// Counts a sample that was verified. `oldest` is the collection that waits longest for a complete verification.
+    pub fn sample(&self, sample: &Sample, oldest: Option<&OldestCheck>) {
+        let age_ms = oldest.map_or(0, |oldest| oldest.age_ms);
+        self.verification_age.set(i64::try_from(age_ms / 1000).unwrap_or(i64::MAX));
+        self.verified_records.inc_by(sample.records);
+        self.verification_faults.inc_by(sample.faults.len() as u64);
+        self.verification_seconds.observe(sample.seconds);
+    }
+
+    /// The current totals.
+    pub fn counts(&self) -> Counts {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Counts {
+            requests: read(&self.totals.requests),
+            failed: read(&self.totals.failed),
+            slow: read(&self.totals.slow),
+            connections_lost: read(&self.totals.connections_lost),
+            terms: self.cluster.as_ref().map_or(0, |cluster| cluster.status().term),
+            planned_terms: self.cluster.as_ref().map_or(0, |cluster| cluster.planned_terms()),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Metrics of the copies of checkpoints. A server that publishes none has none.
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::engine::Page;
+use crate::jobs::publishing::Standing;
+
+/// Reads the metrics at each scrape.
+#[derive(Debug)]
+pub struct Figures(pub Arc<Standing>);
+
+impl Collector for Figures {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        if !self.0.is_used() {
+            return Ok(());
+        }
+        let mut page = Page(encoder);
+        page.count("published_checkpoints", "Checkpoints copied", self.0.stored())?;
+        page.count("publish_failures", "Failures to copy a checkpoint", self.0.failed())?;
+        let about = "When the last checkpoint was copied, in seconds since 1970; 0 since the start";
+        page.gauge("last_published_seconds", about, self.0.last_us().unsigned_abs() / 1_000_000)
+    }
+}

@@ -1,0 +1,9 @@
+//! Shows operators how the server is doing.
+//!
+//! `monitor` runs the checks and raises alerts, `metrics` collects the figures, and `routes` serves both. `readiness`
+//! is a client that asks another server whether it is ready.
+
+pub mod metrics;
+pub mod monitor;
+pub mod readiness;
+pub mod routes;

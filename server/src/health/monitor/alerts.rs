@@ -1,0 +1,472 @@
+//! Defines the alerts and when each is raised. [`judge`] is a pure function of measurements and thresholds.
+//! `docs/operate/alerts.yml` has the same rules for Prometheus.
+
+use std::time::Duration;
+
+use blockdb::database::opening::{clock_doubt, times_apart};
+use blockdb::groups::stats_of_node;
+use blockdb_proto::cluster::{NodeStatus, StatusResponse};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::report::Report;
+use crate::config::Thresholds;
+use crate::health::metrics::Counts;
+use crate::running::Running;
+
+/// With fewer requests in the window, the shares of failed and slow requests are not evaluated.
+const REQUESTS_MIN: u64 = 20;
+/// Time without a leader that raises no alert. An election takes about two seconds.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+/// Time without an answer of a node that raises no alert. A node that is upgraded needs a few seconds.
+const SILENT_MS_MAX: u64 = 10_000;
+
+/// How urgent an alert is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Data or the service are at risk now.
+    Critical,
+    /// Data or the service will be at risk if nothing is done.
+    Warning,
+}
+
+impl Severity {
+    /// The name in metrics and in the log.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+        }
+    }
+}
+
+/// The kinds of alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Alert {
+    /// The database cannot read or write.
+    NodeFailure,
+    /// Verification of the log found faults, or failed.
+    IntegrityFailure,
+    /// Damaged files were repaired.
+    RepairedDamage,
+    /// A collection was not verified completely for long.
+    VerificationDelay,
+    /// The disk is nearly full.
+    DiskSpace,
+    /// Requests fail.
+    ErrorRate,
+    /// Requests take long.
+    Latency,
+    /// The memory for writes is nearly full.
+    MemoryPressure,
+    /// Compaction is late, so tables accumulate.
+    CompactionDelay,
+    /// Connections are refused, or closed after timeouts.
+    Network,
+    /// Commit times and the machine's clock differ, or expiry waits because the clock is doubted.
+    Clock,
+    /// The server runs with `--insecure`, so every client that reaches it can read and write.
+    Insecure,
+    /// A certificate expires soon, or a new one cannot be used.
+    Certificate,
+    /// A witness or the time-stamping authority refuses a log, or does not answer.
+    Witness,
+    /// A witness has cosigned another history of a log.
+    OtherHistory,
+    /// Copies of checkpoints cannot be stored.
+    Publish,
+    /// The next backup is late.
+    Backup,
+    /// The cluster cannot write.
+    NoLeader,
+    /// A node with a vote does not answer the leader.
+    NodeLost,
+    /// A node of the cluster is missing, late, or has different data.
+    Cluster,
+    /// The cluster often changes its leader.
+    Elections,
+}
+
+/// An alert that is raised.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Raised {
+    /// The kind of alert.
+    pub alert: Alert,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// A message for operators.
+    pub detail: String,
+}
+
+impl Alert {
+    /// All alerts, in the order of reports.
+    pub const ALL: &[Alert] = &[
+        Alert::NodeFailure,
+        Alert::IntegrityFailure,
+        Alert::RepairedDamage,
+        Alert::VerificationDelay,
+        Alert::DiskSpace,
+        Alert::ErrorRate,
+        Alert::Latency,
+        Alert::MemoryPressure,
+        Alert::CompactionDelay,
+        Alert::Network,
+        Alert::Clock,
+        Alert::Insecure,
+        Alert::Certificate,
+        Alert::Witness,
+        Alert::OtherHistory,
+        Alert::Publish,
+        Alert::Backup,
+        Alert::NoLeader,
+        Alert::NodeLost,
+        Alert::Cluster,
+        Alert::Elections,
+    ];
+
+    /// The name in metrics and in the log.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Alert::NodeFailure => "node_failure",
+            Alert::IntegrityFailure => "integrity_failure",
+            Alert::RepairedDamage => "repaired_damage",
+            Alert::VerificationDelay => "verification_delay",
+            Alert::DiskSpace => "disk_space",
+            Alert::ErrorRate => "error_rate",
+            Alert::Latency => "latency",
+            Alert::MemoryPressure => "memory_pressure",
+            Alert::CompactionDelay => "compaction_delay",
+            Alert::Network => "network",
+            Alert::Clock => "clock",
+            Alert::Insecure => "insecure",
+            Alert::Certificate => "certificate",
+            Alert::Witness => "witness",
+            Alert::OtherHistory => "other_history",
+            Alert::Publish => "publish",
+            Alert::Backup => "backup",
+            Alert::NoLeader => "no_leader",
+            Alert::NodeLost => "node_lost",
+            Alert::Cluster => "cluster",
+            Alert::Elections => "elections",
+        }
+    }
+
+    /// How urgent it is.
+    pub fn severity(self) -> Severity {
+        match self {
+            Alert::NodeFailure
+            | Alert::IntegrityFailure
+            | Alert::OtherHistory
+            | Alert::DiskSpace
+            | Alert::ErrorRate
+            | Alert::Insecure
+            | Alert::NoLeader
+            | Alert::NodeLost => Severity::Critical,
+            _ => Severity::Warning,
+        }
+    }
+}
+
+/// The measurements that alerts depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Figures {
+    /// The error of the read check or the write check.
+    node: Option<String>,
+    /// The error of the log verification.
+    integrity: Option<String>,
+    /// The files that were repaired.
+    repaired: Option<String>,
+    /// The collection that was not verified for too long.
+    unverified: Option<String>,
+    /// The error of the disk space check.
+    disk: Option<String>,
+    /// Counts of the last minute.
+    recent: Counts,
+    /// The used share of the memory for memtables or for pending records, whichever is higher. 1 means full.
+    memory_share: f64,
+    level0_tables: u64,
+    /// By how much commit times are ahead of the clock.
+    times_ahead_ms: i64,
+    /// By how much expiry is late, because the clock is doubted.
+    clock_doubt_ms: u64,
+    /// Whether the server was started with `--insecure`.
+    is_insecure: bool,
+    /// A problem with certificates.
+    certificate: Option<String>,
+    /// Problems with witnesses.
+    witnesses: Vec<String>,
+    /// The witnesses that have cosigned another history.
+    other_histories: Vec<String>,
+    /// Why copies of checkpoints are missing.
+    unpublished: Option<String>,
+    /// Why the next backup is late.
+    backup: Option<String>,
+    /// For how long a node of a cluster has had no contact with a leader.
+    leaderless: Duration,
+    /// Numbers of the voting nodes that do not answer. Only the leader knows them.
+    lost: Vec<String>,
+    /// Problems of the cluster.
+    cluster: Vec<String>,
+}
+
+impl Figures {
+    /// Measures a running server. `before` and `now` are the counts at the beginning and the end of the window.
+    pub fn of(running: &Running, report: &Report, before: &Counts, now: &Counts) -> Self {
+        let now_us = running.database().shard.env.host.clock.wall_us();
+        let now_s = now_us / 1_000_000;
+        let backup_minutes_max = running.config.load().alerts.backup_minutes_max;
+        let days_min = running.config.load().alerts.certificate_days_min;
+        let unverified_days_max = running.config.load().health.verified_days_max;
+        let complaint = |name: &str| {
+            let check = report.checks.get(name).filter(|check| !check.ok);
+            check.map(|check| format!("{name}: {}", check.detail))
+        };
+        let cluster = running.cluster.as_ref();
+        let status = cluster.map(|cluster| cluster.lasting_status()).unwrap_or_default();
+        // A new leader has not heard from any node yet.
+        let is_settled = now.terms == before.terms;
+        let is_lost = |node: &&NodeStatus| {
+            let is_silent = node.silent_ms.map_or(is_settled, |ms| ms > SILENT_MS_MAX);
+            is_silent && node.behind.is_some() && node.role == "voter"
+        };
+        let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
+        let tuning = &running.database().shard.env.tuning;
+        let mut figures = Figures {
+            node: complaint("read").or_else(|| complaint("write")),
+            integrity: complaint("verification"),
+            repaired: report.repaired.clone(),
+            unverified: report
+                .oldest_check
+                .as_ref()
+                .and_then(|oldest| oldest.complaint(unverified_days_max)),
+            disk: complaint("disk_space"),
+            is_insecure: running.config.load().insecure,
+            certificate: running.tls.warning(now_s.unsigned_abs(), days_min),
+            witnesses: running.attesting.complaints(),
+            other_histories: running.other_histories(),
+            unpublished: running.attesting.published.complaint(Instant::now()),
+            backup: running
+                .app
+                .backups
+                .state()
+                .and_then(|state| state.complaint(now_us, backup_minutes_max)),
+            leaderless: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost()),
+            lost: lost.collect(),
+            cluster: lasting_problems(status),
+            recent: Counts {
+                requests: now.requests - before.requests,
+                failed: now.failed - before.failed,
+                slow: now.slow - before.slow,
+                connections_lost: now.connections_lost - before.connections_lost,
+                terms: elections(before, now),
+                planned_terms: now.planned_terms.saturating_sub(before.planned_terms),
+            },
+            ..Figures::default()
+        };
+        // This fails only if the engine is closed, which the checks report.
+        if let Ok(stats) = stats_of_node(&running.databases()) {
+            let share = |bytes: u64, bytes_max: u64| bytes as f64 / bytes_max.max(1) as f64;
+            figures.memory_share = share(stats.memtable_bytes, tuning.memtable_bytes_max())
+                .max(share(stats.pending_bytes, tuning.pending_bytes_max()));
+            figures.level0_tables = stats.level0_tables_max;
+            figures.times_ahead_ms = stats.times_ahead_ms;
+            figures.clock_doubt_ms = stats.clock_doubt_ms;
+        }
+        figures
+    }
+}
+
+/// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in term 0
+/// until it knows the term of its cluster. So nothing is known about the elections since then.
+fn elections(before: &Counts, now: &Counts) -> u64 {
+    let planned = now.planned_terms.saturating_sub(before.planned_terms);
+    if before.terms == 0 { 0 } else { (now.terms - before.terms).saturating_sub(planned) }
+}
+
+/// The problems of a cluster, without those of an election. If no node is elected, [`Alert::NoLeader`] is raised.
+fn lasting_problems(status: StatusResponse) -> Vec<String> {
+    // A node that does not belong to the cluster any more does not list itself.
+    let is_member = status.nodes.iter().any(|node| node.node == status.node);
+    if status.leader == 0 && is_member { Vec::new() } else { status.problems }
+}
+
+/// The alerts to raise.
+pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
+    let recent = &figures.recent;
+    let share = |count: u64| count as f64 / recent.requests.max(1) as f64;
+    let enough = recent.requests >= REQUESTS_MIN;
+    let when = |is_raised: bool, detail: String| is_raised.then_some(detail);
+    let detail_of = |alert: Alert| match alert {
+        Alert::NodeFailure => figures.node.clone(),
+        Alert::IntegrityFailure => figures.integrity.clone(),
+        Alert::RepairedDamage => figures.repaired.clone(),
+        Alert::VerificationDelay => figures.unverified.clone(),
+        Alert::DiskSpace => figures.disk.clone(),
+        Alert::ErrorRate => when(
+            enough && share(recent.failed) > limits.error_share_max,
+            format!("{} of {} requests failed in a minute", recent.failed, recent.requests),
+        ),
+        Alert::Latency => when(
+            enough && share(recent.slow) > 0.01,
+            format!(
+                "{} of {} requests took more than {} ms",
+                recent.slow, recent.requests, limits.latency_ms_max
+            ),
+        ),
+        Alert::MemoryPressure => when(
+            figures.memory_share > limits.memory_share_max,
+            format!("memory for writing is {:.0} % full", figures.memory_share * 100.0),
+        ),
+        Alert::CompactionDelay => when(
+            figures.level0_tables > u64::from(limits.level0_tables_max),
+            format!("{} tables wait on level 0 of one collection", figures.level0_tables),
+        ),
+        Alert::Network => when(
+            recent.connections_lost > u64::from(limits.connections_lost_max),
+            format!("{} connections lost in a minute", recent.connections_lost),
+        ),
+        Alert::Clock => {
+            times_apart(figures.times_ahead_ms).or_else(|| clock_doubt(figures.clock_doubt_ms))
+        }
+        Alert::Insecure => when(
+            figures.is_insecure,
+            "started with --insecure: every client that reaches this server can read and write"
+                .to_owned(),
+        ),
+        Alert::Certificate => figures.certificate.clone(),
+        Alert::Witness => when(!figures.witnesses.is_empty(), figures.witnesses.join("; ")),
+        Alert::OtherHistory => {
+            when(!figures.other_histories.is_empty(), figures.other_histories.join("; "))
+        }
+        Alert::Publish => figures.unpublished.clone(),
+        Alert::Backup => figures.backup.clone(),
+        Alert::NoLeader => when(
+            figures.leaderless > LEADERLESS_MAX,
+            format!(
+                "no node leads the cluster for {} s: start nodes until more than half of the voters run",
+                figures.leaderless.as_secs()
+            ),
+        ),
+        Alert::NodeLost => when(
+            !figures.lost.is_empty(),
+            format!("no answer from node {}: start or replace it", figures.lost.join(", ")),
+        ),
+        Alert::Cluster => when(
+            figures.leaderless.is_zero() && !figures.cluster.is_empty(),
+            figures.cluster.join("; "),
+        ),
+        Alert::Elections => when(
+            recent.terms > u64::from(limits.elections_max),
+            format!(
+                "{} unplanned elections in a minute: check whether nodes or the network are overloaded",
+                recent.terms
+            ),
+        ),
+    };
+    let raise = |alert: &Alert| {
+        let detail = detail_of(*alert)?;
+        Some(Raised { alert: *alert, severity: alert.severity(), detail })
+    };
+    Alert::ALL.iter().filter_map(raise).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raised(figures: &Figures) -> Vec<Alert> {
+        judge(figures, &Thresholds::default()).into_iter().map(|raised| raised.alert).collect()
+    }
+
+    #[test]
+    fn each_alert_is_raised_by_its_own_metric_above_its_limit_and_not_at_it() {
+        let recent = Counts {
+            requests: 1000,
+            failed: 50,
+            slow: 10,
+            connections_lost: 100,
+            terms: 5,
+            ..Counts::default()
+        };
+        let at_the_limits = Figures {
+            recent,
+            leaderless: LEADERLESS_MAX,
+            memory_share: 0.9,
+            level0_tables: 16,
+            times_ahead_ms: 60_000,
+            ..Figures::default()
+        };
+        assert_eq!(raised(&at_the_limits), []);
+        let with = |change: fn(&mut Figures)| {
+            let mut figures = at_the_limits.clone();
+            change(&mut figures);
+            raised(&figures)
+        };
+        assert_eq!(with(|f| f.node = Some("write: ".into())), [Alert::NodeFailure]);
+        assert_eq!(with(|f| f.integrity = Some("a fault".into())), [Alert::IntegrityFailure]);
+        assert_eq!(with(|f| f.repaired = Some("a table".into())), [Alert::RepairedDamage]);
+        assert_eq!(with(|f| f.unverified = Some("aaa".into())), [Alert::VerificationDelay]);
+        assert_eq!(with(|f| f.disk = Some("full".into())), [Alert::DiskSpace]);
+        assert_eq!(with(|f| f.recent.failed += 1), [Alert::ErrorRate]);
+        assert_eq!(with(|f| f.recent.slow += 1), [Alert::Latency]);
+        assert_eq!(with(|f| f.memory_share = 0.91), [Alert::MemoryPressure]);
+        assert_eq!(with(|f| f.level0_tables += 1), [Alert::CompactionDelay]);
+        assert_eq!(with(|f| f.recent.connections_lost += 1), [Alert::Network]);
+        assert_eq!(with(|f| f.times_ahead_ms = 60_001), [Alert::Clock]);
+        assert_eq!(with(|f| f.times_ahead_ms = -60_001), [Alert::Clock]);
+        assert_eq!(with(|f| f.clock_doubt_ms = 31 * 86_400_000), [Alert::Clock]);
+        assert_eq!(with(|f| f.is_insecure = true), [Alert::Insecure]);
+        assert_eq!(with(|f| f.certificate = Some("expires".into())), [Alert::Certificate]);
+        assert_eq!(with(|f| f.witnesses = vec!["w1 refuses".into()]), [Alert::Witness]);
+        assert_eq!(with(|f| f.other_histories = vec!["w1".into()]), [Alert::OtherHistory]);
+        assert_eq!(with(|f| f.unpublished = Some("s3://audit".into())), [Alert::Publish]);
+        assert_eq!(with(|f| f.backup = Some("late".into())), [Alert::Backup]);
+        assert_eq!(with(|f| f.leaderless += Duration::from_secs(1)), [Alert::NoLeader]);
+        assert_eq!(with(|f| f.lost = vec!["3".into()]), [Alert::NodeLost]);
+        assert_eq!(with(|f| f.recent.terms += 1), [Alert::Elections]);
+        let late = |f: &mut Figures| {
+            (f.leaderless, f.cluster) = (Duration::ZERO, vec!["node 2 is late".into()]);
+        };
+        assert_eq!(with(late), [Alert::Cluster]);
+    }
+
+    #[test]
+    fn an_election_raises_no_alert_about_the_cluster() {
+        let problems = vec!["no node leads".to_owned()];
+        let node = |node| NodeStatus { node, ..NodeStatus::default() };
+        let status = |leader, nodes: &[u64]| StatusResponse {
+            node: 2,
+            leader,
+            nodes: nodes.iter().copied().map(node).collect(),
+            problems: problems.clone(),
+            ..StatusResponse::default()
+        };
+        assert!(lasting_problems(status(0, &[1, 2])).is_empty());
+        assert_eq!(lasting_problems(status(1, &[1, 2])), problems);
+        // This node was removed.
+        assert_eq!(lasting_problems(status(0, &[1])), problems);
+    }
+
+    #[test]
+    fn the_term_that_a_new_node_learns_does_not_count_as_elections() {
+        let terms = |terms, planned_terms| Counts { terms, planned_terms, ..Counts::default() };
+        assert_eq!(elections(&terms(0, 0), &terms(40, 0)), 0);
+        assert_eq!(elections(&terms(40, 0), &terms(42, 0)), 2);
+    }
+
+    #[test]
+    fn planned_changes_of_the_leader_do_not_count_as_elections() {
+        let terms = |terms, planned_terms| Counts { terms, planned_terms, ..Counts::default() };
+        assert_eq!(elections(&terms(40, 3), &terms(48, 10)), 1);
+        // A transfer has begun, and its vote is not stored yet.
+        assert_eq!(elections(&terms(40, 3), &terms(40, 4)), 0);
+    }
+
+    #[test]
+    fn a_handful_of_requests_raises_no_alert_about_shares() {
+        let recent = Counts { requests: 19, failed: 19, slow: 19, ..Counts::default() };
+        assert_eq!(raised(&Figures { recent, ..Figures::default() }), []);
+    }
+}

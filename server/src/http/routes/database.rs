@@ -1,0 +1,141 @@
+//! Routes for verifier keys, verification and backups.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::http::Method;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use blockdb::proof::VerifierKeys;
+use blockdb::{Code, Error, VerifyOptions};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::app::App;
+use crate::http::answer::{TEXT, told, typed};
+use crate::http::call::{Call, parse};
+use crate::http::route::{Answer, Route};
+use crate::http::schema::{closed, named, optional_count, text};
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::GET,
+            "/v1/verifier-key",
+            "getVerifierKey",
+            "Returns the verifier keys. Check them over another channel.",
+            verifier_key,
+        )
+        .gives_as(200, "One key per line, the newest first.", TEXT, text())
+        .fails(&[Code::NotFound]),
+        Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
+            .takes(verify_options(false))
+            .or_nothing()
+            .gives(200, "The verified data, and its faults.", named("VerifyReport")),
+        Route::new(
+            Method::POST,
+            "/v1/backup",
+            "backup",
+            "Copies new data into a backup, a folder on the server.",
+            backup,
+        )
+        .takes(closed(json!({ "folder": text() })))
+        .gives(200, "The content of the backup, and how much was copied.", named("BackupReport"))
+        .fails(&[
+            Code::IntegrityViolation,
+            Code::Corrupt,
+            Code::StorageFailed,
+            Code::StorageFull,
+            Code::Unavailable,
+        ]),
+    ]
+}
+
+/// The schema for the options of a verification.
+pub fn verify_options(of_collection: bool) -> Value {
+    let mut fields = json!({
+        "verifier_key?": {
+            "type": ["string", "null"],
+            "description": "The keys whose signatures are accepted.",
+        },
+        "against?": {
+            "type": ["string", "null"],
+            "description": "An earlier checkpoint (a signed note) that the log must continue.",
+        },
+        "expect?": {
+            "type": ["string", "null"],
+            "contentEncoding": "base64",
+            "description": "An earlier receipt that must still be valid.",
+        },
+    });
+    if of_collection {
+        fields["from_block?"] = optional_count();
+    }
+    closed(fields)
+}
+
+async fn verifier_key(call: Call) -> Answer {
+    Ok(typed(TEXT, call.run(|app| app.db.verifier_key()).await?))
+}
+
+async fn verify_all(call: Call) -> Answer {
+    verify(call, VerifyOptions::default()).await
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Asked {
+    verifier_key: Option<String>,
+    against: Option<String>,
+    expect: Option<String>,
+    from_block: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Target {
+    folder: String,
+}
+
+async fn backup(mut call: Call) -> Answer {
+    let body = call.text().await?;
+    let Target { folder } = parse(&body)?;
+    told(&call.app.backup(folder).await?)
+}
+
+/// Stops a verification when its request is dropped.
+struct StopWhenDropped(Arc<AtomicBool>);
+
+impl Drop for StopWhenDropped {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Verifies the data that `options` select, with the options in the body.
+pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
+    let body = call.text().await?;
+    let stop = StopWhenDropped(Arc::default());
+    let stopped = stop.0.clone();
+    let verify = move |app: &App| {
+        // Checking thousands of keys takes longer than other requests may wait.
+        let asked: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
+        let expect = asked.expect.map(|text| STANDARD.decode(text)).transpose();
+        let options = VerifyOptions {
+            // Leave half of the processors to other requests. The turns of a tenant count for one thread.
+            threads: match app.tenant() {
+                None => std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2),
+                Some(_) => 1,
+            },
+            verifier_keys: asked.verifier_key.as_deref().map(VerifierKeys::parse).transpose()?,
+            against: asked.against,
+            expect: expect.map_err(|error| Error::invalid(format!("expect: {error}")))?,
+            from_block: asked.from_block,
+            stop: Some(stopped),
+            ..options
+        };
+        app.db.verify(&options, &|_, _| {})
+    };
+    call.answer(verify).await
+}

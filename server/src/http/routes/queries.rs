@@ -1,0 +1,188 @@
+//! Routes for queries with a filter: pages, lines, counts and query plans.
+
+use axum::http::Method;
+use blockdb::{Code, Document, Error, LogBound, Object, Result};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::app::App;
+use crate::http::answer::{NDJSON, json as json_text, page_of, told};
+use crate::http::call::{Call, line_limit, page_limit, parse};
+use crate::http::route::{Answer, Route, on};
+use crate::http::schema::{
+    self, closed, count, fields, flag, named, named_or_null, object, or_null, sort,
+};
+use crate::http::stream;
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let find = closed(json!({
+        "filter?": named_or_null("Filter"),
+        "sort?": or_null(sort()),
+        "fields?": or_null(fields()),
+        "limit?": or_null(schema::page_limit()),
+        "cursor?": schema::optional_text(),
+        "explain?": flag(),
+        "as_of?": or_null(schema::time()),
+        "as_of_seq?": schema::optional_count(),
+        "all_revisions?": flag(),
+    }));
+    let found = json!({ "anyOf": [schema::page("records", named("Record")), named("Explain")] });
+    vec![
+        on!(Method::POST, "/find", "findRecords", "Finds records by a filter.", find_records)
+            .takes(find)
+            .gives(200, "A page, or the query plan if `explain` is set.", found)
+            .or_lines()
+            .fails(&[Code::PreconditionFailed]),
+        on!(
+            Method::POST,
+            "/count",
+            "countRecords",
+            "Counts the records that match a filter.",
+            count_records
+        )
+        .takes(closed(json!({
+            "filter?": named_or_null("Filter"),
+            "as_of?": or_null(schema::time()),
+            "as_of_seq?": schema::optional_count(),
+            "all_revisions?": flag(),
+        })))
+        .gives(200, "The number of records.", object(json!({ "count": count() })))
+        .fails(&[Code::PreconditionFailed]),
+    ]
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query<'a> {
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+    sort: Option<Fields>,
+    fields: Option<Vec<String>>,
+    limit: Option<u64>,
+    cursor: Option<String>,
+    #[serde(default)]
+    explain: bool,
+    as_of: Option<String>,
+    as_of_seq: Option<u64>,
+    #[serde(default)]
+    all_revisions: bool,
+}
+
+/// A query with its filter in the form of the engine.
+struct Asked {
+    filter: Object,
+    sort: Vec<String>,
+    fields: Vec<String>,
+    limit: Option<u64>,
+    cursor: Option<String>,
+    explain: bool,
+    as_of: LogBound,
+    all_revisions: bool,
+}
+
+impl Asked {
+    fn read(body: &str) -> Result<Asked> {
+        let Query {
+            filter: raw,
+            sort,
+            fields,
+            limit,
+            cursor,
+            explain,
+            as_of,
+            as_of_seq,
+            all_revisions,
+        } = parse(body)?;
+        let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
+        let (sort, fields) = (sort.map(Fields::into_list), fields.unwrap_or_default());
+        let (filter, sort) = (filter(raw)?, sort.unwrap_or_default());
+        Ok(Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions })
+    }
+}
+
+/// Fields as a list, or in one string separated by commas.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub enum Fields {
+    /// `["user", "-$seq"]`
+    List(Vec<String>),
+    /// `"user,-$seq"`
+    Text(String),
+}
+
+impl Fields {
+    /// The list.
+    pub fn into_list(self) -> Vec<String> {
+        match self {
+            Fields::List(fields) => fields,
+            Fields::Text(text) => blockdb::collection::query::FieldPath::split_list(&text),
+        }
+    }
+}
+
+/// Parses a filter. Without one, all records match.
+pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
+    let Some(raw) = raw else { return Ok(Object::new()) };
+    let read = Document::from_json(raw.get()).and_then(|filter| filter.try_to_object());
+    read.map_err(|error| Error::new(error.code(), format!("filter: {}", error.detail())))
+}
+
+async fn find_records(mut call: Call) -> Answer {
+    let body = call.text().await?;
+    let asked = call.convert(body.len(), move || Asked::read(&body)).await?;
+    let Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions } = asked;
+    let name = call.path("collection");
+    let ask = move |app: &App| {
+        let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
+        Ok::<_, Error>(find.as_of(as_of).all_revisions(all_revisions))
+    };
+    if explain {
+        let limit = limit.map(|limit| page_limit(Some(limit))).transpose()?;
+        let explained = move |app: &App| match limit {
+            Some(limit) => ask(app)?.limit(limit).explain(),
+            None => ask(app)?.explain(),
+        };
+        return call.answer(explained).await;
+    }
+    if call.accepts(NDJSON) {
+        let limit = line_limit(limit, cursor.as_deref())?;
+        return stream::lines(&call, move |app| {
+            let records = ask(app)?.limit(limit as u64).iter()?;
+            Ok(records.map(|record| record.map(|record| record.to_json())))
+        })
+        .await;
+    }
+    let limit = page_limit(limit)?;
+    let found = move |app: &App| Ok(page_of(&ask(app)?.page(limit, cursor.as_deref())?));
+    Ok(json_text(call.run(found).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Count<'a> {
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+    as_of: Option<String>,
+    as_of_seq: Option<u64>,
+    #[serde(default)]
+    all_revisions: bool,
+}
+
+async fn count_records(mut call: Call) -> Answer {
+    let body = call.text().await?;
+    let name = call.path("collection");
+    let count = move |app: &App| {
+        let Count { filter: raw, as_of, as_of_seq, all_revisions } = parse(&body)?;
+        let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
+        app.db
+            .collection(&name)
+            .find(filter(raw)?)?
+            .as_of(as_of)
+            .all_revisions(all_revisions)
+            .count()
+    };
+    let count = call.run(count).await?;
+    told(&json!({ "count": count }))
+}

@@ -1,0 +1,221 @@
+//! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result as
+//! JSON.
+
+use blockdb::limits::PAGE_BYTES_MAX;
+use blockdb::shard::read::KeyRange;
+use blockdb::{Aggregate, Document, Error, Keyed, Object, Records, Result, Transaction, Value};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::queries::{Fields, filter};
+use crate::http::answer::array;
+use crate::http::call::{page_limit, parse};
+
+/// One operation in an open transaction.
+pub enum Step {
+    /// The collection, the key if it is given, and the document.
+    Insert(String, Option<String>, Document),
+    /// The collection, the key, the document, and the expected revision if it is given.
+    Put(String, String, Document, Option<u64>),
+    /// The collection, the key, and whether to lock it for writing.
+    Get(String, String, bool),
+    /// Reads records in the order of their keys.
+    Scan(Scan),
+    /// Reads records that match a filter.
+    Find(Find),
+    /// Counts the records of a collection that match a filter.
+    Count(String, Object),
+    /// Groups the records of a collection.
+    Aggregate(String, Box<Aggregate>),
+}
+
+#[derive(Deserialize)]
+struct Named {
+    op: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Write<'a> {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    key: Option<String>,
+    #[serde(borrow)]
+    document: &'a RawValue,
+    expect: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Get {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    key: String,
+    #[serde(default)]
+    for_update: bool,
+}
+
+/// The fields of `scan`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Scan {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    #[serde(default)]
+    prefix: String,
+    start: Option<String>,
+    end: Option<String>,
+    #[serde(default)]
+    reverse: bool,
+    limit: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Search<'a> {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+    sort: Option<Fields>,
+    fields: Option<Vec<String>>,
+    limit: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Tally<'a> {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+}
+
+/// The fields of `find`.
+pub struct Find {
+    collection: String,
+    filter: Object,
+    sort: Vec<String>,
+    fields: Vec<String>,
+    limit: Option<u64>,
+}
+
+impl Step {
+    /// Reads an operation. `invalid_argument` names the field that is wrong.
+    pub fn read(text: &str) -> Result<Step> {
+        let missing = |field| Error::invalid(format!("\"put\" needs the field {field:?}"));
+        Ok(match &parse::<Named>(text)?.op[..] {
+            "insert" => {
+                let write: Write<'_> = parse(text)?;
+                if write.expect.is_some() {
+                    return Err(Error::invalid("\"insert\" takes no field \"expect\""));
+                }
+                let document = Document::from_json(write.document.get())?;
+                Step::Insert(write.collection, write.key, document)
+            }
+            "put" => {
+                let write: Write<'_> = parse(text)?;
+                let document = Document::from_json(write.document.get())?;
+                let key = write.key.ok_or_else(|| missing("key"))?;
+                Step::Put(write.collection, key, document, write.expect)
+            }
+            "get" => {
+                let get: Get = parse(text)?;
+                Step::Get(get.collection, get.key, get.for_update)
+            }
+            "scan" => Step::Scan(parse(text)?),
+            "find" => {
+                let search: Search<'_> = parse(text)?;
+                Step::Find(Find {
+                    collection: search.collection,
+                    filter: filter(search.filter)?,
+                    sort: search.sort.map(Fields::into_list).unwrap_or_default(),
+                    fields: search.fields.unwrap_or_default(),
+                    limit: search.limit,
+                })
+            }
+            "count" => {
+                let tally: Tally<'_> = parse(text)?;
+                Step::Count(tally.collection, filter(tally.filter)?)
+            }
+            "aggregate" => {
+                let mut fields = Document::from_json(text)?.try_to_object()?;
+                fields.remove("op");
+                let Some(Value::String(collection)) = fields.remove("collection") else {
+                    return Err(Error::invalid("\"aggregate\" needs the field \"collection\""));
+                };
+                Step::Aggregate(collection, Box::new(Document::from_value(&fields)?.deserialize()?))
+            }
+            other => {
+                let known = "insert, put, get, scan, find, count and aggregate";
+                return Err(Error::invalid(format!("unknown op {other:?}; there are {known}")));
+            }
+        })
+    }
+
+    /// Carries out the operation. Returns its result as JSON.
+    pub fn carry_out(self, transaction: &Transaction) -> Result<String> {
+        let written = |collection: String, key: String| {
+            json!({ "collection": collection, "key": key }).to_string()
+        };
+        match self {
+            Step::Insert(name, key, document) => {
+                let item = Keyed { key, document };
+                let key = transaction.collection(&name).insert(item)?;
+                Ok(written(name, key))
+            }
+            Step::Put(name, key, document, expect) => {
+                let key = transaction.collection(&name).put(&key, document, expect)?;
+                Ok(written(name, key))
+            }
+            Step::Get(name, key, for_update) => {
+                let collection = transaction.collection(&name);
+                let record = match for_update {
+                    true => collection.get_for_update(&key),
+                    false => collection.get(&key),
+                }?;
+                Ok(record.map_or("null".to_owned(), |record| record.to_json()))
+            }
+            Step::Scan(scan) => {
+                let limit = page_limit(scan.limit)?;
+                let range = KeyRange::between(&scan.prefix, scan.start, scan.end, scan.reverse);
+                let collection = transaction.collection(&scan.collection);
+                some(collection.scan_range(range, Some(limit + 1))?, limit)
+            }
+            Step::Find(find) => {
+                let limit = page_limit(find.limit)?;
+                let found = transaction.collection(&find.collection).find(find.filter)?;
+                let found = found.sort_by(&find.sort)?.fields(&find.fields)?;
+                some(found.limit(limit + 1).iter()?, limit)
+            }
+            Step::Count(name, filter) => {
+                let count = transaction.collection(&name).find(filter)?.count()?;
+                Ok(json!({ "count": count }).to_string())
+            }
+            Step::Aggregate(name, query) => {
+                let groups = transaction.collection(&name).aggregate(&query)?;
+                Ok(json!({ "groups": groups }).to_string())
+            }
+        }
+    }
+}
+
+/// The first `limit` records, or fewer if they are large, and whether there are more.
+fn some(mut records: Records, limit: u64) -> Result<String> {
+    let (mut shown, mut bytes) = (Vec::new(), 0);
+    while (shown.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
+        let Some(record) = records.next().transpose()? else { break };
+        bytes += record.document.len_bytes();
+        shown.push(record.to_json());
+    }
+    let has_more = records.next().transpose()?.is_some();
+    let shown = array(shown);
+    Ok(format!("{{\"records\":{shown},\"has_more\":{has_more}}}"))
+}

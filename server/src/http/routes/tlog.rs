@@ -1,0 +1,147 @@
+//! Serves the log of a collection in the format of C2SP tlog-tiles, for third-party tools: the last signed checkpoint,
+//! and every tile and entry bundle below its size.
+//!
+//! Data below a signed size never changes. Data beyond it is not served, because a power failure can remove unsigned
+//! records, and others can take their place. A path names the collection, or with `NAME~NUMBER` one of the logs that
+//! had this name: the first is `events~1`, and the origin of each later one ends in its number. Only files of a named
+//! log may be cached for ever.
+
+use axum::http::Method;
+use axum::http::header::CACHE_CONTROL;
+use blockdb::ledger::Ledger;
+use blockdb::proof::tile::TILE_WIDTH;
+use blockdb::proof::tlog_tiles::{TileContent, TilePath, push_entry};
+use blockdb::{Code, Error, Result};
+use serde_json::json;
+
+use crate::app::App;
+use crate::http::Compressible;
+use crate::http::answer::{OCTETS, TEXT, typed, with};
+use crate::http::call::Call;
+use crate::http::route::{Answer, Route, on};
+use crate::http::schema::text;
+
+/// For tiles and bundles if the path names the log.
+const FOR_EVER: &str = "max-age=31536000, immutable";
+/// For tiles and bundles if the path names only the collection. When it is dropped, another log can get its name.
+const A_MINUTE: &str = "max-age=60";
+/// For the checkpoint, because the server can sign a new one every second.
+const A_SECOND: &str = "max-age=1";
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let file =
+        |route: Route| route.gives_as(200, "The file.", OCTETS, json!({})).fails(&[Code::NotFound]);
+    vec![
+        on!(
+            Method::GET,
+            "/tlog/checkpoint",
+            "getTlogCheckpoint",
+            "Returns the last signed checkpoint.",
+            checkpoint
+        )
+        .gives_as(200, "A C2SP signed note.", TEXT, text())
+        .fails(&[Code::NotFound]),
+        file(on!(
+            Method::GET,
+            "/tlog/tile/{level}/{*tile}",
+            "getTlogTile",
+            "Returns hashes of the tree.",
+            tile
+        )),
+        file(on!(
+            Method::GET,
+            "/tlog/tile/entries/{*tile}",
+            "getTlogEntries",
+            "Returns leaves.",
+            entries
+        )),
+    ]
+}
+
+async fn checkpoint(call: Call) -> Answer {
+    let path = call.path("collection");
+    let note =
+        call.run(move |app| app.db.collection(named_log(app, &path)?.0).last_checkpoint()).await?;
+    let none = || Error::new(Code::NotFound, "there is no signed checkpoint yet");
+    Ok(with(typed(TEXT, note.ok_or_else(none)?), CACHE_CONTROL, A_SECOND))
+}
+
+async fn tile(call: Call) -> Answer {
+    let level = call.path("level");
+    file(call, &level).await
+}
+
+async fn entries(call: Call) -> Answer {
+    file(call, "entries").await
+}
+
+async fn file(call: Call, folder: &str) -> Answer {
+    let (path, number) = (call.path("collection"), call.path("tile"));
+    let file = TilePath::parse(&format!("tile/{folder}/{number}"))?;
+    let (bytes, is_log) = call
+        .run(move |app| {
+            let (name, is_log) = named_log(app, &path)?;
+            Ok((read(app, name, file)?, is_log))
+        })
+        .await?;
+    let keep = if is_log { FOR_EVER } else { A_MINUTE };
+    let mut answer = with(typed(OCTETS, bytes), CACHE_CONTROL, keep);
+    if file.content == TileContent::Entries {
+        answer.extensions_mut().insert(Compressible);
+    }
+    Ok(answer)
+}
+
+/// The collection that a path names, and whether the path names its log too. `not_found` if that log has ended.
+fn named_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
+    let Some((name, number)) = path.split_once('~') else { return Ok((path, false)) };
+    app.reach("export_tlog", name)?;
+    let newest = app.engine.shard.snapshot().by_name(name)?.descriptor.incarnation();
+    match number.parse() == Ok(newest) {
+        true => Ok((name, true)),
+        false => Err(Error::new(
+            Code::NotFound,
+            format!("the log of {name:?} is {name}~{newest} now, not {path}"),
+        )),
+    }
+}
+
+/// The bytes of a file, if the last signed checkpoint covers all of it.
+fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
+    let database = app.reach("export_tlog", name)?;
+    let size = database.last_checkpoint(name)?.map_or(0, |note| note.signed.size);
+    let covered = match file.content {
+        TileContent::Hashes { level } => blockdb::proof::tile::tile_level_hashes(size, level),
+        TileContent::Entries => size,
+    };
+    let first = file.index.checked_mul(TILE_WIDTH);
+    let end = first.and_then(|first| first.checked_add(file.width.into()));
+    let (Some(first), Some(_)) = (first, end.filter(|end| *end <= covered)) else {
+        let detail = format!("the signed log has {size} leaves, too few for {file}");
+        return Err(Error::new(Code::NotFound, detail));
+    };
+    let view = database.shard.snapshot().by_name(name)?.clone();
+    match file.content {
+        TileContent::Hashes { level } => {
+            view.core.ledger.tiles().tile(level, first, file.width.into())
+        }
+        TileContent::Entries => bundle(&view.core.ledger, first, file.width.into()),
+    }
+}
+
+/// `count` leaves from `first` on, each after its length.
+fn bundle(ledger: &Ledger, first: u64, count: usize) -> Result<Vec<u8>> {
+    let (mut bundle, mut leaf_bytes) = (Vec::new(), Vec::new());
+    let mut found = 0;
+    for leaf in ledger.iter(first, true).take(count) {
+        leaf_bytes.clear();
+        leaf?.encode(ledger.collection(), &mut leaf_bytes)?;
+        push_entry(&mut bundle, &leaf_bytes)?;
+        found += 1;
+    }
+    match found == count {
+        true => Ok(bundle),
+        false => Err(Error::new(Code::Corrupt, "the ledger is shorter than the signed log")),
+    }
+}

@@ -1,0 +1,66 @@
+//! Lets outsiders attest the logs of one group: witnesses, a place for copies of checkpoints, and a time-stamping authority. The leader
+//! of the group does this.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use blockdb::Db;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::jobs::{cosigning, publishing, timestamping};
+
+/// The logs of a group, and how the outsiders answer.
+#[derive(Debug)]
+pub struct Attesting {
+    /// The group, without access checks.
+    pub db: Db,
+    /// The configuration in force.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The configured witnesses, and how they answer.
+    pub witnesses: Arc<cosigning::Standing>,
+    /// The place for copies of checkpoints, and when it was reached.
+    pub published: Arc<publishing::Standing>,
+    /// Whether the time-stamping authority answers.
+    pub timestamping: timestamping::Standing,
+}
+
+impl Attesting {
+    /// Begins before anyone was asked.
+    pub fn new(db: Db, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
+        let (witnesses, published) = (Arc::default(), Arc::default());
+        Arc::new(Attesting {
+            db,
+            config,
+            witnesses,
+            published,
+            timestamping: timestamping::Standing::default(),
+        })
+    }
+
+    /// Asks the outsiders until the future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(
+            cosigning::run(self.clone()),
+            publishing::run(self.clone()),
+            timestamping::run(self)
+        );
+    }
+
+    /// Whether this node leads the group.
+    pub fn leads(&self) -> bool {
+        self.db.database().shard.leads()
+    }
+
+    /// The witnesses that have cosigned another history of a log, with the reasons.
+    pub fn other_histories(&self) -> Vec<String> {
+        self.witnesses.load().iter().filter_map(|witness| witness.other_history()).collect()
+    }
+
+    /// What is wrong with the witnesses and the time-stamping authority.
+    pub fn complaints(&self) -> Vec<String> {
+        let (witnesses, now) = (self.witnesses.load(), Instant::now());
+        let complaints = witnesses.iter().filter_map(|witness| witness.complaint(now));
+        complaints.chain(self.timestamping.complaint(now)).collect()
+    }
+}

@@ -1,0 +1,194 @@
+//! Asks witnesses to cosign the checkpoints of the server's database (C2SP tlog-witness).
+//!
+//! ```text
+//!   snapshot ─▶ targets: new checkpoints ─▶ a task for each witness ─▶ cosignature ─▶ the database
+//!                                                   │
+//!                                                   └─▶ standing ─▶ alert, metrics
+//! ```
+//!
+//! Nothing waits for a witness, and no witness waits for another one. One that does not answer is asked again after a
+//! pause. Only the leader of a cluster asks.
+
+pub mod settings;
+mod standing;
+mod targets;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use blockdb::api::witness::{Exchange, store};
+use blockdb::collection::CollectionId;
+use blockdb::host::sync::Mutex;
+use blockdb::proof::{Note, VerifierKey};
+use blockdb::shard::signed::Signed;
+use blockdb::{Code, Collection, Db, Error, Result};
+use blockdb_audit::cosigning::cosignature;
+use blockdb_storage::https::Sender;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::Instant;
+
+use crate::config::WitnessSettings;
+use crate::jobs::attesting::Attesting;
+use crate::running::ms;
+pub use standing::Asked;
+use standing::Request;
+use targets::Targets;
+
+/// How often new checkpoints are looked for.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// The witnesses of a running server.
+pub type Standing = ArcSwap<Vec<Arc<Asked>>>;
+
+/// The witnesses, and how to reach them.
+#[derive(Debug)]
+struct Witnesses {
+    all: Vec<Arc<Asked>>,
+    keys: Vec<VerifierKey>,
+    /// How many of them must sign.
+    needed: usize,
+    sender: Sender,
+}
+
+impl Witnesses {
+    fn new(settings: &WitnessSettings) -> Result<Self> {
+        let (addresses, needed) = settings::read(settings)?;
+        let keys = addresses.iter().map(|address| address.key.clone()).collect();
+        let all = addresses.into_iter().map(|address| Arc::new(Asked::new(address))).collect();
+        Ok(Witnesses { all, keys, needed, sender: Sender::new(ms(settings.timeout_ms))? })
+    }
+}
+
+/// Asks the configured witnesses about each new checkpoint, until the future is dropped.
+pub async fn run(group: Arc<Attesting>) {
+    let mut settings = WitnessSettings::default();
+    let (mut witnesses, mut targets) = (None, Targets::default());
+    // Dropping it ends all requests.
+    let mut requests = JoinSet::new();
+    loop {
+        crate::beat::next(LOOK).await;
+        let now = group.config.load().witness.clone();
+        if now != settings {
+            witnesses = match Witnesses::new(&now) {
+                Ok(witnesses) => Some(Arc::new(witnesses)),
+                Err(error) => {
+                    tracing::error!(%error, "no witness is asked");
+                    None
+                }
+            };
+            let all = witnesses.as_ref().map(|witnesses| witnesses.all.clone());
+            group.witnesses.store(Arc::new(all.unwrap_or_default()));
+            (settings, targets, requests) = (now, Targets::default(), JoinSet::new());
+        }
+        // Remove the requests that have ended.
+        while requests.try_join_next().is_some() {}
+        let Some(witnesses) = witnesses.as_ref().filter(|witnesses| !witnesses.all.is_empty())
+        else {
+            continue;
+        };
+        if group.leads() {
+            targets = refreshed(witnesses, &group.db, targets).await;
+            ask_all(witnesses, &group.db, &mut targets, &mut requests);
+        } else {
+            // The new leader asks, and reports failures.
+            witnesses.all.iter().for_each(|witness| witness.retain(|_| false));
+            targets = Targets::default();
+        }
+    }
+}
+
+async fn refreshed(witnesses: &Arc<Witnesses>, db: &Db, mut targets: Targets) -> Targets {
+    let (db, witnesses) = (db.clone(), witnesses.clone());
+    let refreshed = spawn_blocking(move || {
+        targets.refresh(&db, &witnesses.all);
+        targets
+    });
+    // After a panic, which is logged, everything is read again.
+    refreshed.await.unwrap_or_default()
+}
+
+/// A checkpoint for one witness.
+struct Question {
+    request: Request,
+    collection: Collection,
+    id: CollectionId,
+    signed: Signed,
+    note: Arc<Mutex<Note>>,
+}
+
+/// Begins to ask the witnesses that have not cosigned the newest checkpoint of a collection.
+fn ask_all(witnesses: &Arc<Witnesses>, db: &Db, targets: &mut Targets, requests: &mut JoinSet<()>) {
+    let (all, now) = (&witnesses.all, Instant::now());
+    for (id, target) in &mut targets.all {
+        let (id, signed) = (*id, target.signed);
+        let Some(note) = &target.note else { continue };
+        let cosigned = all.iter().filter(|witness| witness.has_cosigned(id, signed)).count();
+        if cosigned == all.len() {
+            target.note = None;
+            continue;
+        }
+        let due: Vec<_> = all.iter().filter(|witness| witness.is_due(id, signed, now)).collect();
+        // Enough witnesses have to sign the same checkpoint. If too few are free, let the others answer first.
+        let is_enough = cosigned + due.len() >= witnesses.needed;
+        if !is_enough && all.iter().any(|witness| witness.is_asked(id)) {
+            continue;
+        }
+        for witness in due {
+            let (request, collection) = (witness.begin(id), db.collection(&target.name));
+            let question = Question { request, collection, id, signed, note: note.clone() };
+            requests.spawn(ask(witnesses.clone(), question));
+        }
+    }
+}
+
+/// Asks one witness about one checkpoint, and stores its cosignature.
+async fn ask(witnesses: Arc<Witnesses>, question: Question) {
+    let Question { request, collection, id, signed, note } = question;
+    let witness = &request.witness;
+    // The semaphore is never closed.
+    let Ok(_permit) = witness.requests.acquire().await else { return };
+    // Another request may have failed meanwhile.
+    if witness.is_paused(Instant::now()) {
+        return;
+    }
+    let text = note.lock().to_string();
+    let exchange = Exchange::begin(&collection, &text, &witness.address.key, witness.last_size(id));
+    let answered = match exchange {
+        Ok(exchange) => cosignature(&witnesses.sender, &witness.address, exchange).await,
+        Err(error) => Err(error),
+    };
+    let cosigned = answered.and_then(|line| {
+        let mut note = note.lock();
+        note.put(line)?;
+        Ok(note.to_string())
+    });
+    let (name, collection_name) = (witness.name(), collection.name().to_owned());
+    let text = match cosigned {
+        Ok(text) => text,
+        Err(error) => {
+            tracing::debug!(name, collection = collection_name, %error, "a witness has not cosigned a checkpoint");
+            witness.note_failure(id, &collection_name, signed, &error, Instant::now());
+            return;
+        }
+    };
+    let shared = witnesses.clone();
+    let stored = blocking(move || store(&collection, &text, &shared.keys, shared.needed)).await;
+    match stored {
+        Ok(_) => witness.note_cosigned(id, signed),
+        Err(error) => {
+            tracing::warn!(collection = collection_name, %error, "the cosignatures of a checkpoint cannot be stored");
+            // The witness is asked again after a pause.
+            let detail = format!("the cosignature cannot be stored: {}", error.detail());
+            let error = Error::new(Code::Unavailable, detail);
+            witness.note_failure(id, &collection_name, signed, &error, Instant::now());
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    act: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let ended = spawn_blocking(act).await;
+    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "asking a witness panicked")))
+}

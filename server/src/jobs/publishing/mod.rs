@@ -1,0 +1,199 @@
+//! Copies signed checkpoints to a place outside of the server, where the owner of the signing key cannot change them.
+//!
+//! Each round first signs the logs that have new blocks, because the engine alone does so only every minute. Nothing waits
+//! for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of a cluster
+//! publishes.
+
+mod standing;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::collection::CollectionId;
+use blockdb::proof::{Checkpoint, Note, root_at};
+use blockdb::shard::carried::advance_to;
+use blockdb::shard::signed::Signed;
+use blockdb::{Code, Db, Error, Result};
+use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
+use futures_util::{StreamExt, stream};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::config::PublishSettings;
+use crate::jobs::attesting::Attesting;
+use crate::running::ms;
+pub use standing::Standing;
+
+/// How often the settings are read.
+const LOOK: Duration = Duration::from_secs(1);
+/// Checkpoints that are sent at the same time.
+const SENT_AT_ONCE: usize = 8;
+
+/// The last published checkpoint of each collection.
+type Sent = BTreeMap<CollectionId, Signed>;
+
+/// Opens the place in the settings; `None` if nothing is published. This connects to nothing.
+pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
+    if settings.place.is_empty() {
+        return Ok(None);
+    }
+    let set = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let options = PlaceOptions {
+        endpoint: set(&settings.endpoint),
+        region: set(&settings.region),
+        retain_days: Some(settings.retain_days).filter(|days| *days > 0),
+        timeout: Some(ms(settings.timeout_ms)),
+        ..PlaceOptions::default()
+    };
+    let place = Place::open(&settings.place, &options);
+    place.map(Some).map_err(|error| Error::invalid(format!("publish.place: {}", error.detail())))
+}
+
+/// Publishes new checkpoints at each interval, until the future is dropped.
+pub async fn run(group: Arc<Attesting>) {
+    let mut settings = PublishSettings::default();
+    let (mut place, mut sent, mut began) = (None, Sent::new(), None::<Instant>);
+    loop {
+        match place {
+            Some(_) => sleep(LOOK.min(ms(settings.interval_ms))).await,
+            None => crate::beat::next(LOOK).await,
+        }
+        let now = group.config.load().publish.clone();
+        if now != settings {
+            place = open(&now).unwrap_or_else(|error| {
+                tracing::error!(%error, "no checkpoint is published");
+                None
+            });
+            group.published.begin(place.as_ref().map(Place::to_string));
+            (settings, sent, began) = (now, Sent::new(), None);
+        }
+        let Some(place) = &place else { continue };
+        if !group.leads() {
+            group.published.note_complete();
+            continue;
+        }
+        if began.is_none_or(|began| began.elapsed() >= ms(settings.interval_ms)) {
+            began = Some(Instant::now());
+            round(&group, place, &mut sent).await;
+        }
+    }
+}
+
+/// Signs the logs with new blocks, and publishes the newest checkpoint of each collection that has a new one.
+async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
+    let db = &group.db;
+    if let Err(error) = sign(db.clone()).await {
+        // Checkpoints that were signed before are still copied.
+        tracing::warn!(%error, "new blocks cannot be signed for publishing");
+    }
+    let due = changed(db, sent);
+    if due.is_empty() {
+        return group.published.note_complete();
+    }
+    group.published.note_waiting(Instant::now());
+    let mut sending = stream::iter(due)
+        .map(|(id, signed, name)| async move {
+            let outcome = send(db.clone(), place, &name, signed).await;
+            (id, signed, name, outcome)
+        })
+        .buffer_unordered(SENT_AT_ONCE);
+    let mut is_complete = true;
+    while let Some((id, signed, name, outcome)) = sending.next().await {
+        match outcome {
+            Ok(true) => {
+                sent.insert(id, signed);
+                let clock = &group.db.database().shard.env.host.clock;
+                group.published.note_stored(clock.wall_us());
+            }
+            // It is being signed.
+            Ok(false) => {}
+            Err(error) => {
+                tracing::debug!(name, %error, "a checkpoint was not published");
+                group.published.note_failure(&name, &error);
+                is_complete = false;
+            }
+        }
+    }
+    if is_complete {
+        group.published.note_complete();
+    }
+}
+
+async fn sign(db: Db) -> Result<()> {
+    let signed = spawn_blocking(move || {
+        let shard = &db.database().shard;
+        shard.signing.sign_unsigned(shard, u64::MAX)
+    });
+    signed.await.map_err(|_| Error::new(Code::Internal, "signing the logs panicked"))?
+}
+
+/// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
+fn changed(db: &Db, sent: &mut Sent) -> Vec<(CollectionId, Signed, String)> {
+    let state = db.database().shard.snapshot();
+    let live = state.names.values().filter_map(|id| {
+        let view = state.collections.get(id)?;
+        Some((*id, view.signed?, view.descriptor.name.clone()))
+    });
+    let live: BTreeMap<_, _> = live.map(|(id, signed, name)| (id, (signed, name))).collect();
+    sent.retain(|id, _| live.contains_key(id));
+    let all = live.into_iter().map(|(id, (signed, name))| (id, signed, name));
+    all.filter(|(id, signed, _)| sent.get(id) != Some(signed)).collect()
+}
+
+/// Publishes the checkpoint `signed` or a newer one. Returns false if none of them can be read yet.
+async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool> {
+    let collection = db.collection(name);
+    let read = spawn_blocking(move || collection.last_checkpoint()).await;
+    let read = read.map_err(|_| Error::new(Code::Internal, "reading a checkpoint panicked"))?;
+    let Some(note) = read? else { return Ok(false) };
+    let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
+    if checkpoint.size < signed.size {
+        return Ok(false);
+    }
+    if let Some(last) = latest(place, &checkpoint.origin).await?
+        && let Some(how) = contradiction(db, name, &last).await?
+    {
+        // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both histories.
+        publish_copy(place, &note).await?;
+        let detail = format!(
+            "{place}: the newest published checkpoint of {} has {} leaves, and {how}; it is kept; run `blockdb verify \
+             --against {place}`",
+            last.origin, last.size
+        );
+        return Err(Error::new(Code::IntegrityViolation, detail));
+    }
+    publish(place, &note).await?;
+    Ok(true)
+}
+
+/// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
+async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+    let (name, published) = (name.to_owned(), published.clone());
+    let compared = spawn_blocking(move || {
+        let (database, shard) = (db.database(), &db.database().shard);
+        let compare = || -> Result<Option<String>> {
+            let view = shard.snapshot().by_name(&name)?.clone();
+            if database.origin(&view)? != published.origin {
+                return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
+            }
+            let tiles = view.core.ledger.tiles();
+            Ok(if published.size > tiles.size() {
+                Some(format!("this log has only {}, so it was rolled back", tiles.size()))
+            } else {
+                let is_contained = root_at(&tiles, published.size)? == published.root;
+                (!is_contained).then(|| "this log has another history".to_owned())
+            })
+        };
+        if compare()?.is_none() {
+            return Ok(None);
+        }
+        if shard.is_replica() {
+            // A later leader may have published it. Only a node that still leads can commit this empty entry.
+            advance_to(shard, shard.snapshot().last_time_us.saturating_add(1))?;
+        }
+        shard.write_blocks()?;
+        compare()
+    });
+    compared.await.map_err(|_| Error::new(Code::Internal, "comparing a checkpoint panicked"))?
+}

@@ -1,0 +1,253 @@
+//! Asks a time-stamping authority (RFC 3161) to confirm when a checkpoint existed.
+//!
+//! ```text
+//!   snapshot ─▶ due: new checkpoints ─▶ the authority ─▶ token, verified ─▶ the database keeps it
+//!                                            │
+//!                                            └─▶ standing ─▶ alert
+//! ```
+//!
+//! Nothing waits for the authority. If it does not answer, it is asked again after a pause. Only the leader of a cluster asks.
+
+mod standing;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::api::witness::store;
+use blockdb::collection::CollectionId;
+use blockdb::host::Host;
+use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
+use blockdb::proof::{Checkpoint, Note};
+use blockdb::{Code, Db, Error, Result, Timestamp};
+use blockdb_audit::timestamp::{Authority, Request};
+use blockdb_storage::https::{Sender, Uri, parse_url};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use crate::config::{TimestampSettings, read_file};
+use crate::jobs::attesting::Attesting;
+use crate::jobs::cosigning;
+use crate::running::ms;
+pub use standing::Standing;
+
+/// How often new checkpoints are looked for.
+const LOOK: Duration = Duration::from_secs(1);
+/// A new time stamp whose time differs more from the clock of this machine raises the alert.
+const CLOCKS_APART_S_MAX: u64 = 600;
+/// Limit for an answer. A token with its certificates has some kilobytes.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// The configured authority.
+#[derive(Debug)]
+struct Asked {
+    url: Uri,
+    /// The name of its signature lines.
+    name: String,
+    authority: Authority,
+    sender: Sender,
+}
+
+impl Asked {
+    /// Reads the settings. `None` if they name no authority.
+    fn new(settings: &TimestampSettings) -> Result<Option<Self>> {
+        if settings.url.is_empty() {
+            return Ok(None);
+        }
+        let url = url_of(settings)?;
+        let pem = read_file("timestamp.certificate", &settings.certificate)?;
+        let authority = Authority::from_pem(&pem).map_err(|error| {
+            Error::invalid(format!("timestamp.certificate: {}", error.detail()))
+        })?;
+        let name = url.host().unwrap_or_default().to_owned();
+        Ok(Some(Asked { url, name, authority, sender: Sender::new(ms(settings.timeout_ms))? }))
+    }
+
+    /// Requests a time stamp for the text of a checkpoint.
+    async fn stamp(&self, text: &str) -> Result<Vec<u8>> {
+        let request = Request::new(text, Host::real().random.array())?;
+        let body = request.encode()?.into();
+        let kind = "application/timestamp-query";
+        let answer = self.sender.exchange(&self.url, kind, body, ANSWER_BYTES_MAX).await;
+        let failed = |why: String| Error::new(Code::Unavailable, format!("{}: {why}", self.name));
+        match answer.map_err(failed)? {
+            (200, answer) => request.read(&answer, &self.authority),
+            (status, _) => Err(failed(format!("status {status}"))),
+        }
+    }
+}
+
+/// Checks the settings without reading files.
+pub fn check(settings: &TimestampSettings) -> Result<()> {
+    match settings.url.is_empty() {
+        true => Ok(()),
+        false if settings.certificate.is_empty() => Err(Error::invalid(
+            "timestamp.certificate is missing: the server verifies each time stamp with it",
+        )),
+        false => url_of(settings).map(drop),
+    }
+}
+
+fn url_of(settings: &TimestampSettings) -> Result<Uri> {
+    parse_url(&settings.url).filter(|_| !settings.url.contains('@')).ok_or_else(|| {
+        Error::invalid("timestamp.url is invalid: use one like https://tsa.example.com/tsr")
+    })
+}
+
+/// What the leader remembers of a collection.
+#[derive(Clone, Copy, Debug, Default)]
+struct Known {
+    /// A checkpoint of this size needs no time stamp.
+    size: u64,
+    /// When this server has received its last time stamp.
+    stamped_at: Option<Instant>,
+}
+
+/// Requests time stamps for new checkpoints, until the future is dropped.
+pub async fn run(group: Arc<Attesting>) {
+    let standing = &group.timestamping;
+    let mut settings = TimestampSettings::default();
+    let (mut asked, mut known) = (None, HashMap::new());
+    loop {
+        crate::beat::next(LOOK).await;
+        let now = group.config.load().timestamp.clone();
+        if now != settings {
+            (settings, asked) = (now, None);
+            known.clear();
+            standing.reset();
+        }
+        if settings.url.is_empty() || standing.is_paused(Instant::now()) {
+            continue;
+        }
+        if asked.is_none() {
+            let opened = Asked::new(&settings);
+            standing.note_settings(opened.as_ref().err());
+            asked = opened.unwrap_or_default();
+        }
+        let Some(authority) = &asked else { continue };
+        if !group.leads() {
+            // The new leader asks, and reports failures.
+            known.clear();
+            standing.reset();
+            continue;
+        }
+        let interval = Duration::from_secs(u64::from(settings.interval_s));
+        standing.begin_round(Instant::now(), interval);
+        let done = round(&group, authority, interval, &mut known).await;
+        standing.end_round(&done, Instant::now());
+        if done.is_err() {
+            // The operator may replace the file with the certificate meanwhile.
+            asked = None;
+        }
+    }
+}
+
+/// Gets a time stamp for each collection that needs one. Ends at the first failure.
+async fn round(
+    group: &Attesting,
+    asked: &Asked,
+    interval: Duration,
+    known: &mut HashMap<CollectionId, Known>,
+) -> Result<()> {
+    // The order differs in each round, so a damaged collection does not stop all others.
+    let due: HashMap<CollectionId, (String, u64)> = {
+        let state = group.db.database().shard.snapshot();
+        let live: HashSet<CollectionId> = state.names.values().copied().collect();
+        known.retain(|id, _| live.contains(id));
+        let signed = live.iter().filter_map(|id| {
+            let view = state.collections.get(id)?;
+            let size = view.signed?.size;
+            let is_settled = |known: &Known| {
+                known.size == size || known.stamped_at.is_some_and(|at| at.elapsed() < interval)
+            };
+            let is_due = !known.get(id).is_some_and(is_settled);
+            is_due.then(|| (*id, (view.descriptor.name.clone(), size)))
+        });
+        signed.collect()
+    };
+    for (id, (name, size)) in due {
+        match stamp_newest(group, asked, &name, !known.contains_key(&id)).await {
+            Ok(Some(size)) => {
+                known.insert(id, Known { size, stamped_at: Some(Instant::now()) });
+            }
+            Ok(None) => known.entry(id).or_default().size = size,
+            // It was dropped, or has moved to another group.
+            Err(error) if matches!(error.code(), Code::CollectionNotFound | Code::NotLeader) => {}
+            Err(error) => {
+                tracing::debug!(collection = name, %error, "a checkpoint has no time stamp");
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Gets a time stamp for the newest checkpoint of a collection, and keeps it. Returns its size, or `None` if it needs none.
+async fn stamp_newest(
+    group: &Attesting,
+    asked: &Asked,
+    name: &str,
+    is_first: bool,
+) -> Result<Option<u64>> {
+    let (db, collection) = (group.db.clone(), name.to_owned());
+    let authority = is_first.then(|| asked.authority.clone());
+    let newest = blocking(move || {
+        if let Some(authority) = authority {
+            keep_stored(&db, &collection, &authority)?;
+        }
+        match db.database().lacks_timestamp(&collection)? {
+            true => db.collection(&collection).last_checkpoint(),
+            false => Ok(None),
+        }
+    });
+    let Some(mut note) = newest.await?.as_deref().map(Note::parse).transpose()? else {
+        return Ok(None);
+    };
+    let size = Checkpoint::parse_text(note.text())?.size;
+    let token = asked.stamp(note.text()).await?;
+    let time = asked.authority.verify(&token, note.text())?;
+    let now_us = group.db.database().shard.env.host.clock.wall_us();
+    group.timestamping.note_time(difference(&asked.name, time, Timestamp::from_micros(now_us)));
+
+    let line = timestamp_line(&asked.name, token)?;
+    let (db, name) = (group.db.clone(), name.to_owned());
+    let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
+    blocking(move || {
+        db.database().keep_timestamp(&name, note.text(), &line)?;
+        // So the checkpoint itself contains it too.
+        note.put(line)?;
+        store(&db.collection(&name), &note.to_string(), &[], witnesses_min).map(|_| Some(size))
+    })
+    .await
+}
+
+/// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a token that
+/// the authority has not signed is left out.
+fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
+    let Some(stored) = db.database().last_cosigned(name)? else { return Ok(()) };
+    let note = Note::parse(&stored.text)?;
+    let mut lines = note.signatures().iter().filter(|line| is_timestamp(line));
+    match lines.find(|line| authority.verify(&line.signature, note.text()).is_ok()) {
+        Some(line) => db.database().keep_timestamp(name, note.text(), line),
+        None => Ok(()),
+    }
+}
+
+/// A message for operators if the time of a new token is far from the own clock. The token is kept, because either clock can be
+/// wrong.
+fn difference(authority: &str, time: Timestamp, now: Timestamp) -> Option<String> {
+    let seconds = time.micros().abs_diff(now.micros()) / 1_000_000;
+    (seconds > CLOCKS_APART_S_MAX).then(|| {
+        format!(
+            "the last time stamp of {authority} is dated {time}, but it was {now} by the clock of this machine; correct \
+             this clock, or use another authority"
+        )
+    })
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let ended = spawn_blocking(work).await;
+    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "keeping a time stamp panicked")))
+}

@@ -1,0 +1,91 @@
+//! The address of the client in requests that a node forwards. Each node signs it with the secret id of the cluster.
+//! Otherwise a client could write invented addresses into the audit log.
+
+use std::net::IpAddr;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Request};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use blockdb::shard::member::Identity;
+use ring::hmac;
+
+use crate::requests::access::From;
+
+/// The address of the client.
+const FORWARDED: HeaderName = HeaderName::from_static("blockdb-forwarded");
+/// Proves that a node has written [`FORWARDED`]. Nodes of earlier versions do not send it.
+const SIGNATURE: HeaderName = HeaderName::from_static("blockdb-forwarded-signature");
+/// The client's address, if the connection does not show it.
+const UNKNOWN: &str = "unknown";
+
+/// In the extensions of requests that another node has forwarded. A node never forwards a request twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Forwarded(pub Option<IpAddr>);
+
+fn key(identity: Identity) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &identity.group)
+}
+
+/// Writes the address of the client into a request that this node forwards.
+pub fn sign(identity: Identity, parts: &mut Parts) {
+    let from = parts.extensions.get::<From>().map(|from| from.0.ip().to_string());
+    let from = from.unwrap_or_else(|| UNKNOWN.to_owned());
+    let signature = STANDARD.encode(hmac::sign(&key(identity), from.as_bytes()));
+    for (name, value) in [(FORWARDED, from), (SIGNATURE, signature)] {
+        let value = HeaderValue::try_from(value).expect("an address and base64 are valid");
+        parts.headers.insert(name, value);
+    }
+}
+
+/// Moves the address of the client from the headers of a forwarded request to its extensions. If no node has signed the
+/// headers, they are only removed.
+pub fn read(identity: Identity, request: &mut Request<Body>) {
+    let headers = request.headers_mut();
+    let (Some(from), Some(signature)) = (headers.remove(FORWARDED), headers.remove(SIGNATURE))
+    else {
+        return;
+    };
+    let signature = STANDARD.decode(signature).unwrap_or_default();
+    if hmac::verify(&key(identity), from.as_bytes(), &signature).is_ok() {
+        let from = from.to_str().ok().and_then(|from| from.parse().ok());
+        request.extensions_mut().insert(Forwarded(from));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDENTITY: Identity = Identity { group: [7; 16], node: 1 };
+
+    fn forwarded(identity: Identity) -> Request<Body> {
+        let (mut parts, body) = Request::new(Body::empty()).into_parts();
+        parts.extensions.insert(From(([192, 0, 2, 7], 4711).into()));
+        sign(identity, &mut parts);
+        parts.extensions.clear();
+        Request::from_parts(parts, body)
+    }
+
+    #[test]
+    fn the_address_of_a_client_is_accepted_from_nodes_of_the_same_cluster_only() {
+        let mut request = forwarded(IDENTITY);
+        read(Identity { node: 2, ..IDENTITY }, &mut request);
+        let found = request.extensions().get::<Forwarded>();
+        assert_eq!(found, Some(&Forwarded(Some([192, 0, 2, 7].into()))));
+        assert!(request.headers().is_empty(), "{request:?}");
+
+        // A client knows neither the id of the cluster nor a signature of this address.
+        let mut other = forwarded(Identity { group: [8; 16], node: 1 });
+        let mut changed = forwarded(IDENTITY);
+        changed.headers_mut().insert(FORWARDED, HeaderValue::from_static("192.0.2.8"));
+        let mut unsigned = forwarded(IDENTITY);
+        unsigned.headers_mut().remove(SIGNATURE);
+        for request in [&mut other, &mut changed, &mut unsigned] {
+            read(IDENTITY, request);
+            assert!(request.extensions().get::<Forwarded>().is_none(), "{request:?}");
+            assert!(request.headers().is_empty(), "{request:?}");
+        }
+    }
+}

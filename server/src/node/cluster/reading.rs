@@ -1,0 +1,228 @@
+//! Answers reads on every node. A read states how new its data must be, and the node waits until it has this data.
+//! Reads that this node cannot answer go to the leader.
+
+use std::sync::PoisonError;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, Response};
+use blockdb::api::remote::reads::{READS, SEEN};
+use blockdb::cluster::members;
+use blockdb::cluster::peer::Peer;
+use blockdb::cluster::shared_round::SharedRound;
+use blockdb::limits::MESSAGE_BYTES_MAX;
+use blockdb::{Code, Error, Reads, Result};
+use tokio::sync::Mutex;
+use tokio::time::{Duration, Instant, timeout};
+
+use super::Cluster;
+use super::forward::by_leader;
+use crate::requests::front::{Call, Kind, Outcome, Protocol, refuse};
+
+/// With tokens, no read is answered with data older than this: a token may have been revoked since.
+const TOKENS_WITHIN: Duration = Duration::from_secs(1);
+/// How long a read waits for this node to catch up.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(1);
+
+/// In the extensions of requests that go to the leader if this node refuses them.
+#[derive(Clone, Copy, Debug)]
+pub struct Forwardable;
+
+/// How new the data of a read must be.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Wish {
+    reads: Reads,
+    /// The newest log entry whose effects the client has seen.
+    seen: u64,
+    /// The maximum age of the data.
+    within: Option<Duration>,
+}
+
+impl Wish {
+    /// Replaces `session` by `linearizable`. A client knows one position, and each group has a log of its own.
+    pub fn without_session(self) -> Wish {
+        match self.reads {
+            Reads::Session => {
+                Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) }
+            }
+            _ => self,
+        }
+    }
+
+    /// Reads the requirements from the headers of a request. `has_tokens` means that requests need tokens. `None` if
+    /// the leader must answer the request.
+    pub fn of(request: &Request<Body>, has_tokens: bool) -> Result<Option<Wish>> {
+        let headers = request.headers();
+        let Some(reads) = headers.get(READS) else { return Ok(None) };
+        let reads = String::from_utf8_lossy(reads.as_bytes()).parse()?;
+        let within = match reads {
+            Reads::Linearizable => Some(Duration::ZERO),
+            Reads::Within(time) => Some(time),
+            Reads::Session | Reads::Local => None,
+        };
+        let within = match has_tokens {
+            true => Some(within.map_or(TOKENS_WITHIN, |within| within.min(TOKENS_WITHIN))),
+            false => within,
+        };
+        let seen = match headers.get(SEEN) {
+            Some(seen) => {
+                seen.to_str().ok().and_then(|seen| seen.parse().ok()).ok_or_else(|| {
+                    Error::invalid(format!(
+                        "invalid header {SEEN}; copy it from an earlier response"
+                    ))
+                })?
+            }
+            None => 0,
+        };
+        let call = Call::of(request.method(), request.uri().path(), headers);
+        Ok(matches!(call.kind, Kind::Read | Kind::Feed).then_some(Wish { reads, seen, within }))
+    }
+}
+
+/// The newest log entry, as far as this node knows it. Reads that allow old data use it without a question to the leader.
+#[derive(Default)]
+pub struct Latest {
+    /// The entry, and a time at which it was the newest. The time is that of this node's clock.
+    entry: std::sync::Mutex<Option<(Instant, u64)>>,
+    /// The questions to the leader, which concurrent reads share.
+    round: SharedRound<u64>,
+    /// Used by the read that asks.
+    leader: Mutex<Option<(u64, Peer)>>,
+}
+
+impl Latest {
+    /// Returns the entry if it was the newest at `earliest` or later.
+    fn since(&self, earliest: Option<Instant>) -> Option<u64> {
+        let entry = *self.entry.lock().unwrap_or_else(PoisonError::into_inner);
+        entry.filter(|(at, _)| earliest.is_none_or(|earliest| *at >= earliest)).map(|(_, it)| it)
+    }
+
+    /// Notes the answer to a question that was asked at `at`.
+    fn note(&self, at: Instant, newest: u64) {
+        let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
+        if entry.is_none_or(|(last, _)| last < at) {
+            *entry = Some((at, newest));
+        }
+    }
+}
+
+/// Answers a read with data of this node if it can, and lets the leader answer otherwise.
+pub async fn serve<F: Future<Output = Response<Body>>>(
+    cluster: &Cluster,
+    protocol: Protocol,
+    wish: Wish,
+    request: Request<Body>,
+    answer: impl Fn(Request<Body>) -> F,
+) -> Response<Body> {
+    let (parts, body) = request.into_parts();
+    let body = match to_bytes(body, MESSAGE_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(error) => {
+            return refuse(protocol, &Error::invalid(format!("the body ended early: {error}")));
+        }
+    };
+    let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
+    if cluster.has_for(&wish).await.is_ok() {
+        let mut own = request();
+        if !cluster.leads() {
+            own.extensions_mut().insert(Forwardable);
+        }
+        let shard = &cluster.database.shard;
+        let (permit, reads_before) = (shard.permit(), shard.epoch().reads_as_leader());
+        let response = answer(own).await;
+        // The answer may be for a moment that only the leader knows completely.
+        if shard.epoch().reads_as_leader() != reads_before
+            && let Err(error) = async { cluster.confirm(permit?).await }.await
+        {
+            return refuse(protocol, &error);
+        }
+        let is_final = Outcome::of(protocol, &response) == Outcome::Ok || cluster.leads();
+        // Without a leader there is no better answer.
+        if is_final || members::leader(&cluster.node).is_none() {
+            return response;
+        }
+    }
+    by_leader(cluster, protocol, request(), answer).await
+}
+
+impl Cluster {
+    /// The newest entry that this node has applied.
+    pub fn applied(&self) -> u64 {
+        self.database.shard.snapshot().applied
+    }
+
+    /// Whether this node leads.
+    pub fn leads(&self) -> bool {
+        self.database.shard.leads()
+    }
+
+    /// Waits until this node has everything that was acknowledged before this call.
+    pub async fn catch_up_with_leader(&self) -> Result<()> {
+        self.has_for(&Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) })
+            .await
+    }
+
+    /// Waits until this node has the data that `wish` needs.
+    async fn has_for(&self, wish: &Wish) -> Result<()> {
+        let mut needed = match wish.within {
+            Some(within) => self.latest(within).await?,
+            None => 0,
+        };
+        if wish.reads == Reads::Session {
+            needed = needed.max(wish.seen);
+        }
+        if self.applied() >= needed {
+            return Ok(());
+        }
+        let mut applied = self.node.watch_apply_progress();
+        let has_caught_up =
+            applied.wait_until(move |entry| entry.is_some_and(|entry| entry.index >= needed));
+        match timeout(CAUGHT_UP_WITHIN, has_caught_up).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Error::new(Code::Unavailable, "this node is behind the others")),
+        }
+    }
+
+    /// The newest entry whose effects a client may have seen, as of some time within the last `within`.
+    async fn latest(&self, within: Duration) -> Result<u64> {
+        let latest = &self.latest;
+        // A linearizable read needs a question that is asked after it began.
+        if !within.is_zero()
+            && let Some(entry) = latest.since(Instant::now().checked_sub(within))
+        {
+            return Ok(entry);
+        }
+        if self.leads() {
+            let at = Instant::now();
+            let entry = self.rounds.latest(None).await?;
+            latest.note(at, entry);
+            return Ok(entry);
+        }
+        let ask = || async {
+            let at = Instant::now();
+            let entry = self.way.latest(&mut *latest.leader.lock().await).await?;
+            latest.note(at, entry);
+            Ok::<u64, Error>(entry)
+        };
+        latest.round.result(ask).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_known_entry_serves_reads_that_allow_its_age() {
+        let (latest, start) = (Latest::default(), Instant::now());
+        let after = |ms| Some(start + Duration::from_millis(ms));
+        assert_eq!(latest.since(None), None);
+        latest.note(start + Duration::from_millis(20), 7);
+        assert_eq!(
+            [after(10), after(20), after(21)].map(|it| latest.since(it)),
+            [Some(7), Some(7), None]
+        );
+        // The answer to an earlier question arrives later.
+        latest.note(start, 5);
+        assert_eq!(latest.since(None), Some(7));
+    }
+}

@@ -1,0 +1,296 @@
+//! Starts a node in one group: Raft on the log of its folder, its service for the other nodes, and its background tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use blockdb::cluster::consensus::{self, GROUP, Start, Timing};
+use blockdb::cluster::ended::Ended;
+use blockdb::cluster::members::{self, WITHOUT_MAJORITY};
+use blockdb::cluster::peer::{Lines, Notes, PeerService, Peers, Services, Wanted};
+use blockdb::cluster::returning::Returning;
+use blockdb::cluster::rounds::Rounds;
+use blockdb::cluster::{Announced, MissingEntries, TypeConfig, founding, ticks};
+use blockdb::database::Database;
+use blockdb::limits::PROPOSAL_MS_MAX;
+use blockdb::shard::member::Identity;
+use blockdb::{Code, Error, Result};
+use rustls::ClientConfig;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, timeout};
+
+use super::comparing::{self, Differing};
+use super::conditions::Conditions;
+use super::contact::Contact;
+use super::forward::Forwarding;
+use super::joiners::Joiners;
+use super::leading::{self, Way};
+use super::raft_thread::RaftThread;
+use super::standing::Standing;
+use super::{Cluster, LOOK, changes, forwarding_with, listening, reading};
+use crate::config::{ClusterSettings, Config};
+use crate::node::groups::Answering;
+use crate::requests::access::Access;
+use crate::transport::tls::Tls;
+
+/// Interval of the log message while a starting node waits for a quorum.
+const TELL: Duration = Duration::from_secs(5);
+
+/// What all groups of a node have in common. Clones share it.
+#[derive(Clone)]
+pub(super) struct Common {
+    pub raft: RaftThread,
+    pub services: Services,
+    pub answering: Answering,
+    pub is_drained: Arc<AtomicBool>,
+    /// The connections that further groups share: those of the thread of Raft, and those of all other tasks.
+    raft_lines: Lines,
+    other_lines: Lines,
+    /// Connections to the ports of other nodes for clients, and the certificates that they use.
+    pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, Forwarding)>>,
+}
+
+/// Returns the identity of a replica. Fails if it must not run any more.
+fn identity_of(database: &Database) -> Result<Identity> {
+    let ((identity, _), env) = (members::own(database)?, &database.shard.env);
+    Ended::load(&*env.host.vfs, &env.dir)?
+        .map_or(Ok(identity), |ended| Err(ended.error(identity.node, &env.dir)))
+}
+
+impl Cluster {
+    /// Starts the node of `database`. Without certificates in `tls` it listens on loopback addresses only, unless the
+    /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the other
+    /// nodes have deleted some of them, or if the node has lost some that it has acknowledged, it must copy all data, and the
+    /// inner result is the missing entries. New nodes are admitted by `access`.
+    pub async fn start(
+        database: Arc<Database>,
+        tls: Arc<Tls>,
+        access: Arc<Access>,
+        config: &Config,
+    ) -> Result<Result<Cluster, MissingEntries>> {
+        let (identity, (_, own)) = (identity_of(&database)?, members::own(&database)?);
+        let is_safe = config.insecure || tls.nodes.load().is_some();
+        let common = Common {
+            raft: RaftThread::start()?,
+            services: Services::default(),
+            answering: Answering::new(identity),
+            is_drained: Arc::default(),
+            raft_lines: Lines::default(),
+            other_lines: Lines::default(),
+            forwarding: Arc::new(ArcSwap::from_pointee(forwarding_with(
+                tls.forwarding.load_full(),
+            ))),
+        };
+        let listener =
+            common.raft.run(async move || listening::listen(&own, is_safe).await).await?;
+        let mut cluster =
+            Cluster::begin(database, tls.clone(), common.clone(), &config.cluster).await?;
+
+        // These tasks concern the node as a whole, so only group 0 has them.
+        let Cluster { node, database, contact, standing, joiners, way, tasks, .. } = &mut cluster;
+        let (tasks, Common { raft, services, answering, is_drained, .. }) =
+            (tasks.get_mut(), common);
+        raft.spawn(tasks, listening::serve(listener, tls, (services, answering), access));
+        tasks.spawn(standing.clone().keep());
+        tasks.spawn(members::promote(node.clone(), database.clone()));
+        tasks.spawn(changes::tell(node.clone(), identity, contact.clone(), joiners.clone()));
+        if config.cluster.prefers_lead {
+            tasks.spawn(way.clone().prefer_lead(move || !is_drained.load(Ordering::Relaxed)));
+        }
+
+        let missing = cluster.catch_up().await;
+        if !matches!(missing, Ok(None)) {
+            cluster.stop().await;
+        }
+        Ok(missing?.map_or(Ok(cluster), Err))
+    }
+
+    /// Starts a replica of another group on this node. `election_ms` replaces the setting of the node. The caller must call
+    /// [`Cluster::catch_up`] before it uses the replica, and [`Cluster::stop`] at the end.
+    pub(crate) async fn begin_replica(
+        &self,
+        database: Arc<Database>,
+        config: &Config,
+        election_ms: Option<u32>,
+    ) -> Result<Cluster> {
+        let election_ms = election_ms.unwrap_or(config.cluster.election_ms);
+        // A node can have many groups. Their followers still miss at least seven heartbeats before they ask for votes.
+        let heartbeat_ms = election_ms / 5 * 2;
+        let settings = ClusterSettings {
+            prefers_lead: false,
+            election_ms,
+            heartbeat_ms,
+            ..config.cluster.clone()
+        };
+        Cluster::begin(database, self.tls.clone(), self.common.clone(), &settings).await
+    }
+
+    async fn begin(
+        database: Arc<Database>,
+        tls: Arc<Tls>,
+        common: Common,
+        settings: &ClusterSettings,
+    ) -> Result<Cluster> {
+        let (identity, log) = (identity_of(&database)?, founding::open_log(&database)?);
+        let timing = Timing {
+            heartbeat_ms: settings.heartbeat_ms.into(),
+            election_ms: settings.election_ms.into(),
+        };
+
+        // Start Raft on the log of the database.
+        let (announced, shard) = (Announced::default(), database.shard.clone());
+        let network = |lines: &Lines| {
+            let peers = Peers::new(identity, tls.node.clone()).of_group(log.group());
+            if log.group() == GROUP { peers } else { peers.sharing(lines.clone()) }
+        };
+        let peers = network(&common.other_lines);
+        shard.set_erasure_wait_s(settings.erasure_wait_s);
+        let start = Start {
+            number: identity.node,
+            config: consensus::config(&timing)?,
+            network: network(&common.raft_lines),
+            announced: announced.clone(),
+            log: log.clone(),
+            log_bytes_max: shard.env.tuning.log_bytes_max,
+            behind_bytes_max: u64::from(settings.log_mb) << 20,
+            waiting: common.raft.clone(),
+            patience: Duration::from_millis(PROPOSAL_MS_MAX),
+        };
+        let node = common
+            .raft
+            .run(async move || consensus::start::<TypeConfig, _, _>(&shard, start).await)
+            .await?;
+        // The node asks the others what it has promised to them, before it takes part in their decisions.
+        let returning = Returning::begin(node.clone(), log.clone()).await?;
+        let rounds = Arc::new(Rounds::new(
+            node.clone(),
+            log.clone(),
+            database.shard.clone(),
+            announced,
+            peers.clone(),
+        ));
+        let (notes, (give, wanted)) = (Arc::<Notes>::default(), mpsc::channel(1));
+        let service = PeerService::new(
+            identity,
+            node.clone(),
+            rounds.clone(),
+            database.clone(),
+            (log.clone(), returning.probation().clone()),
+            give.clone(),
+            settings.prefers_lead,
+        );
+        let heard = service.heard();
+        common
+            .services
+            .add(service.with_drained(common.is_drained.clone()).with_notes(notes.clone()));
+        let way = Way::new(
+            identity,
+            node.clone(),
+            peers.clone(),
+            (log.clone(), returning.probation().clone()),
+        );
+        database.set_leader(Arc::new(way.clone()));
+
+        // Start the background tasks, which run until the node stops.
+        let (differing, conditions, contact) =
+            (Differing::default(), Conditions::default(), Contact::begin());
+        let standing =
+            Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
+        let mut tasks = JoinSet::new();
+        if log.group() != GROUP {
+            common.raft.spawn(
+                &mut tasks,
+                ticks::pause_while_led(node.clone(), heard, common.raft.clone()),
+            );
+        }
+        tasks.spawn(pass_probation(returning, standing.clone(), give));
+        tasks.spawn(comparing::compare(
+            database.clone(),
+            identity,
+            node.clone(),
+            peers,
+            differing.clone(),
+            conditions.clone(),
+        ));
+        tasks.spawn(contact.clone().keep(way.clone(), node.clone(), database.clone()));
+        tasks.spawn(leading::stay_drained(
+            node.clone(),
+            common.is_drained.clone(),
+            contact.clone(),
+        ));
+        Ok(Cluster {
+            identity,
+            node,
+            log,
+            database,
+            rounds,
+            common,
+            problems_of_groups: ArcSwap::default(),
+            joiners: Joiners::new(notes.clone()),
+            notes,
+            latest: reading::Latest::default(),
+            wanted: Mutex::new(wanted),
+            tls,
+            differing,
+            conditions,
+            contact,
+            standing,
+            way,
+            tasks: Mutex::new(tasks),
+        })
+    }
+
+    /// Waits until this node has applied all entries that it had seen before its restart. Returns the entries that it
+    /// lacks if the other nodes have deleted them.
+    pub(crate) async fn catch_up(&self) -> Result<Option<MissingEntries>> {
+        // A node that was removed must not offer its old data.
+        self.standing.ask_all().await;
+        let shard = &self.database.shard;
+        let seen = shard.restart_member().map_or(0, |(_, member)| member.seen);
+        let mut told = Instant::now();
+        loop {
+            if let Ok(Wanted::Copy(missing)) = timeout(LOOK, self.wanted()).await {
+                return Ok(Some(missing));
+            }
+            if let Some(ended) = self.contact.ended() {
+                return Err(ended);
+            }
+            // The folder may be an older copy, from before the other nodes have joined.
+            shard.env.check_healthy()?;
+            if shard.snapshot().applied >= seen {
+                break;
+            }
+            if told.elapsed() > TELL {
+                told = Instant::now();
+                let applied = shard.snapshot().applied;
+                tracing::warn!(applied, seen, "waiting for the other nodes: {WITHOUT_MAJORITY}");
+            }
+        }
+        let database = self.database.clone();
+        let opened = spawn_blocking(move || database.finish_opening()).await;
+        let report = opened
+            .map_err(|_| Error::new(Code::Internal, "the opening of the database panicked"))??;
+        report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(None)
+    }
+}
+
+/// Asks the other members what this replica has promised to them. If it has lost entries, asks for a copy through `wanted`.
+async fn pass_probation(
+    returning: Returning<TypeConfig>,
+    standing: Standing,
+    wanted: mpsc::Sender<Wanted>,
+) {
+    let report = |lost: MissingEntries| {
+        tracing::error!(
+            entry = lost.last.index,
+            "the folder of this node is an older copy: it lacks log entries that the node has acknowledged. The node \
+             does not vote, and copies all data of another one"
+        );
+        // The channel is full if the node is about to copy the data.
+        let _ = wanted.try_send(Wanted::Copy(lost));
+    };
+    returning.run(|member| standing.ask(member), report).await;
+}

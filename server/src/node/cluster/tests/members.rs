@@ -1,0 +1,260 @@
+//! Tests of changes of the members: nodes that join, get a vote, are removed or are lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+use blockdb::Options;
+use blockdb::api::remote::Credentials;
+use blockdb::cluster::peer::line;
+use blockdb::cluster::{Member, Membership, founding, members, recovering};
+use blockdb_proto::cluster as wire;
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+use super::{Alone, PATIENCE, free_address};
+use crate::Config;
+use crate::node::cluster::{Question, ask, join};
+
+/// Returns the whole HTTP response of the server at `address` for `/health/ready`.
+fn readiness(address: SocketAddr) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let request = "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
+    let node = Alone::found();
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    let join = |address: &str, folder: u8| {
+        let request = wire::JoinRequest {
+            peer_address: address.to_owned(),
+            folder: vec![folder; 16].into(),
+            ..wire::JoinRequest::default()
+        };
+        node.runtime.block_on(async {
+            cluster.leader().await.unwrap();
+            line(&node.peer_address, None).unwrap().join(request).await
+        })
+    };
+    let members = || cluster.status().nodes.iter().map(|node| node.node).collect::<Vec<_>>();
+    let [first, second, third] = [free_address(), free_address(), free_address()];
+    // The processes of these nodes end after they got their numbers.
+    for (address, folder, expected) in [
+        (&first, 1, vec![1, 2]),
+        (&second, 1, vec![1, 3]),
+        (&second, 2, vec![1, 4]),
+        (&third, 3, vec![1, 4, 5]),
+    ] {
+        join(address, folder).unwrap();
+        assert_eq!(members(), expected, "{address} {folder}");
+    }
+    // Only an operator removes a voter.
+    let refused = join(&node.peer_address, 4).unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{refused}");
+    let problems = cluster.status().problems;
+    for learner in [4, 5] {
+        let command = format!("`blockdb cluster remove {learner}`");
+        assert!(problems.iter().any(|problem| problem.contains(&command)), "{problems:?}");
+    }
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
+    let node = Alone::found();
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    let request = wire::JoinRequest {
+        peer_address: free_address(),
+        client_address: "127.0.0.1:0".to_owned(),
+        learner: true,
+        folder: vec![1; 16].into(),
+    };
+    let (dir, seeds) = (node.folder.path().join("learner"), [node.peer_address.clone()]);
+    let (options, credentials) = (Options::new(), Credentials::default());
+    let joined = async {
+        timeout(PATIENCE, join(&dir, &options, &seeds, &request, None, &credentials)).await
+    };
+    node.runtime.block_on(joined).expect("the node joins in time").unwrap();
+    let db = Options::new().as_member().open(&dir).unwrap();
+    let mut config = Config::default();
+    config.health.interval_ms = 100;
+    // The disk of the test machine may be nearly full.
+    config.alerts.disk_free_bytes_min = 1;
+    let learner = node.serve_with(db, "127.0.0.1:0", config).unwrap();
+    let refused = node.runtime.block_on(async {
+        line(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
+    });
+    assert!(refused.message().contains("node 2 is running"), "{refused}");
+    assert_eq!(cluster.status().nodes.len(), 2);
+
+    // A removed learner gets no log entry about this. It learns it from the other node.
+    let removed = members::remove(cluster.node(), &cluster.database, 2);
+    node.runtime.block_on(removed).unwrap();
+    let own = learner.running().cluster.clone().unwrap();
+    let begun = Instant::now();
+    while own.contact().ended().is_none() {
+        assert!(begun.elapsed() < PATIENCE, "the learner does not know that it was removed");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let status = own.status();
+    assert!(
+        status.nodes.len() == 1 && status.problems[0].contains("node 2 was removed"),
+        "{status:?}"
+    );
+    // A load balancer must not send requests to the removed node.
+    let begun = Instant::now();
+    loop {
+        let answer = readiness(learner.address());
+        if answer.starts_with("HTTP/1.1 503") && answer.contains("node 2 was removed") {
+            break;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{answer}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    node.runtime.block_on(learner.stop()).unwrap();
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_leader_completes_the_change_of_voters_that_an_earlier_one_has_begun() {
+    // After the first step of a change there are two sets of voters. Here they are equal.
+    let node = Alone::found_with(vec![BTreeSet::from([1]), BTreeSet::from([1])], &[1]);
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    let sets = || {
+        let metrics = cluster.node().metrics();
+        metrics.borrow_watched().membership_config.get_joint_config().len()
+    };
+    let begun = Instant::now();
+    while sets() > 1 {
+        assert!(begun.elapsed() < PATIENCE, "the change stays incomplete");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
+    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    let request = wire::JoinRequest {
+        peer_address: free_address(),
+        folder: vec![1; 16].into(),
+        ..wire::JoinRequest::default()
+    };
+    let joined = node.runtime.block_on(async {
+        cluster.leader().await.unwrap();
+        members::remove(cluster.node(), &cluster.database, 2).await.unwrap();
+        line(&node.peer_address, None).unwrap().join(request).await.unwrap()
+    });
+    assert_eq!(joined.into_inner().target.unwrap().node, 3);
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
+    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    let refused = node.runtime.block_on(async {
+        cluster.leader().await.unwrap();
+        // Node 2 does not run, so the cluster can agree on nothing from now on.
+        let change = ChangeMembers::AddVoterIds(BTreeSet::from([2]));
+        let changed = cluster.node().change_membership(change, true);
+        assert!(timeout(Duration::from_secs(1), changed).await.is_err());
+        members::remove(cluster.node(), &cluster.database, 2).await.unwrap_err()
+    });
+    let problems = cluster.status().problems;
+    for advice in [refused.detail(), problems[0].as_str()] {
+        assert!(advice.contains("`blockdb cluster recover`"), "{advice}");
+    }
+    assert!(!problems.iter().any(|it| it.contains("cluster remove")), "{problems:?}");
+    node.runtime.block_on(server.stop()).unwrap();
+
+    recovering::continue_alone(&node.folder.path().join("data"), &Options::new()).unwrap();
+    let db = node.open();
+    let server = node.serve(db.clone(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    node.runtime.block_on(cluster.leader()).unwrap();
+    db.create_collection("events", Default::default()).unwrap();
+    assert_eq!(cluster.status().nodes.len(), 1);
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_recovered_node() {
+    // Node 1 is the only voter, so it leads without node 2.
+    let [own, other] = [free_address(), free_address()];
+    let member = |address: &str| Member::new(address, "127.0.0.1:0").unwrap();
+    let nodes = BTreeMap::from([(1, member(&own)), (2, member(&other))]);
+    let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
+    let [old, recovered] = [(1, own), (2, other)].map(|(number, peer_address)| {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        founding::found(&data, &Options::new(), number, [7; 16], &membership).unwrap();
+        Alone { folder, peer_address, runtime: Runtime::new().unwrap() }
+    });
+    recovering::continue_alone(&recovered.folder.path().join("data"), &Options::new()).unwrap();
+    let (db, server) = old.lead();
+    let cluster = server.running().cluster.clone().unwrap();
+    let begun = Instant::now();
+    while !cluster.contact().is_present() {
+        assert!(begun.elapsed() < PATIENCE, "the lead is not confirmed");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+
+    let newer = recovered.serve(recovered.open(), "127.0.0.1:0").unwrap();
+    let expected = "a newer cluster continues this database";
+    let begun = Instant::now();
+    let problem = loop {
+        let problems = cluster.status().problems;
+        if let Some(problem) = problems.iter().find(|problem| problem.contains(expected)) {
+            break problem.clone();
+        }
+        assert!(begun.elapsed() < PATIENCE, "{problems:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert!(problem.contains(&format!("node 2 ({})", recovered.peer_address)), "{problem}");
+    assert!(problem.contains("`blockdb cluster remove 2`"), "{problem}");
+    assert!(cluster.contact().ended().is_none());
+    db.create_collection("events", Default::default()).unwrap();
+    recovered.runtime.block_on(newer.stop()).unwrap();
+    old.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn the_only_voter_cannot_be_removed() {
+    let node = Alone::found();
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let url = format!("http://{}", server.address());
+    let refused = ask(&url, Question::Remove(1)).unwrap_err();
+    assert!(refused.detail().contains("the only voter"), "{refused}");
+    node.runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn the_reason_is_given_if_a_node_cannot_take_the_lead() {
+    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let cluster = server.running().cluster.clone().unwrap();
+    for (number, reason) in [(0, "the only voter"), (2, "a learner"), (3, "has no node 3")] {
+        let refused = node.runtime.block_on(async {
+            cluster.leader().await.unwrap();
+            members::transfer(cluster.node(), number).await.unwrap_err()
+        });
+        assert!(refused.detail().contains(reason), "{refused}");
+    }
+    node.runtime.block_on(server.stop()).unwrap();
+}

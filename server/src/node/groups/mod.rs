@@ -1,0 +1,197 @@
+//! Runs the further groups of a node of a cluster. `blockdb::groups` has their logic. This module gives it a network and threads, and
+//! sends each request of a client to the right group.
+//!
+//! ```text
+//!   request ─▶ subject.rs ─▶ routing.rs ─┬─ one collection ──▶ the leader of its group: here, or on another node
+//!                                        ├─ a transaction ───▶ the node that has begun it
+//!                                        ├─ keys and tokens ─▶ the leader of group 0
+//!                                        └─ anything else ───▶ this node asks all groups
+//! ```
+//!
+//! While a cluster has only group 0, requests do not pass through this module, and it only watches the directory.
+
+mod admin;
+mod chores;
+mod links;
+mod replica;
+mod routing;
+mod subject;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use arc_swap::ArcSwap;
+use blockdb::groups::Hub;
+use blockdb::{Code, Db, Error, Result};
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::Instant;
+
+use crate::app::App;
+use crate::config::Config;
+use crate::jobs::attesting::Attesting;
+use crate::node::cluster::Cluster;
+use crate::running::Running;
+use links::Network;
+
+pub use links::Answering;
+pub use routing::{Again, serve};
+
+/// A running replica of a group other than 0.
+#[derive(Debug)]
+pub struct Replica {
+    cluster: Arc<Cluster>,
+    app: App,
+    attesting: Arc<Attesting>,
+}
+
+impl Replica {
+    /// The witnesses that have cosigned another history of a log of this group.
+    pub(crate) fn other_histories(&self) -> Vec<String> {
+        self.attesting.other_histories()
+    }
+}
+
+/// The running replicas of a node by group, without that of group 0. Clones share them.
+pub type Replicas = Arc<ArcSwap<ByGroup>>;
+type ByGroup = BTreeMap<u32, Arc<Replica>>;
+
+impl Replica {
+    /// The node in its group.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+}
+
+/// Returns `root`, which is group 0, and the databases of the further `replicas`.
+pub fn databases(root: &Db, replicas: &Replicas) -> Vec<Db> {
+    let replicas = replicas.load();
+    std::iter::once(root).chain(replicas.values().map(|replica| &replica.app.db)).cloned().collect()
+}
+
+/// The groups of a running node.
+#[derive(Debug, blockdb_derive::ThreadSafe)]
+pub struct Groups {
+    hub: Arc<Hub>,
+    /// This node in group 0.
+    root: Arc<Cluster>,
+    /// Answers requests for group 0.
+    app: App,
+    /// Answers requests for the whole database.
+    whole: App,
+    config: Arc<ArcSwap<Config>>,
+    replicas: Replicas,
+    /// Why replicas do not run, by group.
+    failures: Mutex<BTreeMap<u32, String>>,
+    /// Why moves do not advance, by collection.
+    obstacles: Mutex<BTreeMap<String, String>>,
+    /// When this node last had all changes of tokens.
+    tokens_at: Mutex<Option<Instant>>,
+    /// Wakes the tasks that carry out what an operator has asked for.
+    ordered: Notify,
+    is_stopping: watch::Sender<bool>,
+    tasks: tokio::sync::Mutex<JoinSet<()>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Groups {
+    /// Starts the replicas that the directory lists for the node `root`, now and later. `running` serves its group 0.
+    pub fn start(root: Arc<Cluster>, running: &Running) -> Result<Arc<Groups>> {
+        let (app, config) = (&running.app, running.config.clone());
+        let slot = Arc::<OnceLock<Weak<Groups>>>::default();
+        let links = Arc::new(Network::new(root.clone(), slot.clone()));
+        let hub = Hub::new(root.identity().node, app.engine.clone(), root.lead(&root), links);
+        let groups = Arc::new(Groups {
+            whole: app.of_whole(&hub, root.contact().clone())?,
+            app: app.clone(),
+            hub,
+            root,
+            config,
+            replicas: running.replicas.clone(),
+            failures: Mutex::default(),
+            obstacles: Mutex::default(),
+            tokens_at: Mutex::default(),
+            ordered: Notify::new(),
+            is_stopping: watch::Sender::new(false),
+            tasks: tokio::sync::Mutex::default(),
+        });
+        slot.get_or_init(|| Arc::downgrade(&groups));
+        groups.root.answering().connect(&groups.hub, app.shares.clone());
+        groups
+            .tasks
+            .try_lock()
+            .expect("no other task knows the groups yet")
+            .spawn(chores::run(groups.clone()));
+        Ok(groups)
+    }
+
+    /// Whether the cluster has further groups, as far as this node knows.
+    pub fn exist(&self) -> bool {
+        self.app.engine.shard.current().groups().is_some()
+    }
+
+    /// Hands over the lead of all further groups. The node must be drained already.
+    pub async fn drain(&self) -> Result<()> {
+        let replicas = self.replicas.load_full();
+        let drained = futures_util::future::join_all(
+            replicas.values().map(|replica| replica.cluster.hand_over()),
+        )
+        .await;
+        let failed = replicas
+            .keys()
+            .zip(drained)
+            .find_map(|(group, drained)| Some(drained.err()?.note(format!("in group {group}"))));
+        failed.map_or(Ok(()), Err)
+    }
+
+    /// Ends all calls that wait for locks or for other nodes.
+    pub fn end_waits(&self) {
+        self.hub.stop();
+    }
+
+    /// Stops and closes all replicas except that of group 0.
+    pub async fn stop(&self) {
+        self.hub.stop();
+        self.is_stopping.send_replace(true);
+        let mut tasks = self.tasks.lock().await;
+        while tasks.join_next().await.is_some() {}
+    }
+
+    /// Waits until the node stops.
+    async fn stopping(&self) {
+        // The sender belongs to this value, so it cannot be dropped meanwhile.
+        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    /// Runs `act` on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&Arc<Hub>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let hub = self.hub.clone();
+        let done = spawn_blocking(move || act(&hub)).await;
+        done.map_err(|_| Error::new(Code::Internal, "a task of the groups panicked"))?
+    }
+
+    /// What is wrong with the replicas of this node.
+    fn own_problems(&self) -> Vec<String> {
+        let failures = locked(&self.failures).clone().into_iter();
+        let mut problems: Vec<String> = failures
+            .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
+            .collect();
+        for (group, replica) in self.replicas.load().iter() {
+            let unpublished = replica.attesting.published.complaint(Instant::now());
+            let own = replica
+                .attesting
+                .complaints()
+                .into_iter()
+                .chain(unpublished)
+                .chain(replica.cluster.differences());
+            problems.extend(own.map(|problem| format!("in group {group}, {problem}")));
+        }
+        problems
+    }
+}

@@ -1,0 +1,208 @@
+//! Runs one replica of a further group: prepares its folder, starts it, and stops it when the directory no longer lists it.
+//!
+//! A failure concerns only this replica. It is reported as a problem of the cluster, and the replica starts again after a pause.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::cluster::peer::Wanted;
+use blockdb::cluster::receiving::ReceivingFolder;
+use blockdb::cluster::{MissingEntries, members};
+use blockdb::database::Database;
+use blockdb::groups::replicas::{Folder, Needed};
+use blockdb::shard::directory::ReplicaId;
+use blockdb::{Code, Db, Error, Result};
+use blockdb_proto::cluster::Target;
+use tokio::time::sleep;
+
+use super::{ByGroup, Groups, Replica, chores, locked};
+use crate::beat;
+use crate::jobs::attesting::Attesting;
+use crate::node::cluster::{self, Cluster};
+
+/// Interval at which a replica checks whether it is still wanted and healthy.
+const LOOK: Duration = Duration::from_millis(500);
+/// Pause after a failure.
+const START_AGAIN: Duration = Duration::from_secs(2);
+
+/// Runs the replica `id` of `group` until it is not wanted any more, or the node stops.
+pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
+    let life = Life { groups, group, id };
+    while life.is_wanted() {
+        let Err(error) = life.once().await else { continue };
+        if !life.is_wanted() {
+            break;
+        }
+        let before = locked(&life.groups.failures).insert(group, error.detail().to_owned());
+        if before.as_deref() != Some(error.detail()) {
+            tracing::error!(group, %error, "a replica has failed, and starts again");
+        }
+        life.unless_ended(sleep(START_AGAIN)).await;
+    }
+    locked(&life.groups.failures).remove(&group);
+}
+
+struct Life {
+    groups: Arc<Groups>,
+    group: u32,
+    id: ReplicaId,
+}
+
+impl Life {
+    fn is_wanted(&self) -> bool {
+        let Groups { hub, root, is_stopping, .. } = &*self.groups;
+        let is_listed = hub
+            .directory()
+            .groups
+            .get(&self.group)
+            .is_some_and(|group| group.all().any(|id| id == self.id));
+        is_listed && root.contact().ended().is_none() && !*is_stopping.borrow()
+    }
+
+    /// Waits for `work`. Returns `None` if the replica has to end before.
+    async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let unwanted = async {
+            while self.is_wanted() {
+                beat::next(LOOK).await;
+            }
+        };
+        tokio::select! {
+            done = work => Some(done),
+            () = unwanted => None,
+            () = self.groups.stopping() => None,
+        }
+    }
+
+    /// Prepares the folder, and runs the replica until it ends or needs a copy.
+    async fn once(&self) -> Result<()> {
+        let (groups, group, id) = (&self.groups, self.group, self.id);
+        let prepare = groups.blocking(move |hub| {
+            let folder = hub.folder(group)?;
+            Ok((hub.prepare_replica(&folder, id)?, folder))
+        });
+        let (needed, folder) = prepare.await?;
+        if let Needed::Copy(receiving, target) = needed {
+            return self.copy(&receiving, &target).await;
+        }
+        let Folder { dir, options, .. } = folder.clone();
+        let db = groups.blocking(move |_| options.create(false).as_member().open(dir)).await?;
+        let served = self.serve(&db).await;
+        let sources =
+            |missing: MissingEntries| Ok((missing, members::sources(db.database(), &missing)?.0));
+        let missing = served.and_then(|missing| missing.map(sources).transpose());
+        let closed = groups.blocking(move |_| db.close()).await;
+        let Some((missing, target)) = missing? else { return closed };
+        tracing::warn!(
+            group,
+            "the other replicas cannot send all log entries that this one lacks; copying their ledgers"
+        );
+        match groups
+            .blocking(move |_| ReceivingFolder::of_node(&folder.dir, &folder.options, &missing))
+            .await?
+        {
+            Some(receiving) => self.copy(&receiving, &target).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn copy(&self, folder: &ReceivingFolder, target: &Target) -> Result<()> {
+        let Groups { hub, root, .. } = &*self.groups;
+        let copying = async {
+            // The leader has to add this replica first, which takes a moment.
+            let mut failure = Error::new(Code::Unavailable, "no other node has a replica to copy");
+            for attempt in 0..100 {
+                let others = hub
+                    .nodes_of(self.group)
+                    .into_iter()
+                    .filter(|node| *node != root.identity().node);
+                for member in
+                    others.filter_map(|node| members::member(root.node(), node)).collect::<Vec<_>>()
+                {
+                    match cluster::try_copy(
+                        folder,
+                        member.peer_address(),
+                        target,
+                        root.certificate().as_deref(),
+                    )
+                    .await
+                    {
+                        Ok(()) => return Ok(()),
+                        Err(error) => {
+                            failure =
+                                error.note(format!("copying from {} failed", member.peer_address()))
+                        }
+                    }
+                }
+                sleep(Duration::from_millis(50 + 5 * attempt)).await;
+            }
+            Err(failure)
+        };
+        self.unless_ended(copying).await.unwrap_or(Ok(()))
+    }
+
+    /// Takes part in the group. Returns the entries that the replica lacks, if it has to copy all data.
+    async fn serve(&self, db: &Db) -> Result<Option<MissingEntries>> {
+        let Groups { hub, root, config, .. } = &*self.groups;
+        let election_ms =
+            hub.directory().groups.get(&self.group).and_then(|group| group.election_ms);
+        let cluster =
+            Arc::new(root.begin_replica(db.database().clone(), &config.load(), election_ms).await?);
+        let ended = match self.unless_ended(cluster.catch_up()).await {
+            Some(Ok(None)) => self.answer(db, &cluster).await,
+            other => other.unwrap_or(Ok(None)),
+        };
+        cluster.stop().await;
+        ended
+    }
+
+    /// Answers clients and other nodes.
+    async fn answer(&self, db: &Db, cluster: &Arc<Cluster>) -> Result<Option<MissingEntries>> {
+        let (groups, group) = (&self.groups, self.group);
+        let app = groups.app.of_group(db.clone(), cluster.contact().clone());
+        let attesting = Attesting::new(db.clone(), groups.config.clone());
+        let replica =
+            Arc::new(Replica { cluster: cluster.clone(), app, attesting: attesting.clone() });
+        let change = |change: &dyn Fn(&mut ByGroup)| {
+            groups.replicas.rcu(|replicas| {
+                let mut replicas = BTreeMap::clone(replicas);
+                change(&mut replicas);
+                replicas
+            });
+        };
+        groups.hub.add_replica(group, self.id, db.database().clone(), cluster.lead(&groups.root));
+        change(&|replicas| drop(replicas.insert(group, replica.clone())));
+        locked(&groups.failures).remove(&group);
+        tracing::info!(group, "a replica runs");
+
+        let working = async {
+            tokio::select! {
+                Wanted::Copy(missing) = cluster.wanted() => Ok(Some(missing)),
+                error = broken(db.database(), cluster) => Err(error),
+                _ = async { tokio::join!(attesting.run(), chores::settle(groups, group), chores::keep_members(groups, group)) } => Ok(None),
+            }
+        };
+        let ended = self.unless_ended(working).await;
+        if *groups.is_stopping.borrow() {
+            cluster.sign_logs().await;
+        }
+        change(&|replicas| drop(replicas.remove(&group)));
+        let removed = groups.blocking(move |hub| {
+            hub.remove_replica(group);
+            Ok(())
+        });
+        removed.await?;
+        ended.unwrap_or(Ok(None))
+    }
+}
+
+/// Waits for a failure after which the replica cannot continue.
+async fn broken(database: &Database, cluster: &Cluster) -> Error {
+    loop {
+        if let Some(error) = database.shard.env.check_healthy().err().or_else(|| cluster.failure())
+        {
+            return error;
+        }
+        beat::next(LOOK).await;
+    }
+}

@@ -1,0 +1,270 @@
+//! Finds out what a request concerns. For HTTP the path says so, and for gRPC the first message.
+//!
+//! A wrong guess is harmless: the engine of a group refuses a collection that it does not have.
+
+use axum::body::{Body, HttpBody, to_bytes};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::request::Parts;
+use axum::http::{Method, Request};
+use blockdb::api::operation::{self, Scope};
+use blockdb::api::remote::wire;
+use blockdb::limits::MESSAGE_BYTES_MAX;
+use blockdb::{Error, Result};
+use blockdb_proto::{Message, v1};
+use bytes::{Bytes, BytesMut};
+use percent_encoding::percent_decode_str;
+use tokio_stream::StreamExt;
+
+use crate::requests::front::{Endpoint, Protocol};
+
+/// Bodies of HTTP requests up to this size are kept, so that they can be sent to another group.
+const HELD_BYTES_MAX: u64 = 1 << 20;
+/// A gRPC message begins with a flag for compression, and its length.
+const HEAD_BYTES: usize = 5;
+
+/// What a request concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// Group 0, or nothing that exists.
+    Root,
+    /// The names of collections, or tokens, roles and tenants. Group 0 has them, but other groups take part in changes.
+    Names,
+    /// The collections of all groups, or a new transaction.
+    Whole,
+    /// The open transaction with this id.
+    Transaction(String),
+    /// The collection with this name.
+    Collection(String),
+}
+
+impl Subject {
+    /// The subject of a request that names no collection and no transaction.
+    fn of(scope: Scope) -> Subject {
+        match scope {
+            Scope::AllGroups => Subject::Whole,
+            Scope::Directory => Subject::Names,
+            Scope::Named | Scope::RootGroup => Subject::Root,
+        }
+    }
+}
+
+/// A request whose beginning has been read.
+pub struct Held {
+    pub parts: Parts,
+    /// The whole body, or a stream that can be sent once.
+    body: Result<Bytes, Option<Body>>,
+}
+
+impl Held {
+    /// Reads as much of a request as is needed to know its subject.
+    pub async fn read(protocol: Protocol, request: Request<Body>) -> Result<(Subject, Held)> {
+        let (parts, body) = request.into_parts();
+        let ended = |error: axum::Error| Error::invalid(format!("the body ended early: {error}"));
+        if protocol == Protocol::Http {
+            let subject = of_path(&parts.method, parts.uri.path());
+            let length = parts
+                .headers
+                .get(CONTENT_LENGTH)
+                .and_then(|value| value.to_str().ok()?.parse().ok());
+            let body = match body.is_end_stream()
+                || length.is_some_and(|bytes: u64| bytes <= HELD_BYTES_MAX)
+            {
+                true => Ok(to_bytes(body, HELD_BYTES_MAX as usize).await.map_err(ended)?),
+                false => Err(Some(body)),
+            };
+            return Ok((subject, Held { parts, body }));
+        }
+        let Some(method) = parts.uri.path().strip_prefix("/blockdb.v1.BlockDB/") else {
+            return Ok((Subject::Root, Held { parts, body: Err(Some(body)) }));
+        };
+        let (mut rest, mut read) = (body.into_data_stream(), BytesMut::new());
+        // The service refuses a message that is too long as soon as it has read its head.
+        while end_of_message(&read)
+            .is_none_or(|end| read.len() < end && end <= HEAD_BYTES + MESSAGE_BYTES_MAX)
+        {
+            let Some(piece) = rest.next().await else { break };
+            read.extend_from_slice(&piece.map_err(ended)?);
+        }
+        let read = read.freeze();
+        let message = end_of_message(&read)
+            .filter(|end| *end <= read.len())
+            .map(|end| read.slice(HEAD_BYTES..end));
+        let subject = message.and_then(|message| of_message(method, message));
+        let body = match subject.is_some() && method != "InsertMany" {
+            true => Ok(read),
+            false => Err(Some(Body::from_stream(tokio_stream::once(Ok(read)).chain(rest)))),
+        };
+        Ok((subject.unwrap_or(Subject::Root), Held { parts, body }))
+    }
+
+    /// Whether the request can be sent more than once.
+    pub fn can_repeat(&self) -> bool {
+        self.body.is_ok()
+    }
+
+    /// Whether it can fail after it has written a part of its records.
+    pub fn writes_in_parts(&self) -> bool {
+        let is_json = self
+            .parts
+            .headers
+            .get(CONTENT_TYPE)
+            .is_none_or(|kind| kind.as_bytes().starts_with(b"application/json"));
+        let is_object = |body: &Bytes| body.trim_ascii_start().starts_with(b"{");
+        let is_one = is_json
+            && !self.parts.headers.contains_key(CONTENT_ENCODING)
+            && self.body.as_ref().is_ok_and(is_object);
+        !self.can_repeat()
+            || (self.parts.method == Method::POST
+                && self.parts.uri.path().ends_with("/records")
+                && !is_one)
+    }
+
+    /// Returns the request. Its body is empty if it was a stream and has been taken before.
+    pub fn request(&mut self) -> Request<Body> {
+        let body = match &mut self.body {
+            Ok(bytes) => Body::from(bytes.clone()),
+            Err(stream) => stream.take().unwrap_or_default(),
+        };
+        Request::from_parts(self.parts.clone(), body)
+    }
+}
+
+fn end_of_message(read: &[u8]) -> Option<usize> {
+    Some(HEAD_BYTES + u32::from_be_bytes(read.get(1..HEAD_BYTES)?.try_into().ok()?) as usize)
+}
+
+fn of_path(method: &Method, path: &str) -> Subject {
+    let Some(rest) = path.strip_prefix("/v1/") else { return Subject::Root };
+    let mut parts = rest.split('/');
+    let (first, second) = (parts.next().unwrap_or_default(), parts.next());
+    match (first, second.map(|part| percent_decode_str(part).decode_utf8_lossy())) {
+        // A log is named by its collection and its number.
+        ("collections", Some(name)) => {
+            Subject::Collection(name.split('~').next().unwrap_or_default().to_owned())
+        }
+        // All routes below this path belong to one operation, whose facts name no route.
+        ("access", _) => Subject::Names,
+        ("transactions", Some(id)) if id != "begin" => Subject::Transaction(id.into_owned()),
+        _ => Endpoint::of_http(method, path).map_or(Subject::Root, |it| Subject::of(it.scope)),
+    }
+}
+
+/// Returns `None` if the message cannot be read.
+fn of_message(method: &str, message: Bytes) -> Option<Subject> {
+    use Subject::{Collection, Root, Transaction, Whole};
+    macro_rules! read {
+        ($request:ident) => {
+            v1::$request::decode(message).ok()?
+        };
+    }
+    macro_rules! within {
+        ($request:ident) => {{
+            let request = read!($request);
+            request.transaction.map_or(Collection(request.collection), Transaction)
+        }};
+    }
+    Some(match method {
+        "Insert" => within!(InsertRequest),
+        "Put" => within!(PutRequest),
+        "Get" => within!(GetRequest),
+        "Scan" => within!(ScanRequest),
+        "Find" | "Explain" => match read!(FindRequest) {
+            v1::FindRequest { transaction: Some(id), .. } if method == "Find" => Transaction(id),
+            request => Collection(request.collection),
+        },
+        "Count" => within!(CountRequest),
+        // The calls for other groups get empty results, and the client sends them again one by one.
+        "InsertEach" => read!(InsertEachRequest)
+            .inserts
+            .into_iter()
+            .next()
+            .map_or(Root, |first| Collection(first.collection)),
+        "GetEach" => read!(GetEachRequest)
+            .gets
+            .into_iter()
+            .next()
+            .map_or(Root, |first| Collection(first.collection)),
+        "InsertMany" => Collection(read!(InsertManyRequest).options?.collection),
+        "FindPage" => Collection(read!(FindPageRequest).query?.collection),
+        "Feed" => match read!(FeedRequest).scope? {
+            v1::feed_request::Scope::Collection(name) => Collection(name),
+            v1::feed_request::Scope::Prefix(_) => Whole,
+        },
+        "Begin" => read!(BeginRequest).again.map_or(Whole, Transaction),
+        "Commit" | "CommitInParts" => Transaction(read!(CommitRequest).transaction),
+        "Rollback" | "TransactionOutcome" => Transaction(read!(TransactionRequest).transaction),
+        "Verify" => read!(VerifyRequest).collection.map_or(Whole, Collection),
+        "Perform" => of_operation(read!(PerformRequest))?,
+        _ => match Endpoint::of_grpc(method).map(|endpoint| endpoint.scope) {
+            // All other requests for a collection have its name in the first field.
+            Some(Scope::Named) | None => Collection(read!(CollectionRequest).collection),
+            Some(scope) => Subject::of(scope),
+        },
+    })
+}
+
+fn of_operation(request: v1::PerformRequest) -> Option<Subject> {
+    let facts = operation::find(&request.operation).ok()?.facts;
+    let arguments = wire::read_document(request.arguments).ok()?;
+    Some(match arguments.text("collection").ok().flatten() {
+        Some(name) => Subject::Collection(name.to_owned()),
+        None => Subject::of(facts.scope),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use blockdb::api::catalogue::OPERATIONS;
+
+    use super::*;
+
+    #[test]
+    fn every_route_of_a_collection_names_it_and_no_other_one_does() {
+        for operation in OPERATIONS {
+            let Some((method, route)) = operation.http.and_then(|http| http.split_once(' ')) else {
+                continue;
+            };
+            let path = format!(
+                "/v1{}",
+                route.replace("{collection}", "acme%2Eorders~2").replace("{id}", "t-1")
+            );
+            let subject = of_path(&method.parse().expect("a method"), &path);
+            let expected = match operation.name {
+                _ if route.contains("{collection}") => {
+                    Subject::Collection("acme.orders".to_owned())
+                }
+                _ if route.contains("{id}") => Subject::Transaction("t-1".to_owned()),
+                "create_collection" | "manage_access" => Subject::Names,
+                _ if operation.is_of_node || operation.name == "verifier_key" => Subject::Root,
+                _ => Subject::of(operation.scope),
+            };
+            assert_eq!(subject, expected, "{route}");
+        }
+    }
+
+    #[test]
+    fn a_grpc_method_has_the_subject_of_its_operation() {
+        let request = v1::CollectionRequest { collection: "orders".to_owned() };
+        let subject = |method| of_message(method, request.encode_to_vec().into());
+        assert_eq!(subject("DropCollection"), Some(Subject::Collection("orders".to_owned())));
+        assert_eq!(subject("TransactInParts"), Some(Subject::Whole));
+        assert_eq!(subject("CreateCollection"), Some(Subject::Names));
+        assert_eq!(subject("VerifierKeyInParts"), Some(Subject::Root));
+    }
+
+    #[test]
+    fn a_read_in_a_transaction_is_sent_to_the_node_of_the_transaction() {
+        let get = |transaction: Option<&str>| {
+            let (collection, transaction) = ("orders".to_owned(), transaction.map(str::to_owned));
+            of_message(
+                "Get",
+                v1::GetRequest { collection, transaction, ..Default::default() }
+                    .encode_to_vec()
+                    .into(),
+            )
+        };
+        assert_eq!(get(None), Some(Subject::Collection("orders".to_owned())));
+        assert_eq!(get(Some("t-1")), Some(Subject::Transaction("t-1".to_owned())));
+        assert_eq!(of_message("Get", Bytes::from_static(&[0xff])), None);
+    }
+}

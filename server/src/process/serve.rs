@@ -1,0 +1,321 @@
+//! Starts, reconfigures and stops a server, and routes its requests.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, ETAG, LOCATION};
+use axum::http::{Method, Request, Response};
+use blockdb::cluster::MissingEntries;
+use blockdb::cluster::peer::Wanted;
+use blockdb::database::Database;
+use blockdb::database::schedule::BackupSchedule;
+use blockdb::shard::environment::Tuning;
+use blockdb::{Code, Db, Error, Result};
+use bytes::Bytes;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt;
+use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
+
+use crate::app::App;
+use crate::config::Config;
+use crate::health::monitor::{self, Monitor};
+use crate::jobs::backups;
+use crate::node::cluster::{self, Admin, Cluster};
+use crate::node::groups::Groups;
+use crate::requests::access::Access;
+use crate::requests::front::{self, Front, Protocol, refuse};
+use crate::requests::identity::{self, Identity, Meant};
+use crate::running::{Phase, Running, ms};
+use crate::transport::connections;
+use crate::transport::socket::Listener;
+use crate::transport::tls::Tls;
+use crate::{grpc, health, http};
+
+/// How long a node that stops waits for the leader's response to a forwarded request.
+const LEADER_WITHIN: Duration = Duration::from_secs(1);
+
+/// All services of the server. Requests with a gRPC content type go to gRPC, all others to HTTP.
+fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>>) -> Router {
+    let admin =
+        running.cluster.clone().zip(groups.clone()).map(|(cluster, groups)| Admin(cluster, groups));
+    let grpc = grpc::routes(running.app.clone(), &running.grpc_health, admin).into_axum_router();
+    let http = http::router(running.app.clone()).merge(health::routes::router(running.clone()));
+    let running = running.clone();
+    let origins = running.config.load().server.origins.clone();
+    let router = Router::new().fallback(move |mut request: Request<Body>| {
+        http::trim_slash(request.uri_mut());
+        let kind = request.headers().get(CONTENT_TYPE);
+        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let (side, protocol) = match is_grpc {
+            true => (grpc.clone(), Protocol::Grpc),
+            false => (http.clone(), Protocol::Http),
+        };
+        let (identity, running, groups) = (identity.clone(), running.clone(), groups.clone());
+        let is_head = request.method() == Method::HEAD;
+        async move {
+            let meant = match identity.check(&request, protocol) {
+                Ok(meant) => meant,
+                Err(refusal) => return refusal,
+            };
+            let asked = (meant == Meant::Any).then_some(identity);
+            let answer = |mut request: Request<Body>| {
+                let (running, side, asked) = (running.clone(), side.clone(), asked.clone());
+                async move {
+                    if let Err(error) = running.app.access.admit(&mut request).await {
+                        return refuse(protocol, &error);
+                    }
+                    front::admit(&running.app, request.extensions());
+                    // Some paths need no token, but the id of the database does.
+                    let asked = asked.filter(|_| running.app.access.has_admitted(&request));
+                    let answered = side.oneshot(request).await;
+                    let mut response = answered.unwrap_or_else(|never| match never {});
+                    if let Some(identity) = asked {
+                        identity.tell(&mut response);
+                    }
+                    response
+                }
+            };
+            let mut response = match running.cluster.as_ref().zip(groups.as_ref()) {
+                None => answer(request).await,
+                Some((cluster, groups)) => {
+                    let has_tokens = running.app.access.is_required();
+                    let served =
+                        cluster::serve(cluster, groups, protocol, has_tokens, request, answer);
+                    tokio::select! {
+                        response = served => response,
+                        error = stopping(&running, groups) => refuse(protocol, &error),
+                    }
+                }
+            };
+            let streams_max = running.config.load().limits.streams_max;
+            identity::tell_limit(meant, streams_max, &mut response);
+            if is_head { with_unknown_length(response) } else { response }
+        }
+    });
+    if origins.is_empty() { router } else { router.layer(pages(&origins)) }
+}
+
+/// Waits until the server has stopped for so long that the leader does not answer a forwarded request soon. It may wait
+/// for a lock.
+async fn stopping(running: &Running, groups: &Groups) -> Error {
+    running.reached(Phase::Ending).await;
+    sleep(LEADER_WITHIN).await;
+    if running.database().shard.leads() || groups.exist() {
+        // The request may run here, and ends with the others.
+        std::future::pending::<()>().await;
+    }
+    let detail = "this node is stopping; the request may have been carried out";
+    Error::new(Code::Unavailable, detail)
+}
+
+/// Replaces the empty body of a response to HEAD by one of unknown length. Otherwise the outer router would state the
+/// length 0 if the inner one has stated none, because the response to GET is streamed.
+fn with_unknown_length(response: Response<Body>) -> Response<Body> {
+    response.map(|_| Body::from_stream(tokio_stream::empty::<Result<Bytes, Infallible>>()))
+}
+
+/// Lets web pages of `origins` read responses (CORS).
+fn pages(origins: &[String]) -> CorsLayer {
+    CorsLayer::new()
+        .allow_origin(AllowOrigin::list(origins.iter().filter_map(|origin| origin.parse().ok())))
+        .allow_headers(AllowHeaders::mirror_request())
+        .allow_methods(AllowMethods::mirror_request())
+        .expose_headers([ETAG, LOCATION])
+}
+
+/// A running server.
+#[derive(Debug)]
+pub struct Server {
+    address: SocketAddr,
+    running: Arc<Running>,
+    connections: JoinHandle<()>,
+    /// Background tasks that run as long as the server.
+    watching: [JoinHandle<()>; 4],
+    /// The further groups of a node of a cluster.
+    groups: Option<Arc<Groups>>,
+}
+
+impl Server {
+    /// Starts to serve `db`. Settings that affect how a database is opened have no effect here. If `db` was opened as a
+    /// node of a cluster, the node is started first.
+    pub async fn start(db: Db, config: Config) -> Result<Server> {
+        let server = Server::start_if_current(db, config).await?;
+        server.map_err(|_| {
+            let detail = "this node must first copy the data of another one";
+            Error::new(Code::Unavailable, detail)
+        })
+    }
+
+    /// Like [`Server::start`]. But if the node must first copy the data of another one, closes `db`, and the inner result
+    /// is the entries that the node lacks.
+    pub async fn start_if_current(
+        db: Db,
+        config: Config,
+    ) -> Result<Result<Server, MissingEntries>> {
+        let tls = Arc::new(Tls::new(&config.tls)?);
+        let access = Arc::new(Access::new(&db, &config.auth)?);
+        let is_node = db.database().shard.is_replica();
+        let listen =
+            if is_node { config.node_listen_address()? } else { config.listen_address()? };
+        let cluster = match is_node {
+            true => {
+                let (database, access) = (db.database().clone(), access.clone());
+                let starting = Cluster::start(database, tls.clone(), access, &config);
+                match starting.await? {
+                    Ok(cluster) => Some(Arc::new(cluster)),
+                    Err(missing) => return close(db).await.map(|()| Err(missing)),
+                }
+            }
+            false => None,
+        };
+        let listener = match TcpListener::bind(listen).await {
+            Ok(listener) => listener,
+            Err(error) => {
+                // A node that clients cannot reach must not lead its cluster.
+                if let Some(cluster) = &cluster {
+                    cluster.stop().await;
+                }
+                let detail = format!("cannot listen on {listen}: {error}");
+                return Err(Error::new(Code::Unavailable, detail));
+            }
+        };
+        let address = listener.local_addr().unwrap_or(listen);
+        let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
+        let app = App::with_access(db, access, contact, &config.limits);
+        let running = Arc::new(Running::new(app, config, tls, cluster));
+        let start_groups = |cluster| Groups::start(cluster, &running);
+        let groups = running.cluster.clone().map(start_groups).transpose()?;
+        let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
+        running.database().set_backup_schedule(&schedule);
+        if running.app.access.is_required() {
+            warn_of_open_folder(running.database());
+            let creating = running.app.access.clone().ensure_administrator();
+            if running.cluster.is_some() { drop(tokio::spawn(creating)) } else { creating.await }
+        }
+        let mut monitor = Monitor::default();
+        monitor.round(&running).await;
+        let watching = [
+            tokio::spawn(monitor.run(running.clone())),
+            tokio::spawn(monitor::end_abandoned(running.clone())),
+            tokio::spawn(running.attesting.clone().run()),
+            tokio::spawn(backups::run(running.clone())),
+        ];
+        let identity = Identity::of(running.database());
+        let front =
+            Arc::new(Front::new(router(&running, identity, groups.clone()), running.clone()));
+        let connections = tokio::spawn(connections::accept(Listener::Network(listener), front));
+        Ok(Ok(Server { address, running, connections, watching, groups }))
+    }
+
+    /// The address on which the server listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The state that all parts of the server share.
+    pub fn running(&self) -> &Arc<Running> {
+        &self.running
+    }
+
+    /// Reads certificates and the keys of the identity provider again. After an error the earlier ones stay in use.
+    pub fn renew_certificates(&self) {
+        let config = self.running.config.load_full();
+        let before = self.running.tls.failure();
+        match self.running.tls.renew(&config.tls) {
+            Ok(false) => {}
+            Ok(true) => tracing::info!("new certificates are in use"),
+            // The alert stays raised, so the log does not repeat it.
+            Err(error) if before.is_some_and(|before| *before == error.to_string()) => {}
+            Err(error) => {
+                tracing::error!(%error, "invalid certificates; the earlier ones stay in use")
+            }
+        }
+        if let Err(error) = self.running.app.access.reconfigure(&config.auth) {
+            tracing::error!(%error, "invalid keys; the earlier keys of the identity provider stay in use");
+        }
+    }
+
+    /// Applies the settings that can change at run time. Returns those that need a restart. `invalid_argument` if
+    /// `config` names files that cannot be used; then nothing changes.
+    pub fn reconfigure(&self, config: Config) -> Result<Vec<String>> {
+        let before = self.running.config.load_full();
+        self.running.tls.renew(&config.tls)?;
+        self.running.app.access.reconfigure(&config.auth)?;
+        let memory_mb = config.server.memory_mb;
+        self.running.app.set_limits(&config.limits);
+        let cache_bytes = Tuning::for_memory(u64::from(memory_mb) << 20).cache_bytes();
+        if memory_mb != before.server.memory_mb {
+            self.running.database().shard.env.cache.set_capacity(cache_bytes);
+        }
+        let differing = before.differing(&config);
+        let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
+        let waiting = waiting.map(|setting| format!("{}.{}", setting.section, setting.name));
+        let waiting = waiting.collect();
+        self.running.config.store(Arc::new(config));
+        Ok(waiting)
+    }
+
+    /// Waits for a request of another node that needs a restart.
+    pub async fn wanted(&self) -> Wanted {
+        match &self.running.cluster {
+            Some(cluster) => cluster.wanted().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits for a failure after which the engine accepts no more writes. The process must exit then.
+    pub async fn broken(&self) -> Error {
+        monitor::broken(&self.running).await
+    }
+
+    /// Stops the server: it closes the port and all feeds, waits up to `server.shutdown_ms` for running calls, and
+    /// closes the database.
+    pub async fn stop(mut self) -> Result<()> {
+        self.running.enter(Phase::Ending);
+        self.running.database().end_waits();
+        self.groups.iter().for_each(|groups| groups.end_waits());
+        self.running.app.backups.stop();
+        let patience = ms(self.running.config.load().server.shutdown_ms);
+        if timeout(patience, &mut self.connections).await.is_err() {
+            tracing::warn!("calls did not end in time; closing their connections");
+            self.running.enter(Phase::Over);
+            let _ = (&mut self.connections).await;
+        }
+        self.watching.iter().for_each(JoinHandle::abort);
+        self.running.app.access.clone().note_repeated(true).await;
+        if let Some(groups) = &self.groups {
+            groups.stop().await;
+        }
+        if let Some(cluster) = &self.running.cluster {
+            cluster.sign_logs().await;
+            cluster.stop().await;
+        }
+        close(self.running.app.db.clone()).await
+    }
+}
+
+/// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.
+fn warn_of_open_folder(database: &Database) {
+    let env = &database.shard.env;
+    if env.host.vfs.is_open_to_others(&env.dir).unwrap_or(false) {
+        let dir = env.dir.display();
+        let command = match cfg!(windows) {
+            true => format!(r#"icacls "{dir}" /inheritance:r /grant:r "%USERNAME%:(OI)(CI)F""#),
+            false => format!("chmod o-rwx {dir}"),
+        };
+        tracing::warn!(
+            "other users of this machine can read the files of the database; run `{command}`"
+        );
+    }
+}
+
+async fn close(db: Db) -> Result<()> {
+    let closed = tokio::task::spawn_blocking(move || db.close()).await;
+    closed.unwrap_or_else(|_| Err(Error::new(Code::Internal, "closing the database panicked")))
+}

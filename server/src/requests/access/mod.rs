@@ -1,0 +1,291 @@
+//! Authenticates requests. An admitted request has a [`Caller`] in its extensions. Without a token the server answers
+//! only `/health/live` and whether it is ready. The engine that [`App::of`](crate::App::of) gives to the handler checks
+//! the rights of the caller.
+//!
+//! ```text
+//!   request ──▶ Access::admit ──▶ Caller ──▶ App::of ──▶ handler ──▶ guarded engine
+//!                 │ token or JSON Web Token
+//!                 └ limits of the tenant, logins and refusals in the audit log
+//! ```
+
+mod limits;
+mod logins;
+mod nodes;
+mod web_token;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use axum::body::Body;
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, Request};
+use blockdb::access::{self, AuditLog, Guard, Pattern, Permission, Principal, Registry};
+use blockdb::api::catalogue::{ADMINISTRATION, Administration};
+use blockdb::{Code, Db, Error, Result};
+use tokio::time::sleep;
+
+pub use limits::{Counts, FeedPlace, Limits};
+use logins::Logins;
+use web_token::WebTokens;
+
+use crate::config::AuthSettings;
+use crate::node::cluster::{Forwardable, Forwarded};
+
+/// How often a node of a cluster checks whether it leads, to create the first administrator.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The address of the client, in the extensions of its requests.
+#[derive(Clone, Copy, Debug)]
+pub struct From(pub SocketAddr);
+
+/// An authenticated client, in the extensions of its requests.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Its rights.
+    pub guard: Arc<Guard>,
+}
+
+impl Caller {
+    /// Whether reading from the collection `name` records nothing in the audit log.
+    pub fn reads_quietly(&self, name: &str) -> bool {
+        let is_audited = self.guard.audited_reads.iter().any(|on| on.covers(name));
+        self.guard.principal.may(Permission::Read, name) && !is_audited
+    }
+}
+
+/// The settings that can change at run time.
+#[derive(Debug, Default)]
+struct Rules {
+    web_tokens: Option<WebTokens>,
+    audited_reads: Arc<[Pattern]>,
+}
+
+/// Authenticates requests.
+#[derive(Debug)]
+pub struct Access {
+    is_required: bool,
+    /// Whether each client could open the files of the database itself.
+    pub(crate) has_files: bool,
+    db: Db,
+    registry: Arc<Registry>,
+    audit: Arc<AuditLog>,
+    rules: ArcSwap<Rules>,
+    /// Limits of tenants.
+    pub limits: Arc<Limits>,
+    logins: Logins,
+}
+
+/// Who may use a path.
+enum Door {
+    /// Open without a token.
+    Open,
+    /// Open to all users. The engine checks the rest.
+    User,
+    /// An operation of administrators that the engine does not see.
+    Administration(&'static Administration),
+}
+
+impl Door {
+    fn of(path: &str) -> Door {
+        let is_health = ["/health/live", "/health/ready"].contains(&path);
+        if is_health || path.starts_with("/grpc.health.v1.Health/") {
+            return Door::Open;
+        }
+        let is_at = |one: &&Administration| {
+            let route = one.http.split_once(' ').map(|(_, route)| route);
+            let is_seen = path.starts_with("/v1/") || path.starts_with("/blockdb.v1.");
+            !is_seen && (one.grpc == path || route == Some(path))
+        };
+        ADMINISTRATION.iter().find(is_at).map_or(Door::User, Door::Administration)
+    }
+}
+
+/// The address of the client, for the audit log. For a request that another node has forwarded, this contains both
+/// addresses.
+fn from_of(request: &Request<Body>) -> Option<String> {
+    let own = request.extensions().get::<From>()?.0.ip().to_string();
+    Some(match request.extensions().get::<Forwarded>() {
+        Some(Forwarded(Some(client))) => format!("{client}, forwarded by {own}"),
+        Some(Forwarded(None)) => format!("forwarded by {own}"),
+        None => own,
+    })
+}
+
+fn unauthenticated(detail: impl Into<String>) -> Error {
+    Error::new(Code::Unauthenticated, detail)
+}
+
+fn panicked() -> Error {
+    Error::new(Code::Internal, "recording an event of the audit log panicked")
+}
+
+/// The token of a request. `None` if it has no `Authorization` header.
+fn token_of(headers: &HeaderMap) -> Result<Option<&str>> {
+    let mut given = headers.get_all(AUTHORIZATION).iter();
+    let (Some(value), rest) = (given.next(), given.next()) else { return Ok(None) };
+    let token = value.to_str().ok().and_then(|text| text.split_once(' '));
+    match token {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") && rest.is_none() => {
+            Ok(Some(token.trim()))
+        }
+        _ => Err(unauthenticated("invalid Authorization header; send one with `Bearer TOKEN`")),
+    }
+}
+
+impl Access {
+    /// Controls access to `db` as `settings` state.
+    pub fn new(db: &Db, settings: &AuthSettings) -> Result<Access> {
+        let access = Access {
+            is_required: settings.required,
+            has_files: false,
+            db: db.clone(),
+            registry: Arc::new(Registry::new(&db.database().shard)),
+            audit: Arc::new(AuditLog::new(db.database())),
+            rules: ArcSwap::default(),
+            limits: Arc::default(),
+            logins: Logins::default(),
+        };
+        access.reconfigure(settings)?;
+        Ok(access)
+    }
+
+    /// For the other processes that use the folder of `db`. The permissions of its files decide who can connect.
+    pub(crate) fn of_guests(db: &Db) -> Result<Access> {
+        Ok(Access { has_files: true, ..Access::new(db, &AuthSettings::default())? })
+    }
+
+    /// Applies changed settings, except `auth.required`, which needs a restart.
+    pub fn reconfigure(&self, settings: &AuthSettings) -> Result<()> {
+        let audited = settings.audited_reads.iter().map(|text| Pattern::parse(text));
+        let rules = Rules {
+            web_tokens: WebTokens::new(settings)?,
+            audited_reads: audited.collect::<Result<Vec<_>>>()?.into(),
+        };
+        self.rules.store(Arc::new(rules));
+        Ok(())
+    }
+
+    /// Whether every request needs a token. A node of a cluster that has tokens demands them regardless of its own
+    /// settings, so that one wrong configuration does not open the whole cluster.
+    pub fn is_required(&self) -> bool {
+        let has_tokens = || self.registry.table().map_or(true, |table| table.has_tokens());
+        self.is_required || (self.db.database().shard.is_replica() && has_tokens())
+    }
+
+    /// The tokens, roles and tenants.
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Creates the first administrator if there is none, and logs where its token is. On a node of a cluster this waits
+    /// until the node leads or another one has created it.
+    pub async fn ensure_administrator(self: Arc<Self>) {
+        while self.db.database().shard.is_replica() && !self.db.database().shard.leads() {
+            sleep(LOOK).await;
+        }
+        let access = self.clone();
+        let create = move || access::ensure_administrator(access.db.database());
+        match tokio::task::spawn_blocking(create).await {
+            Ok(Ok(None)) => {}
+            Ok(Ok(Some(path))) => {
+                tracing::warn!(
+                    path = %path.display(),
+                    "created the first administrator; this file contains its token"
+                );
+            }
+            Ok(Err(error)) => tracing::error!(%error, "no administrator could be created"),
+            Err(_) => tracing::error!("creating the first administrator panicked"),
+        }
+    }
+
+    /// Records how often refusals were repeated. A failure to record them is logged.
+    pub async fn note_repeated(self: Arc<Self>, ends: bool) {
+        if !self.is_required() {
+            return;
+        }
+        let noted = tokio::task::spawn_blocking(move || self.audit.note_repeated(ends)).await;
+        if let Err(error) = noted.unwrap_or_else(|_| Err(panicked())) {
+            tracing::error!(%error, "repeated refusals were not recorded");
+        }
+    }
+
+    fn authenticate(&self, token: &str) -> Result<Arc<Principal>> {
+        let rules = self.rules.load();
+        match &rules.web_tokens {
+            Some(web_tokens) if !access::is_token(token) => {
+                web_tokens.authenticate(token, &*self.registry.table()?).map(Arc::new)
+            }
+            _ => self.registry.authenticate(token),
+        }
+    }
+
+    /// Authenticates the sender of a request, and puts the [`Caller`] into its extensions.
+    pub async fn admit(self: &Arc<Self>, request: &mut Request<Body>) -> Result<()> {
+        if !self.is_required() {
+            return Ok(());
+        }
+        let door = Door::of(request.uri().path());
+        let from = from_of(request);
+        let is_judged_again = request.extensions().get::<Forwardable>().is_some();
+        let given = token_of(request.headers()).map(|token| token.map(str::to_owned));
+        let token = given.as_ref().ok().cloned().flatten();
+        let found = given.and_then(|token| match token {
+            Some(token) => self.authenticate(&token),
+            None => Err(unauthenticated(
+                "this server needs a token: set BLOCKDB_TOKEN, or send the header \
+                 `Authorization: Bearer TOKEN`",
+            )),
+        });
+        let principal = match found {
+            Ok(principal) => principal,
+            Err(_) if matches!(door, Door::Open) => return Ok(()),
+            // The leader gets the request next, and records the refusal.
+            Err(error) if is_judged_again => return Err(error),
+            Err(error) => return Err(self.refuse_login(token, from, error).await),
+        };
+        self.audit.check_user(&principal.name)?;
+        if let Some(tenant) = &principal.tenant {
+            self.limits.take_requests(tenant, 1)?;
+        }
+        self.note_login(&principal, from.clone(), is_judged_again).await?;
+        let guard = self.guard(principal, from, is_judged_again);
+        if let Door::Administration(Administration { name, needs, .. }) = door
+            && !guard.principal.has(*needs, None)
+        {
+            let guard = guard.clone();
+            let check = move || guard.check(name, *needs, None);
+            tokio::task::spawn_blocking(check).await.map_err(|_| panicked())??;
+        }
+        request.extensions_mut().insert(Caller { guard });
+        Ok(())
+    }
+
+    /// Whether a request has a token that this node accepts, or needs none. Records nothing.
+    pub fn knows(&self, headers: &HeaderMap) -> bool {
+        let is_valid = |token: &str| self.authenticate(token).is_ok();
+        !self.is_required() || token_of(headers).is_ok_and(|token| token.is_some_and(is_valid))
+    }
+
+    /// Whether the sender of an admitted request is known, or the server does not authenticate.
+    pub fn has_admitted(&self, request: &Request<Body>) -> bool {
+        request.extensions().get::<Caller>().is_some() || !self.is_required()
+    }
+
+    fn guard(
+        &self,
+        principal: Arc<Principal>,
+        from: Option<String>,
+        is_judged_again: bool,
+    ) -> Arc<Guard> {
+        Arc::new(Guard {
+            principal,
+            registry: self.registry.clone(),
+            from: from.map(Arc::from),
+            audit: self.audit.clone(),
+            audited_reads: self.rules.load().audited_reads.clone(),
+            is_judged_again,
+        })
+    }
+}

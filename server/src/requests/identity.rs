@@ -1,0 +1,71 @@
+//! Refuses requests that are meant for another database, and tells clients the id of this one. So a client notices that
+//! its addresses belong to different databases before it writes anything (`blockdb::api::remote::identity`).
+
+use axum::body::Body;
+use axum::http::{HeaderName, HeaderValue, Request, Response};
+use blockdb::Error;
+use blockdb::api::remote::identity::{ANY, DATABASE, OTHER, STREAMS};
+use blockdb::api::remote::pool::REQUESTS_MAX;
+use blockdb::collection::SYSTEM_NAME;
+use blockdb::database::Database;
+
+use crate::requests::front::{Protocol, refuse};
+
+const DATABASE_HEADER: HeaderName = HeaderName::from_static(DATABASE);
+const STREAMS_HEADER: HeaderName = HeaderName::from_static(STREAMS);
+
+/// The id of the served database. It is that of the system collection.
+#[derive(Clone, Debug)]
+pub struct Identity(HeaderValue);
+
+/// Whether a request names the database that it is meant for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Meant {
+    /// It does not.
+    Unnamed,
+    /// It asks for the id.
+    Any,
+    /// It names this database.
+    This,
+}
+
+impl Identity {
+    /// The identity of `database`.
+    pub fn of(database: &Database) -> Self {
+        let state = database.shard.snapshot();
+        let system = state.by_name(SYSTEM_NAME).expect("every database has a system collection");
+        let id = HeaderValue::try_from(system.core.id.to_string());
+        Identity(id.expect("an id has only letters, digits and dashes"))
+    }
+
+    /// Returns what `request` names, or the refusal if this is another database.
+    pub fn check(
+        &self,
+        request: &Request<Body>,
+        protocol: Protocol,
+    ) -> Result<Meant, Response<Body>> {
+        match request.headers().get(DATABASE_HEADER) {
+            None => Ok(Meant::Unnamed),
+            Some(id) if id == ANY => Ok(Meant::Any),
+            Some(id) if *id == self.0 => Ok(Meant::This),
+            Some(_) => {
+                let detail = "the request names another database than that of this server; check the address";
+                let mut response = refuse(protocol, &Error::invalid(detail));
+                response.headers_mut().insert(DATABASE_HEADER, HeaderValue::from_static(OTHER));
+                Err(response)
+            }
+        }
+    }
+
+    /// Adds the id to the response for an authorized client that has asked for it.
+    pub fn tell(&self, response: &mut Response<Body>) {
+        response.headers_mut().insert(DATABASE_HEADER, self.0.clone());
+    }
+}
+
+/// Tells a client how many requests a connection carries at once, if it would send more.
+pub fn tell_limit(meant: Meant, streams_max: u32, response: &mut Response<Body>) {
+    if meant != Meant::Unnamed && streams_max < REQUESTS_MAX {
+        response.headers_mut().insert(STREAMS_HEADER, streams_max.into());
+    }
+}

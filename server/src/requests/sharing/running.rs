@@ -1,0 +1,128 @@
+//! Supervises the call on the current thread. The engine asks it regularly whether a long read may continue.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use blockdb::Result;
+use blockdb::host::supervision::{self, MemoryPermit, Supervisor};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::{Permit, Share, Turn, Use};
+use crate::requests::front::Presence;
+
+/// A call that takes longer takes turns with other long reads.
+const SHORT: Duration = Duration::from_millis(5);
+/// Length of a turn. Changing turns costs some 20 microseconds.
+const TURN: Duration = Duration::from_millis(10);
+
+/// A call on a thread for blocking work.
+#[derive(Debug)]
+pub struct Running {
+    share: Share,
+    presence: Option<Arc<Presence>>,
+    /// Whether the call ends when its client disconnects.
+    ends_with_client: bool,
+    /// The permit of a short call.
+    permit: RefCell<Option<Permit>>,
+    turn: RefCell<Option<(Option<Turn>, Turn)>>,
+    had_turn: Cell<bool>,
+    /// When the next turn is due.
+    until: Cell<Instant>,
+    memory: RefCell<Weak<Permit>>,
+}
+
+impl Running {
+    /// A call with the permits of `share`. Without `ends_with_client`, only the loss of the caller's rights ends it.
+    pub fn new(share: Share, presence: Option<Arc<Presence>>, ends_with_client: bool) -> Self {
+        Running {
+            share,
+            presence,
+            ends_with_client,
+            permit: RefCell::default(),
+            turn: RefCell::default(),
+            had_turn: Cell::default(),
+            until: Cell::new(Instant::now()),
+            memory: RefCell::default(),
+        }
+    }
+
+    /// Runs `act` on the current thread. `permit` is for a short call, and streams need none.
+    pub fn supervise<T>(self, permit: Option<Permit>, act: impl FnOnce() -> T) -> T {
+        self.permit.replace(permit);
+        if !self.share.is_of_tenant() {
+            self.until.set(Instant::now() + SHORT);
+        }
+        supervision::under(Rc::new(self), act)
+    }
+
+    fn take_turn(&self) -> Result<()> {
+        let is_first = !self.had_turn.replace(true);
+        let turn = self.wait_for(async { Ok(self.share.take_turn(is_first).await) })?;
+        self.turn.replace(Some(turn));
+        self.until.set(Instant::now() + TURN);
+        Ok(())
+    }
+
+    /// Waits for a permit or a turn, unless the call has to end.
+    fn wait_for<T>(&self, permit: impl Future<Output = Result<T>>) -> Result<T> {
+        Handle::current().block_on(async {
+            let Some(presence) = &self.presence else { return permit.await };
+            tokio::select! {
+                biased;
+                permit = permit => permit,
+                error = presence.ended(self.ends_with_client) => Err(error),
+            }
+        })
+    }
+}
+
+impl Supervisor for Running {
+    fn check(&self) -> Result<()> {
+        if let Some(presence) = &self.presence {
+            presence.check(self.ends_with_client)?;
+        }
+        if Instant::now() >= self.until.get() {
+            // Others that wait get their turn before this call gets its next one.
+            drop((self.permit.take(), self.turn.take()));
+            self.take_turn()?;
+        }
+        Ok(())
+    }
+
+    fn begin_long_work(&self) -> Result<()> {
+        if self.turn.borrow().is_none() {
+            // The call keeps its permit until it has the turn, so that only a few calls hold large documents.
+            self.take_turn()?;
+            drop(self.permit.take());
+        }
+        Ok(())
+    }
+
+    fn check_rights(&self) -> Result<()> {
+        self.presence.as_ref().map_or(Ok(()), |presence| presence.check_rights())
+    }
+
+    fn rest(&self) {
+        drop((self.permit.take(), self.turn.take()));
+        self.until.set(Instant::now());
+    }
+
+    fn take_memory(&self) -> Result<MemoryPermit> {
+        let held = self.memory.borrow().upgrade();
+        if let Some(permit) = held {
+            return Ok(permit);
+        }
+        // An operation that has the memory may be waiting for a turn.
+        self.rest();
+        let permit = Arc::new(self.wait_for(self.share.take(Use::Memory))?);
+        self.memory.replace(Arc::downgrade(&permit));
+        Ok(permit)
+    }
+
+    fn tenant(&self) -> Option<Arc<str>> {
+        self.share.tenant()
+    }
+}

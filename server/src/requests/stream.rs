@@ -1,0 +1,162 @@
+//! Streams long answers. A producer reads from the database and stays a few pieces ahead of the client.
+//!
+//! A stream without an error at its end is complete. If its producer fails, panics or gives up the client, the last
+//! item is an error, and the protocol reports that to the client. HTTP/1.1 omits the last chunk, HTTP/2 resets the
+//! stream, and gRPC sends a status.
+//!
+//! The server gives up a client that reads nothing for `limits.idle_ms`, so that a stalled client does not hold a
+//! snapshot, a thread and memory for ever.
+
+use std::future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use blockdb::host::supervision;
+use blockdb::{Code, Error, Result};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::task::JoinHandle;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::app::App;
+use crate::requests::front::limits;
+use crate::requests::sharing::Permit;
+use crate::running::ms;
+
+/// Pieces that are buffered for the client.
+const PIECES_AHEAD: usize = 4;
+
+/// The sending end of a stream.
+#[derive(Debug)]
+pub struct Pieces<T> {
+    sender: mpsc::Sender<T>,
+    /// How long the client may read nothing.
+    idle_max: Duration,
+    /// Set when a piece was not sent. No later piece is sent then, because the client would not notice the gap.
+    has_gap: AtomicBool,
+}
+
+impl<T: Send + 'static> Pieces<T> {
+    /// Creates a stream for the current request, which buffers up to `ahead_max` pieces for the client.
+    pub fn channel(ahead_max: usize) -> (Pieces<T>, mpsc::Receiver<T>) {
+        let (sender, receiver) = mpsc::channel(ahead_max);
+        let idle_max = ms(limits::current().idle_ms);
+        (Pieces { sender, idle_max, has_gap: AtomicBool::new(false) }, receiver)
+    }
+
+    /// Sends a piece, and waits while the buffer is full. Fails if the client has disconnected, and with `rate_limited`
+    /// if it reads nothing. The producer must return this error.
+    pub async fn send(&self, piece: T) -> Result<()> {
+        if self.has_gap.load(Ordering::Relaxed) {
+            return Err(self.unread());
+        }
+        let sent = self.sender.send_timeout(piece, self.idle_max).await;
+        sent.map_err(|error| {
+            self.has_gap.store(true, Ordering::Relaxed);
+            match error {
+                SendTimeoutError::Timeout(_) => self.unread(),
+                // This ends the producer. No client is left to receive it.
+                SendTimeoutError::Closed(_) => {
+                    Error::new(Code::Unavailable, "the client has disconnected")
+                }
+            }
+        })
+    }
+
+    /// [`Pieces::send`] for threads for blocking work.
+    pub fn put(&self, piece: T) -> Result<()> {
+        if self.sender.capacity() == 0 {
+            supervision::rest();
+        }
+        Handle::current().block_on(self.send(piece))
+    }
+
+    /// Whether the client has disconnected.
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    fn unread(&self) -> Error {
+        let idle_ms = self.idle_max.as_millis();
+        let detail = format!(
+            "the client read nothing for {idle_ms} ms; continue after the last record, or repeat the call"
+        );
+        Error::new(Code::RateLimited, detail)
+    }
+}
+
+/// Returns the pieces that `producing` sends to `receiver`, and then its error, if it fails or panics.
+pub fn with_outcome<T: Send + 'static>(
+    app: &App,
+    receiver: mpsc::Receiver<T>,
+    producing: JoinHandle<Result<()>>,
+) -> BoxStream<'static, Result<T>> {
+    let app = app.clone();
+    let failure = async move {
+        let outcome = producing.await.unwrap_or_else(|_| Err(app.ended_early()));
+        outcome.err().map(Err::<T, Error>)
+    };
+    let failure = stream::once(failure).filter_map(future::ready);
+    ReceiverStream::new(receiver).map(Ok).chain(failure).boxed()
+}
+
+impl App {
+    /// Runs `produce` on a thread for blocking work and returns its pieces as a stream. If `produce` fails, the error
+    /// is the last item. `rate_limited` if too many streams are open.
+    pub async fn stream<T: Send + 'static>(
+        &self,
+        produce: impl FnOnce(&App, &Pieces<T>) -> Result<()> + Send + 'static,
+    ) -> Result<BoxStream<'static, Result<T>>> {
+        Ok(self.stream_at(self.place_for_stream()?, true, produce))
+    }
+
+    /// [`App::stream`] with a permit that the caller has taken. Without `ends_with_client`, `produce` runs to its end if
+    /// the client disconnects.
+    pub fn stream_at<T: Send + 'static>(
+        &self,
+        place: Permit,
+        ends_with_client: bool,
+        produce: impl FnOnce(&App, &Pieces<T>) -> Result<()> + Send + 'static,
+    ) -> BoxStream<'static, Result<T>> {
+        let (pieces, receiver) = Pieces::channel(PIECES_AHEAD);
+        let produce = move |app: &App| produce(app, &pieces);
+        let producing = self.begin(self.share(), place, None, ends_with_client, produce);
+        with_outcome(self, receiver, producing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use blockdb::Db;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_whose_producer_panics_ends_with_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let app = App::new(Db::open(folder.path()).unwrap(), 1, 1);
+        let produce = |_: &App, pieces: &Pieces<u8>| -> Result<()> {
+            pieces.put(7)?;
+            panic!("on purpose")
+        };
+        let mut pieces = app.stream(produce).await.unwrap();
+        assert_eq!(pieces.next().await.unwrap().unwrap(), 7);
+        assert_eq!(pieces.next().await.unwrap().unwrap_err().code(), Code::Internal);
+        assert!(pieces.next().await.is_none());
+        assert_eq!(app.panics.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn no_piece_is_sent_after_a_gap() {
+        let (mut pieces, mut receiver) = Pieces::channel(1);
+        pieces.idle_max = Duration::from_millis(1);
+        pieces.send(1).await.unwrap();
+        assert_eq!(pieces.send(2).await.unwrap_err().code(), Code::RateLimited);
+        assert_eq!(receiver.recv().await, Some(1));
+        assert_eq!(pieces.send(3).await.unwrap_err().code(), Code::RateLimited);
+        drop(pieces);
+        assert_eq!(receiver.recv().await, None);
+    }
+}

@@ -1,0 +1,98 @@
+//! The beginning of a connection: a TLS handshake, or the proof of another process that uses the folder of the database. A
+//! client that does not finish it in time is disconnected.
+
+use std::net::SocketAddr;
+
+use blockdb::database::guests::Proof;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::running::{Phase, Running, ms};
+use crate::transport::socket::{LocalStream, Socket};
+use crate::transport::tls::Peer;
+
+/// The first byte of a TLS connection: a record that contains a handshake (RFC 8446 section 5.1).
+const HANDSHAKE_RECORD: u8 = 22;
+/// How much the server still reads from a client that does not use TLS.
+const UNREAD_BYTES_MAX: u64 = 1 << 20;
+const NOT_ENCRYPTED: &str = "this port uses TLS: begin the address with https://\n";
+
+/// The stream to serve, and its client if it uses TLS; `None` if the client did not finish the handshake.
+pub async fn shake(
+    socket: Socket,
+    address: SocketAddr,
+    running: &Running,
+) -> Option<(Socket, Option<Peer>)> {
+    let patience = ms(running.config.load().limits.header_read_ms);
+    let stream = match socket {
+        Socket::Plain(stream) => stream,
+        Socket::Local(stream) => {
+            return tokio::select! {
+                () = running.reached(Phase::Ending) => None,
+                greeted = timeout(patience, greet(stream, running)) => {
+                    greeted.ok().flatten().map(|stream| (Socket::Local(stream), None))
+                }
+            };
+        }
+        encrypted @ Socket::Encrypted(_) => return Some((encrypted, None)),
+    };
+    let Some(port) = running.tls.clients.load_full() else {
+        return Some((Socket::Plain(stream), None));
+    };
+    let ending = running.reached(Phase::Ending);
+    let shaken = async {
+        let mut first = [0];
+        let is_plain = stream.peek(&mut first).await.is_ok_and(|count| count > 0)
+            && first[0] != HANDSHAKE_RECORD;
+        if is_plain {
+            refuse(stream).await;
+            return None;
+        }
+        match port.accept(stream).await {
+            Ok((stream, peer)) => Some((Socket::Encrypted(stream), Some(peer))),
+            Err(error) => {
+                tracing::debug!(%address, %error, "a TLS handshake failed");
+                None
+            }
+        }
+    };
+    let socket = tokio::select! {
+        () = ending => return None,
+        socket = timeout(patience, shaken) => socket.ok().flatten(),
+    };
+    if socket.is_none() {
+        running.metrics.connection_lost("tls_handshake");
+    }
+    socket
+}
+
+/// Reads the proof of another process, and welcomes it if the proof is valid.
+async fn greet(mut stream: LocalStream, running: &Running) -> Option<LocalStream> {
+    let (database, mut proof) = (running.database(), Proof::default());
+    let challenge = database.challenge();
+    // The other process may have ended.
+    stream.write_all(&challenge).await.ok()?;
+    stream.read_exact(&mut proof).await.ok()?;
+    // If the keys of the database cannot be read, nobody may enter.
+    let Some(welcome) = database.welcome(&challenge, &proof).unwrap_or_default() else {
+        tracing::warn!("a process without the keys of the database was refused");
+        return None;
+    };
+    stream.write_all(&welcome).await.ok()?;
+    Some(stream)
+}
+
+/// Answers a client that does not use TLS. Clients of HTTP/1 show this text.
+async fn refuse(mut stream: TcpStream) {
+    let length = NOT_ENCRYPTED.len();
+    let answer = format!(
+        "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\
+         connection: close\r\n\r\n{NOT_ENCRYPTED}"
+    );
+    // The client may have disconnected.
+    let _ = stream.write_all(answer.as_bytes()).await;
+    let _ = stream.shutdown().await;
+    // Closing a socket with unread data resets the connection, and the client could lose the answer.
+    let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
+}

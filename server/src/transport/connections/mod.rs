@@ -1,0 +1,181 @@
+//! Accepts connections, and enforces their limits and timeouts. HTTP/1 and HTTP/2 share the port. Without TLS, clients
+//! can start HTTP/2 directly ("prior knowledge"), as gRPC clients do.
+//!
+//! hyper has only one timeout for HTTP/1, from the end of a response to the end of the next header. A client may be
+//! idle for longer than it may take to send a header. So hyper gets the longer limit, and `activity.rs` enforces the
+//! shorter one by watching the bytes.
+
+mod activity;
+mod places;
+mod wire;
+
+mod handshake;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::config::Limits;
+use crate::requests::access::From;
+use crate::requests::front::Front;
+use crate::running::{Phase, ms};
+use crate::transport::socket::{Listener, Socket};
+use crate::transport::tls::Judged;
+
+use activity::Overdue;
+pub use activity::{Activity, Busy};
+use places::{Place, Places};
+use wire::Wire;
+
+/// Pause after a failed accept, for example because the process has no free file descriptors.
+const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+/// Bytes of a response that are buffered for each HTTP/2 stream while the client does not read.
+const UNREAD_BYTES_MAX: usize = 64 << 10;
+
+/// Accepts connections until the server ends, then waits until all are closed.
+pub async fn accept(listener: Listener, front: Arc<Front>) {
+    let running = front.running().clone();
+    let places = Arc::new(Places::default());
+    let (open, mut all_closed) = mpsc::channel::<()>(1);
+    let ending = running.reached(Phase::Ending);
+    tokio::pin!(ending);
+    loop {
+        let accepted = tokio::select! {
+            () = &mut ending => break,
+            accepted = listener.accept() => accepted,
+        };
+        let (socket, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "a connection could not be accepted");
+                sleep(ACCEPT_AGAIN).await;
+                continue;
+            }
+        };
+        match places.take(address.ip(), &running.config.load().limits) {
+            Ok(place) => {
+                let (front, open) = (front.clone(), open.clone());
+                tokio::spawn(async move {
+                    serve(socket, address, place, front).await;
+                    drop(open);
+                });
+            }
+            Err(full) => {
+                running.metrics.connection_lost(full.as_str());
+                tracing::debug!(%address, reason = full.as_str(), "a connection was refused");
+            }
+        }
+    }
+    drop((listener, open));
+    // Nothing is sent on this channel. It closes when the last connection has dropped its sender.
+    let _ = all_closed.recv().await;
+}
+
+/// Serves one connection to its end.
+async fn serve(socket: Socket, address: SocketAddr, place: Place, front: Arc<Front>) {
+    let running = front.running().clone();
+    let shaken = handshake::shake(socket, address, &running).await;
+    let Some((socket, mut peer)) = shaken else { return };
+    running.metrics.connections.inc();
+    let activity = Arc::new(Activity::default());
+    let answering = {
+        let activity = activity.clone();
+        service_fn(move |request: hyper::Request<Incoming>| {
+            let (front, busy) = (front.clone(), activity.begin());
+            let mut request = request.map(Body::new);
+            request.extensions_mut().insert(From(address));
+            async move { Ok::<_, Infallible>(front.answer(request, busy).await) }
+        })
+    };
+    let builder = builder(&running.config.load().limits);
+    let wire = TokioIo::new(Wire::new(socket, activity.clone()));
+    let connection = builder.serve_connection(wire, answering);
+    tokio::pin!(connection);
+    let (ending, over) = (running.reached(Phase::Ending), running.reached(Phase::Over));
+    tokio::pin!(ending, over);
+    // Serve requests until the connection, a timeout or the server ends it.
+    let mut look = interval(look_every(&running.config.load().limits));
+    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut told, mut overdue): (bool, Option<Overdue>) = (false, None);
+    let mut parts = None;
+    loop {
+        tokio::select! {
+            ended = &mut connection => {
+                if let Err(error) = ended {
+                    tracing::debug!(%address, error, "a connection failed");
+                }
+                break;
+            }
+            () = &mut over => break,
+            () = &mut ending, if !told => {
+                connection.as_mut().graceful_shutdown();
+                told = true;
+            }
+            _ = look.tick() => {
+                // A server that stops does not wait for a client that has accepted nothing since the last tick.
+                if running.phase() >= Phase::Ending {
+                    let parts_before = std::mem::replace(&mut parts, activity.parts_before_client());
+                    if parts.is_some() && parts == parts_before {
+                        break;
+                    }
+                }
+                // The first timeout starts a graceful shutdown, which notifies HTTP/2 clients. The next tick closes the
+                // connection.
+                if overdue.is_some() {
+                    break;
+                }
+                overdue = activity.overdue(&running.config.load().limits);
+                let judged = peer.as_mut().map(|peer| peer.judge(running.tls.clients.load_full()));
+                if let Some(Judged::Refused(error)) = &judged {
+                    tracing::warn!(%address, %error, "the certificate of a client is not accepted any more");
+                    overdue = Some(Overdue::Certificate);
+                }
+                if overdue.is_some() || judged == Some(Judged::Replaced) {
+                    connection.as_mut().graceful_shutdown();
+                    told = true;
+                }
+            }
+        }
+    }
+    if let Some(overdue) = overdue.filter(|overdue| *overdue != Overdue::Idle) {
+        running.metrics.connection_lost(overdue.as_str());
+        tracing::debug!(%address, reason = overdue.as_str(), "closed a connection after a timeout");
+    }
+    running.metrics.connections.dec();
+    drop(place);
+}
+
+/// How often timeouts are checked: four times within the shortest one, but at intervals between 10 ms and 1 s.
+fn look_every(limits: &Limits) -> Duration {
+    let shortest = ms(limits.header_read_ms.min(limits.idle_ms));
+    (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
+}
+
+fn builder(limits: &Limits) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    let header_bytes_max = limits.header_bytes_max;
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(ms(limits.idle_ms))
+        // hyper refuses buffers smaller than 8 KiB. `requests` enforces the exact limit.
+        .max_buf_size((header_bytes_max as usize).max(8 << 10));
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(limits.streams_max)
+        .max_header_list_size(header_bytes_max)
+        .max_send_buf_size(UNREAD_BYTES_MAX)
+        .keep_alive_interval(ms(limits.idle_ms))
+        .keep_alive_timeout(ms(limits.header_read_ms));
+    builder
+}

@@ -1,0 +1,5 @@
+//! Carries bytes between clients and the server: sockets, TLS, and the limits and timeouts of connections.
+
+pub mod connections;
+pub mod socket;
+pub mod tls;
