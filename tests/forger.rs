@@ -20,8 +20,8 @@ use blockdb::document::Value;
 use blockdb::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf, Slot, StoredLeaf};
 use blockdb::proof::keys::sign_statement;
 use blockdb::proof::{KeyKind, LeafKind, SigningKey, VerifierKey, commitment, root_at};
-use blockdb::shard::restart::RestartPoint;
-use blockdb::shard::signed::Signed;
+use blockdb::shard::background::restart::RestartPoint;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::table::BlockCache;
 use blockdb::{Document, Options, Result};
 

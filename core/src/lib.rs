@@ -85,22 +85,22 @@ pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
 pub use collection::query::{Aggregate, Aggregation, Period};
 pub use database::backup::BackupReport;
+pub use database::backup::keep::Keep;
+pub use database::backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
+pub use database::backup::schedule::ScheduledBackups;
 pub use database::encrypt::EncryptionStatus;
-pub use database::erase::EraseOptions;
-pub use database::erasure_file::AppliedErasures;
-pub use database::expire::ExpiryReport;
-pub use database::export_tlog::TlogExport;
-pub use database::keep::Keep;
-pub use database::keyring::{KeyPair, KeySource};
-pub use database::model::IndexOptions;
-pub use database::proofs::ProveOptions;
-pub use database::repair::RepairReport;
-pub use database::restore::{RestoreReport, RestoredCollection, restore, restore_at};
-pub use database::schedule::ScheduledBackups;
-pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
-pub use database::subjects::{
+pub use database::erasure::expire::ExpiryReport;
+pub use database::erasure::file::AppliedErasures;
+pub use database::erasure::records::EraseOptions;
+pub use database::erasure::subjects::{
     ErasedFrom, ErasureEntry, SubjectExport, SubjectOutcome, SubjectRecord, SubjectReport,
 };
+pub use database::model::IndexOptions;
+pub use database::proofs::ProveOptions;
+pub use database::proofs::export_tlog::TlogExport;
+pub use database::proofs::keyring::{KeyPair, KeySource};
+pub use database::repair::RepairReport;
+pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
 pub use database::verify::{
     ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyOptions, VerifyReport,
 };

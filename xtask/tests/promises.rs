@@ -55,7 +55,8 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
     }
     found.extend(offered.iter().map(|name| format!("rust {name}")));
     for file in files(&source, "rs") {
-        let is_of_aio = file.starts_with(source.join("api/aio")) || file.ends_with("api/aio.rs");
+        let is_of_aio =
+            file.starts_with(source.join("api/aio")) || file.ends_with("api/aio/mod.rs");
         let prefix = if is_of_aio { "aio::" } else { "" };
         let (mut owner, mut is_hidden) = (None, false);
         for line in read(&file).lines() {

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use blockdb::cluster::data::receiving::ReceivingFolder;
+use blockdb::cluster::membership::founding;
 use blockdb::cluster::peer::{identity_target, line};
-use blockdb::cluster::receiving::ReceivingFolder;
-use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote, founding};
+use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
 use blockdb_proto::cluster as wire;
 use blockdb_server::node::cluster::{Question, ask};

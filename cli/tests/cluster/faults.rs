@@ -34,8 +34,9 @@ use std::process::Child;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::comparing::ends;
-use blockdb::cluster::{Member, founding};
+use blockdb::cluster::Member;
+use blockdb::cluster::data::comparing::ends;
+use blockdb::cluster::membership::founding;
 use blockdb::host::simulated::Dice;
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Order, Question, ask, order};
@@ -399,7 +400,8 @@ fn run(test: &str, has_groups: bool) {
     let newest = all.iter().max_by_key(|ends| ends.iter().map(|end| end.end).sum::<u64>()).unwrap();
     assert!(!newest.is_empty());
     for machine in 0..MACHINES {
-        let differing = blockdb::cluster::comparing::differing(open(machine).database(), newest);
+        let differing =
+            blockdb::cluster::data::comparing::differing(open(machine).database(), newest);
         assert_eq!(differing.unwrap(), Vec::<bytes::Bytes>::new(), "machine {}", machine + 1);
     }
 }

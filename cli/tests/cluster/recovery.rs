@@ -1,6 +1,7 @@
 //! Tests that a cluster continues from one remaining node, or from a backup.
 
-use blockdb::cluster::{Member, founding};
+use blockdb::cluster::Member;
+use blockdb::cluster::membership::founding;
 use blockdb::{CollectionOptions, Db, Options, doc};
 use blockdb_server::node::cluster::{Question, ask};
 

@@ -18,7 +18,7 @@ use crate::disk::found::found;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result, Storage};
 use crate::shard;
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 
 /// Names are stored in every record that their owner writes, so their length is limited.
 const NAME_BYTES_MAX: usize = 128;
@@ -347,14 +347,17 @@ fn tenant_info(database: &Database, tenant: &Tenant) -> TenantInfo {
 /// Changes tokens, roles and tenants, one change at a time.
 struct Manager<'a> {
     database: &'a Database,
-    turn: shard::acts::Act<'a>,
+    turn: shard::commit::acts::Act<'a>,
 }
 
 impl<'a> Manager<'a> {
     /// Waits until no other change of access is running, so that nothing changes between reading and writing.
     fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
         database.check_writable()?;
-        Ok(Manager { database, turn: shard::acts::Act::begin_access(&database.shard)?.by(actor) })
+        Ok(Manager {
+            database,
+            turn: shard::commit::acts::Act::begin_access(&database.shard)?.by(actor),
+        })
     }
 
     fn now_us(&self) -> i64 {

@@ -20,14 +20,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::aggregate::group;
+use crate::api::find::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
-use crate::api::operations::{OperationList, OperationResults};
+use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{Event, LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::{Record, RecordRef};
@@ -42,7 +42,7 @@ use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 use crate::shard::read::KeyRange;
 use crate::transaction::{TransactionOptions, TransactionState};
 

@@ -9,8 +9,8 @@ use crate::api::operation::erasure::{
 use crate::api::operation::expiry::Expire;
 use crate::api::operation::{self, Control};
 use crate::api::place::LogBound;
-use crate::database::erase::EraseOptions;
-use crate::database::expire::ExpiryReport;
+use crate::database::erasure::expire::ExpiryReport;
+use crate::database::erasure::records::EraseOptions;
 use crate::document::Document;
 use crate::error::Result;
 use crate::transaction::ErasedRevisions;

@@ -6,8 +6,6 @@
 //! database or a connection to a server. [`operation`] describes each operation once, and [`catalogue`] lists them all.
 
 pub mod access;
-mod against;
-mod aggregate;
 #[cfg(feature = "client")]
 pub mod aio;
 pub mod calls;
@@ -24,11 +22,8 @@ pub mod incoming;
 pub mod info;
 pub mod leaves;
 pub mod mark;
-mod notes;
-mod omissions;
-mod opened;
 pub mod operation;
-pub mod operations;
+pub mod operation_list;
 pub mod place;
 pub mod proofs;
 pub mod range;
@@ -38,19 +33,15 @@ pub mod remote;
 pub mod request;
 pub mod results;
 pub mod retries;
-#[cfg(feature = "client")]
-mod shared_folder;
-mod subjects;
 pub mod transaction;
 pub mod trust;
-mod update;
 pub mod watch;
 pub mod witness;
 pub mod witnessed;
 
-pub use against::AgainstReport;
 pub use collection::Collection;
 pub use db::Db;
+pub use db::subjects::SubjectOptions;
 pub use diff::{Change, ChangeKind, Diff, FieldChange};
 pub use embedded::{each, parts, version};
 pub use engine::{Events, Records};
@@ -58,7 +49,10 @@ pub use find::{Explain, Find, FindQuery, IntoFilter, Page};
 pub use incoming::Incoming;
 pub use info::{BlockInfo, CollectionInfo, IndexInfo, SchemaInfo};
 pub use leaves::{VerifiedLeaf, VerifiedLeaves};
-pub use operations::{OperationList, OperationResult, OperationResults};
+// Programs use the module under this name too.
+#[doc(hidden)]
+pub use operation_list as operations;
+pub use operation_list::{OperationList, OperationResult, OperationResults};
 pub use place::{Event, LogBound, Place};
 pub use proofs::{Checked, check, check_with, unpack};
 pub use range::{IntoItem, KeyBounds, Keyed};
@@ -69,10 +63,10 @@ pub use remote::ConnectOptions;
 pub use remote::reads::Reads;
 pub use request::RequestId;
 pub use results::{BulkCause, BulkError, BulkResult, InsertMany, Scan};
-pub use subjects::SubjectOptions;
 pub use transaction::{
     CommitInfo, Transaction, TransactionCollection, TransactionFind, WrittenInfo,
 };
+pub use trust::against::AgainstReport;
 pub use trust::{Observed, Trust, verifier_keys_from_file};
 pub use watch::{Stopper, Watch};
 pub use witness::{Cosigned, Witness, WitnessReply};

@@ -8,7 +8,7 @@ use crate::access::{AUDIT_NAME, AuditLog, Event, Outcome};
 use crate::api::Db;
 use crate::api::record::Record;
 use crate::database::Database;
-use crate::database::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
+use crate::database::proofs::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Error, Result};
 use crate::proof::{

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::error::{Code, Error};
-use crate::shard::requests::TAKEN;
+use crate::shard::commit::requests::TAKEN;
 
 /// Identifies a request. Two requests with equal lane and number are the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

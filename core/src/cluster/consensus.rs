@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::flushes::{Background, Syncing};
 use super::group_log::GroupLog;
-use super::heartbeats;
+use super::leading::heartbeats;
 use super::log_store::LogStore;
 use super::piggyback::{Announced, Piggybacking};
 use super::replica::Replica;
@@ -27,7 +27,7 @@ use super::types::{Command, GroupTypes, NodeId};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::agreement::Agreement;
+use crate::shard::replica::agreement::Agreement;
 
 /// Interval for checking that the epoch matches the role of the node. A former leader can apply its own opening late, and no
 /// notification reports this.
@@ -80,14 +80,14 @@ pub fn config(timing: &Timing) -> Result<Settings> {
     // no answers, the followers elect another one before it sends the entries again.
     let answer_ms = 5 * election_ms;
     let config = Config {
-        // The time limit for the answer to a heartbeat. `heartbeats.rs` sends them more often. The lease of the leader ends
+        // The time limit for the answer to a heartbeat. `leading/heartbeats.rs` sends them more often. The lease of the leader ends
         // after twice `election_ms`, and an answer must arrive in time to extend it.
         heartbeat_interval: (election_ms * 4 / 5).max(heartbeat_ms),
         enable_heartbeat: false,
         // A follower that gets no message waits for the maximum, and then for a random time between the two.
         election_timeout_min: election_ms,
         election_timeout_max: 2 * election_ms,
-        // `returning.rs` allows elections when the node knows what it has promised to the others.
+        // `membership/returning.rs` allows elections when the node knows what it has promised to the others.
         enable_elect: false,
         // Without it, a node that was disconnected would force an election when it reconnects.
         enable_pre_vote: Some(true),
@@ -282,7 +282,7 @@ pub struct Start<N, W> {
     /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes nodes
     /// that copy the ledgers, which need all entries since the beginning of the copy.
     pub behind_bytes_max: u64,
-    /// Receives the newest entry that this node announces as committed. [`Rounds`](super::rounds::Rounds) need it.
+    /// Receives the newest entry that this node announces as committed. [`Rounds`](super::leading::rounds::Rounds) need it.
     pub announced: Announced,
     /// How the shard's threads wait for the runtime.
     pub waiting: W,

@@ -19,7 +19,7 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{RAFT_CONFIGS_MAX, RAFT_MEMBERS_MAX};
 use crate::log::Frame;
-use crate::shard::agreed::ENTRY_HEAD;
+use crate::shard::replica::agreed::ENTRY_HEAD;
 
 /// Version of the format, with the high bit set. The entries of a shard never begin with such a byte, so the two kinds
 /// of log cannot be confused.

@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
+use super::data::missing::MissingEntries;
 use super::log_store::LogStore;
-use super::missing::MissingEntries;
 use super::raft_log::RaftLog;
 use super::types::{LogId, Vote};
 use crate::error::Result;

@@ -42,47 +42,34 @@
 //! The log does its I/O on the caller's thread and has no threads of its own, so that simulations control all threads
 //! and the time.
 
-pub mod comparing;
-pub mod confirming;
 pub mod consensus;
-pub mod copying;
+pub mod data;
 mod encoding;
-pub mod ended;
 mod flushes;
-pub mod founding;
 mod group;
 mod group_log;
-mod heartbeats;
 mod index;
-pub mod joining;
+pub mod leading;
 mod log_reader;
 mod log_store;
 mod log_writer;
-pub mod members;
-mod missing;
-pub mod parting;
+pub mod membership;
 pub mod peer;
 mod piggyback;
 mod raft_log;
-pub mod receiving;
-pub mod recovering;
 mod replica;
-pub mod returning;
-pub mod rounds;
 mod shared;
-pub mod shared_round;
 mod state;
 mod tail;
 pub mod ticks;
 mod turn;
 mod types;
-mod voters;
 
+pub use data::missing::MissingEntries;
 pub use encoding::check_membership;
 pub use group_log::GroupLog;
 pub use log_reader::LogReader;
 pub use log_store::LogStore;
-pub use missing::MissingEntries;
 pub use piggyback::Announced;
 pub use raft_log::{RaftLog, RaftLogOptions};
 pub use replica::Replica;

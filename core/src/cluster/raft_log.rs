@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::consensus::GROUP;
+use super::data::missing::MissingEntries;
 use super::encoding::decode_entry;
 use super::group::Group;
 use super::log_store::LogStore;
 use super::log_writer::RaftLogWriter;
-use super::missing::MissingEntries;
 use super::shared::Shared;
 use super::state::GroupState;
 use super::types::{LogId, Payload, Vote};
@@ -21,8 +21,8 @@ use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::log::SEGMENT_BYTES_DEFAULT;
 use crate::log::{self, Frame, FrameKind, FrameReader, LogOptions, LogWriter, Position, Recovered};
-use crate::shard::agreed::agrees_to_erase;
 use crate::shard::environment::Environment;
+use crate::shard::replica::agreed::agrees_to_erase;
 
 /// Maximum number of segments kept open for reading. Lagging followers read in a few places only.
 const SEGMENTS_OPEN_MAX: usize = 16;

@@ -24,7 +24,7 @@ use super::log_store::io_error;
 use super::types::{Command, GroupTypes, LogId, Payload};
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
-use crate::shard::member::{LogPosition, Member};
+use crate::shard::replica::member::{LogPosition, Member};
 
 /// Commands up to this size are applied on the thread of Raft. This takes about as long as a message between nodes.
 const APPLIED_HERE_BYTES_MAX: usize = 64 << 10;

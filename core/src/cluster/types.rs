@@ -11,7 +11,7 @@ use openraft::vote::leader_id_std;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
 use crate::log::PAYLOAD_BYTES_MAX;
-use crate::shard::agreed::ENTRY_HEAD;
+use crate::shard::replica::agreed::ENTRY_HEAD;
 
 openraft::declare_raft_types!(
     /// The type configuration of all groups: standard leader ids and the tokio runtime. Applying a command returns

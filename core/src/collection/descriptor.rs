@@ -98,7 +98,7 @@ pub struct Descriptor {
     pub next_index_id: u32,
     /// The legal holds.
     pub holds: Vec<Hold>,
-    /// The position of the newest leaf with a postponed erasure that is not complete (`shard/postponed.rs`).
+    /// The position of the newest leaf with a postponed erasure that is not complete (`shard/erasure/postponed.rs`).
     pub postponed_seq: Option<u64>,
 }
 

@@ -12,9 +12,9 @@ use crate::database::confirmation::{check_harmless, check_minimum};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, LeafKind};
-use crate::shard::acts::Act;
-use crate::shard::entry::Actor;
-use crate::shard::retention::Retention;
+use crate::shard::commit::acts::Act;
+use crate::shard::commit::entry::Actor;
+use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
 
 impl Database {

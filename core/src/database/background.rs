@@ -16,8 +16,8 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::thread::JoinHandle;
 use crate::host::threads::not_started;
 use crate::shard::Shard;
-use crate::shard::departed::delete_departed;
 use crate::shard::environment::Durability;
+use crate::shard::placement::departed::delete_departed;
 
 pub(crate) use crew::Crew;
 use crew::Membership;
@@ -166,7 +166,7 @@ impl Workers {
 /// The state that a worker thread owns.
 struct Worker {
     name: &'static str,
-    /// Its index in [`WorkerHealth`](crate::shard::workers::WorkerHealth).
+    /// Its index in [`WorkerHealth`](crate::shard::background::workers::WorkerHealth).
     number: usize,
     shard: Arc<Shard>,
     stop: Arc<AtomicBool>,

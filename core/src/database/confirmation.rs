@@ -5,8 +5,8 @@ use crate::collection::query::{FieldPath, Filter};
 use crate::collection::{Descriptor, Settings};
 use crate::error::{Code, Error, Result};
 use crate::limits::{RETAIN_MIN_DAYS_MAX, RETAIN_MIN_UNCONFIRMED_DAYS_MAX};
-use crate::shard::postponed::count_due;
-use crate::shard::retention::Retention;
+use crate::shard::erasure::postponed::count_due;
+use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
 
 /// Checks a minimum age that is raised from `before_days`. Stored settings are not checked, because earlier programs had

@@ -10,16 +10,16 @@ use std::sync::{Arc, Weak};
 
 use crate::collection::SYSTEM_NAME;
 use crate::database::background::Crew;
-use crate::database::claim_check::Claims;
 use crate::database::others::OtherGroups;
 use crate::database::recovery::SHARD;
+use crate::database::verify::claims::Claims;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::acts::Act;
-use crate::shard::restart::{PartOf, RestartPoint};
+use crate::shard::background::restart::{PartOf, RestartPoint};
+use crate::shard::commit::acts::Act;
 
 /// The folder with the folders of the other groups.
 pub(super) const GROUPS: &str = "groups";

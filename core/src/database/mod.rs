@@ -13,50 +13,23 @@
 pub mod admin;
 pub mod background;
 pub mod backup;
-mod claim_check;
 mod confirmation;
-pub(crate) mod copy;
-mod cosigned;
 pub mod encrypt;
-pub mod erase;
-mod erasure_check;
-pub mod erasure_file;
-pub mod expire;
-pub mod export_tlog;
-mod folder_check;
+pub mod erasure;
 pub(crate) mod folder_lock;
 mod groups;
 pub mod guests;
-mod holds;
-mod index_check;
-pub mod keep;
-mod key_check;
-pub mod keyring;
 pub mod leader;
 pub mod memory;
-pub mod mirror;
 pub mod model;
 pub mod opening;
 mod options;
 pub mod others;
-mod outside;
-mod pending_check;
 pub mod proofs;
-pub mod range;
-mod recheck;
 pub mod recovery;
 pub mod repair;
-mod replacement;
-pub mod restore;
-pub mod schedule;
-mod signature_check;
 mod spent;
-pub mod states;
 pub mod stats;
-pub mod subjects;
-pub mod succession;
-mod table_check;
-pub mod timestamps;
 pub mod verify;
 
 use std::path::Path;
@@ -77,9 +50,9 @@ pub use background::Workers;
 #[cfg(feature = "cluster")]
 pub(crate) use groups::group_dir;
 use groups::{Groups, Parent};
-pub use keyring::{KeyPair, KeySource, Keyring};
 pub use opening::RecoveryReport;
 pub use options::Options;
+pub use proofs::keyring::{KeyPair, KeySource, Keyring};
 use spent::Spent;
 
 /// Time limit for each step of closing whose rest the next open can do. Some systems kill a server after
@@ -117,7 +90,7 @@ pub struct Database {
     /// The connection to the leader of the cluster.
     leader: Arc<Mutex<Option<Arc<dyn leader::Leader>>>>,
     /// The scheduled backups of a server.
-    backup_schedule: Arc<Mutex<Option<Weak<dyn schedule::BackupSchedule>>>>,
+    backup_schedule: Arc<Mutex<Option<Weak<dyn backup::schedule::BackupSchedule>>>>,
     /// The size of the audit events of each tenant.
     pub(crate) audit_bytes: Arc<Spent>,
     /// The other groups, if this is group 0.
@@ -129,7 +102,7 @@ pub struct Database {
 impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
-        let opened = recheck::open(dir, options)?;
+        let opened = verify::recheck::open(dir, options)?;
         let sharing = opened.crew.map(|crew| Options { crew: Some(crew), ..options.clone() });
         let options = sharing.as_ref().unwrap_or(options);
         let (clock, background) = (options.host.clock.clone(), options.host.background);

@@ -16,8 +16,8 @@ use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
-use crate::shard::acts::Act;
-use crate::shard::entry::Actor;
+use crate::shard::commit::acts::Act;
+use crate::shard::commit::entry::Actor;
 use crate::shard::state::View;
 
 /// Limit of invalid documents listed when a schema is refused.

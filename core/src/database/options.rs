@@ -8,14 +8,14 @@ use crate::database::background::Crew;
 use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::Parent;
 use crate::database::guests::{GuestServer, Participant};
-use crate::database::keyring::KeySource;
 use crate::database::memory::is_in_memory;
+use crate::database::proofs::keyring::KeySource;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::limits::MEMORY_BYTES_MIN;
 use crate::shard::environment::{Durability, Tuning};
-use crate::shard::rebuild::RepairScope;
+use crate::shard::repair::rebuild::RepairScope;
 
 /// Options for opening a database. The defaults suit an embedded database on a server.
 #[derive(Clone, Debug)]

@@ -8,10 +8,10 @@ use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
-use crate::database::keep::Keep;
-use crate::database::timestamps::KeptStamp;
+use crate::database::backup::keep::Keep;
+use crate::database::proofs::timestamps::KeptStamp;
 use crate::error::Result;
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 
 /// The amount of data of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -20,17 +20,18 @@ use crate::ledger::Slot;
 use crate::log::{self, FrameKind, LogOptions, LogWriter, Recovered};
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::committer::Work;
-use crate::shard::entry::{self, BatchBuilder, NewRecord};
+use crate::shard::background::restart::{Copied, PartOf, RestartPoint};
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::{self, BatchBuilder, NewRecord};
+use crate::shard::commit::requests::Mark;
+use crate::shard::commit::state::Journal;
 use crate::shard::environment::{Durability, Environment};
-use crate::shard::erase::orders_erasure;
-use crate::shard::lane::Journal;
+use crate::shard::erasure::log::orders_erasure;
+use crate::shard::placement::directory;
 use crate::shard::read::KeyRange;
-use crate::shard::rebuild::RepairScope;
-use crate::shard::requests::Mark;
-use crate::shard::restart::{Copied, PartOf, RestartPoint};
+use crate::shard::repair::rebuild::RepairScope;
+use crate::shard::replica::group_log;
 use crate::shard::state::View;
-use crate::shard::{directory, group_log};
 
 pub(crate) use crate::database::folder_lock::take_lock;
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::collection::SYSTEM_NAME;
 use crate::database::{Database, Options};
 use crate::error::Result;
-use crate::shard::rebuild::{RepairScope, RepairedCollection};
+use crate::shard::repair::rebuild::{RepairScope, RepairedCollection};
 use crate::shard::state::collection_not_found;
 
 /// The result of a repair.

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::collection::name::is_reserved;
+use crate::database::backup::schedule::ScheduledBackups;
 use crate::database::model::progress_of;
-use crate::database::schedule::ScheduledBackups;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;
 use crate::shard::operations::{EffortStats, Operation, OperationStats};

@@ -9,13 +9,13 @@ use openraft::network::NetAppend;
 use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, RaftNetworkFactory};
 
-use super::links::{Change, Lead, Members};
+use super::messages::links::{Change, Lead, Members};
 use crate::cluster::GroupTypes;
 use crate::cluster::consensus::{Node, Waiting};
-use crate::cluster::rounds::Rounds;
+use crate::cluster::leading::rounds::Rounds;
 use crate::error::{Code, Error, Result};
-use crate::shard::directory::{ReplicaId, node_of};
-use crate::shard::epoch::Permit;
+use crate::shard::placement::directory::{ReplicaId, node_of};
+use crate::shard::replica::epoch::Permit;
 
 /// A replica has caught up if it lacks no more than this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 100;

@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 
-use super::block::{BlockHead, FrameKind, FrameRef};
-use super::frame::{commitment_in, read_leaf, read_slot};
-use super::hashing::{LEAVES_AT_ONCE, commitments};
-use super::leaf::{StoredLeaf, Tally};
-use super::seal::add_header;
+use super::format::block::{BlockHead, FrameKind, FrameRef};
+use super::format::frame::{commitment_in, read_leaf, read_slot};
+use super::format::leaf::{StoredLeaf, Tally};
+use super::read::window::Window;
 use super::store::slot_fits;
-use super::window::Window;
+use super::tree::hashing::{LEAVES_AT_ONCE, commitments};
+use super::write::seal::add_header;
 use crate::error::{Code, Error};
 use crate::proof::Hash;
 use crate::proof::batch::LeafBatch;

@@ -10,13 +10,13 @@
 
 use std::path::Path;
 
-use super::block::{BlockHead, FrameKind, HEAD_FIXED_BYTES};
-use super::footer::{IndexEntry, SparseIndex, Trailer, footer_bytes};
+use super::format::block::{BlockHead, FrameKind, HEAD_FIXED_BYTES};
+use super::format::footer::{IndexEntry, SparseIndex, Trailer, footer_bytes};
 use super::inspect::inspect;
-use super::locate::{purged_trailer, read_trailer};
-use super::recover::segment_number;
+use super::read::locate::{purged_trailer, read_trailer};
+use super::read::window::{HOP_BYTES, STREAM_BYTES, Window};
 use super::store::Store;
-use super::window::{HOP_BYTES, STREAM_BYTES, Window};
+use super::write::recover::segment_number;
 use crate::disk::Access;
 use crate::disk::found::found;
 use crate::disk::header::HEADER_BYTES;

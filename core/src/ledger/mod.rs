@@ -31,39 +31,20 @@
 //! Sealing, appending and reading run concurrently. Sealing only computes. Appending publishes a
 //! new immutable view. Readers never block.
 
-mod ahead;
-mod append;
-mod block;
-mod copy;
-mod damaged;
-mod erase;
-mod footer;
-mod frame;
-mod hashing;
-mod hidden;
+mod erasure;
+mod format;
 mod inspect;
-mod iter;
-mod leaf;
-mod leaf_hashes;
-mod levels;
-mod locate;
 mod mend;
 mod position;
-mod purge;
-mod reader;
-mod rebuild;
-mod received;
-mod recover;
-mod row;
-mod seal;
+mod read;
 mod store;
 #[cfg(test)]
 mod tests;
-mod tiles;
+mod tree;
 mod varint;
 mod verify;
 mod view;
-mod window;
+mod write;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,19 +58,19 @@ use crate::limits::LEDGER_SEGMENT_BYTES;
 use crate::proof::{BlockHeader, Hash, Positions};
 use crate::table::cache::{BlockCache, CacheKey};
 
-pub(crate) use hashing::{encode_leaves, hash_leaves};
-pub use iter::LedgerIter;
-pub use leaf::{BorrowedBody, BorrowedLeaf, PendingLeaf, Slot, StoredLeaf};
+pub use format::leaf::{BorrowedBody, BorrowedLeaf, PendingLeaf, Slot, StoredLeaf};
 pub use position::LedgerPosition;
-pub use reader::LedgerReader;
-pub use row::CachedRecord;
-pub use seal::SealedBlock;
-pub use tiles::LedgerTiles;
+pub use read::iter::LedgerIter;
+pub use read::reader::LedgerReader;
+pub use read::row::CachedRecord;
+pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
+pub use tree::tiles::LedgerTiles;
 pub use verify::{Fault, FaultKind, VerifyScope, VerifySummary, verify};
+pub use write::seal::SealedBlock;
 
-use footer::Wanted;
-use seal::Sealer;
+use format::footer::Wanted;
 use store::Store;
+use write::seal::Sealer;
 
 /// The largest useful frame. Reading one record decompresses a whole frame.
 const FRAME_BYTES_MAX: usize = 32 << 10;
@@ -378,7 +359,7 @@ impl Ledger {
     }
 
     /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile. `finished`
-    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`damaged.rs` lists the causes).
+    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`erasure/damaged.rs` lists the causes).
     pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
         self.store.erase(positions, finished)
     }
@@ -398,7 +379,7 @@ impl Ledger {
 
     /// For a dropped collection: erases the body of every record, segment by segment, and keeps all
     /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a segment keeps
-    /// its bodies (`damaged.rs` lists the causes). Other segments are erased.
+    /// its bodies (`erasure/damaged.rs` lists the causes). Other segments are erased.
     pub fn purge_bodies(&self) -> Result<()> {
         self.purge_bodies_with(&|| {})
     }

@@ -1,5 +1,5 @@
 //! Read access to a ledger: its files, the current view of them, and the block cache.
-//! `locate.rs` finds the position of a block, and `store/frames.rs` reads its leaves. Readers never block: they load one
+//! `read/locate.rs` finds the position of a block, and `store/frames.rs` reads its leaves. Readers never block: they load one
 //! immutable [`View`] and use it. Operations that change the files (append, cut, extend, purge) hold the appender's
 //! mutex and publish a new view at the end. Files are only read when needed.
 
@@ -11,17 +11,17 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use super::LedgerOptions;
-use super::append::Appender;
-use super::block::BlockHead;
-use super::footer::Wanted;
-use super::hidden::Hidden;
-use super::leaf::{Slot, StoredLeaf};
-use super::levels::Stored;
-use super::locate::Place;
+use super::erasure::hidden::Hidden;
+use super::format::block::BlockHead;
+use super::format::footer::Wanted;
+use super::format::leaf::{Slot, StoredLeaf};
 use super::position::LedgerPosition;
-use super::row::{self, CachedRecord};
+use super::read::locate::Place;
+use super::read::row::{self, CachedRecord};
+use super::read::window::Window;
+use super::tree::levels::Stored;
 use super::view::View;
-use super::window::Window;
+use super::write::append::Appender;
 use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::disk::{Access, VfsFile};

@@ -23,8 +23,8 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::inspect::{Inspection, inspect};
+use super::read::window::{STREAM_BYTES, Window};
 use super::store::Store;
-use super::window::{STREAM_BYTES, Window};
 use super::{Ledger, StoredLeaf};
 use crate::error::{Code, Error, Result};
 use crate::host::threads::not_started;

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::footer::{IndexEntry, SparseIndex, Trailer};
-use super::leaf::Tally;
+use super::format::footer::{IndexEntry, SparseIndex, Trailer};
+use super::format::leaf::Tally;
 use super::position::LedgerPosition;
 use crate::disk::header::HEADER_BYTES;
 use crate::proof::Hash;

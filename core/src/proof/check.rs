@@ -17,8 +17,8 @@ use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, VerifiedCheckpoi
 use super::cose::CoseReceipt;
 use super::header::{BlockHeader, HEADER_SALT};
 use super::history::{LogName, compare_in_history, second_history, succession};
-use super::keyed::document_of;
 use super::keys::VerifierKeys;
+use super::leaf::keyed::document_of;
 use super::leaf::{Leaf, LeafKind, LeafRef, decode_leaf};
 use super::merkle::consistency_length;
 use super::receipt::{BlockProof, Receipt};

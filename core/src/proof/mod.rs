@@ -17,7 +17,7 @@
 //! ```
 //!
 //! In a collection with personal keys, the body contains the key and the document, and the leaf has no key
-//! (`keyed.rs`).
+//! (`leaf/keyed.rs`).
 //!
 //! All functions are pure: they take bytes and return bytes or a verdict. They use no files, clocks
 //! or threads and no other module of the engine, so a verifier can be built from this folder alone.
@@ -44,7 +44,6 @@ pub mod erasure;
 pub mod frontier;
 pub mod header;
 pub mod history;
-mod keyed;
 pub mod keys;
 pub mod leaf;
 pub mod merkle;
@@ -74,8 +73,8 @@ pub use erasure::{Erasure, ErasureLeaf, Erasures};
 pub use frontier::Frontier;
 pub use header::BlockHeader;
 pub use history::{Acceptance, LogName};
-pub(crate) use keyed::{keyed_commitment, keyed_head, split_keyed};
 pub use keys::{KeyKind, Signer, SigningKey, VerifierKey, VerifierKeys, WitnessKey};
+pub(crate) use leaf::keyed::{keyed_commitment, keyed_head, split_keyed};
 pub use leaf::{COMMITMENT_SHA256, Leaf, LeafKind, LeafRef, decode_leaf, encode_leaf};
 pub use merkle::{inclusion_root, verify_consistency, verify_inclusion};
 pub use note::{Note, NoteSignature};

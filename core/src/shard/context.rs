@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::host::sync::{ArcSwap, Guard};
-use crate::shard::committer::Committer;
+use crate::shard::commit::committer::Committer;
 use crate::shard::environment::Environment;
 use crate::shard::state::ShardState;
 

@@ -19,14 +19,14 @@ use crate::host::sync::{Mutex, RwLock};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::log::Position;
 use crate::proof::{Erasures, Hash};
-use crate::shard::cosigned::Cosigned;
 use crate::shard::environment::Environment;
+use crate::shard::erasure::removal::Waiting;
 use crate::shard::incarnation::Beginning;
 use crate::shard::index::Index;
 use crate::shard::operations::Operations;
 use crate::shard::pending::Pending;
-use crate::shard::removal::Waiting;
 use crate::shard::signing::SignedNote;
+use crate::shard::signing::cosigned::Cosigned;
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Position of a collection in the sequence of entries, with its totals.
@@ -115,7 +115,7 @@ pub struct Core {
     pub id: CollectionId,
     /// Folder of the collection.
     pub dir: PathBuf,
-    /// Whether keys are erased with their documents (`keys.rs`). This never changes.
+    /// Whether keys are erased with their documents (`read/keys.rs`). This never changes.
     pub has_personal_keys: bool,
     /// Blocks on disk.
     pub ledger: Ledger,

@@ -20,10 +20,10 @@ use crate::host::suspension::{self, Resumable};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::trusted::TrustedClock;
+use crate::shard::background::workers::WorkerHealth;
 use crate::shard::operations::Efforts;
-use crate::shard::rebuild::RepairScope;
+use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::resources::{Resources, Usage};
-use crate::shard::workers::WorkerHealth;
 use crate::table::{BlockCache, CompactionOptions};
 
 /// When an acknowledged write is durable.

@@ -14,12 +14,12 @@ use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::acts::{Act, add_own_leaf};
-use crate::shard::committer::Work;
-use crate::shard::directory::retire_groups;
-use crate::shard::entry::BatchBuilder;
+use crate::shard::background::restart::{Copied, RestartPoint};
+use crate::shard::commit::acts::{Act, add_own_leaf};
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::environment::Environment;
-use crate::shard::restart::{Copied, RestartPoint};
+use crate::shard::placement::directory::retire_groups;
 use crate::shard::state::{ShardState, View};
 
 /// Maximum number of collections whose new incarnation is logged by one entry.

@@ -2,7 +2,7 @@
 //! tables as the primary map, with the sequence number as rank. Its memtable is filled, frozen and flushed together
 //! with the primary one, so one watermark applies to both.
 //!
-//! Records older than the index are added by [`crate::shard::builder`], which writes them directly to tables.
+//! Records older than the index are added by [`crate::shard::background::builder`], which writes them directly to tables.
 //! `built_seq` is its progress. The index is complete when `built_seq` reaches `since_seq`, because newer records went
 //! to the memtable when they were applied.
 

@@ -19,7 +19,7 @@ use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::opening::Opening;
 use crate::shard::pending;
-use crate::shard::rebuild::{RepairedCollection, has_lost_tables, is_derived};
+use crate::shard::repair::rebuild::{RepairedCollection, has_lost_tables, is_derived};
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Number of entries that a rebuilt memtable gets at once. Large batches are faster than single entries.

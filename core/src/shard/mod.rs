@@ -29,69 +29,30 @@
 //! the committer's lane, it may release key locks, take free ones, and take those of calls that a former leader has
 //! begun (`two_phase`). It never waits for a key lock.
 
-pub mod acts;
-pub mod agreed;
-pub mod agreement;
-pub mod apply;
-pub mod backward;
-pub mod builder;
-pub mod carried;
+pub mod background;
 mod clock;
 pub mod collections;
-pub mod committer;
+pub mod commit;
 pub mod context;
 pub mod core;
-pub mod cosigned;
-pub mod departed;
-pub mod directory;
-pub mod entry;
 pub mod environment;
-pub mod epoch;
-pub mod erase;
-pub(crate) mod expiry;
-pub mod find;
-pub mod flusher;
-pub mod group_log;
-mod heal;
+pub mod erasure;
 pub mod incarnation;
 pub mod index;
-pub mod keys;
-pub mod lane;
-pub mod light;
 pub mod load;
-pub mod logged;
-pub mod member;
-pub mod moving;
-mod note_file;
 mod opening;
 pub mod operations;
 pub mod pending;
-pub mod postponed;
-pub mod purge;
+pub mod placement;
 pub mod read;
-pub mod rebuild;
-pub mod removal;
-pub mod rendering;
-pub mod requests;
+pub mod repair;
+pub mod replica;
 pub mod resources;
-pub mod restart;
-pub mod retention;
-pub mod sealer;
 pub mod sessions;
-pub mod signed;
 pub mod signing;
-mod stage;
 pub mod state;
-pub mod statistics;
-mod table_workers;
-pub mod throttle;
-mod ticket;
-pub mod times;
 pub mod trace;
 pub mod two_phase;
-mod unreadable;
-pub mod unremoved;
-pub mod workers;
 
 use std::sync::Arc;
 
@@ -99,25 +60,25 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::shard::background::rendering::Rendering;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::background::sealer::Sealer;
+use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::collections::Collections;
-use crate::shard::committer::{Committer, Work};
+use crate::shard::commit::committer::{Committer, Work};
 use crate::shard::context::Context;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::shard::epoch::{Epoch, OwnEpoch, Permit};
-use crate::shard::erase::Erasure;
-use crate::shard::expiry::Expiring;
-use crate::shard::heal::Heals;
-use crate::shard::member::Trail;
+use crate::shard::erasure::expiry::Expiring;
+use crate::shard::erasure::log::Erasure;
+use crate::shard::erasure::purge::Purges;
+use crate::shard::erasure::removal::Removals;
 use crate::shard::opening::Opening;
-use crate::shard::purge::Purges;
-use crate::shard::removal::Removals;
-use crate::shard::rendering::Rendering;
-use crate::shard::restart::RestartPoint;
-use crate::shard::sealer::Sealer;
+use crate::shard::repair::heal::Heals;
+use crate::shard::replica::epoch::{Epoch, OwnEpoch, Permit};
+use crate::shard::replica::member::Trail;
 use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
-use crate::shard::table_workers::TableWorkers;
 use crate::shard::two_phase::{Machinery, Participant, Readers};
 
 /// One sequence of log entries and its collections.
@@ -134,7 +95,7 @@ pub struct Shard {
     /// The open transactions.
     pub(crate) sessions: Sessions,
     /// Named requests in progress.
-    requests: requests::Turns,
+    requests: commit::requests::Turns,
     pub(crate) purges: Purges,
     pub(crate) erasure: Erasure,
     expiring: Expiring,
@@ -142,7 +103,7 @@ pub struct Shard {
     pub trace: trace::Trace,
     pub(crate) removals: Removals,
     heals: Heals,
-    pub(crate) departed: departed::Departed,
+    pub(crate) departed: placement::departed::Departed,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
@@ -191,14 +152,14 @@ impl Shard {
             tables: TableWorkers::default(),
             signing: signing::Signing::default(),
             sessions: Sessions::default(),
-            requests: requests::Turns::default(),
+            requests: commit::requests::Turns::default(),
             purges: Purges::default(),
             expiring: Expiring::default(),
             trace: trace::Trace::default(),
             erasure: Erasure::default(),
             removals: Removals::default(),
             heals: Heals::default(),
-            departed: departed::Departed::default(),
+            departed: placement::departed::Departed::default(),
             rendering: Rendering::default(),
             opening,
             admin: Mutex::new(()),
@@ -355,7 +316,7 @@ impl Shard {
     /// running change nothing. Must be called before another process can open the folder.
     pub fn end_writes(&self) {
         drop(self.committer.lane().take_log());
-        drop((acts::wait_for(&self.admin), acts::wait_for(&self.access_admin)));
+        drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));
     }
 
     /// Does all background work that is due, on the caller's thread.

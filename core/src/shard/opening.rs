@@ -7,9 +7,9 @@ use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::LedgerPosition;
-use crate::shard::rebuild::RepairedCollection;
-use crate::shard::restart::RestartPoint;
-use crate::shard::signed::Signed;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::repair::rebuild::RepairedCollection;
+use crate::shard::signing::signed::Signed;
 
 /// State of an opening.
 pub(crate) struct Opening {

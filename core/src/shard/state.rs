@@ -14,12 +14,12 @@ use crate::collection::{CollectionId, Descriptor, Status};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::collections::Collections;
+use crate::shard::commit::requests::Requests;
 use crate::shard::core::Core;
-use crate::shard::directory::Directory;
-use crate::shard::epoch::Epoch;
-use crate::shard::light::Light;
-use crate::shard::requests::Requests;
-use crate::shard::signed::Signed;
+use crate::shard::placement::directory::Directory;
+use crate::shard::replica::epoch::Epoch;
+use crate::shard::replica::light::Light;
+use crate::shard::signing::signed::Signed;
 use crate::shard::two_phase::TwoPhase;
 
 /// A collection as of one applied entry.

@@ -6,9 +6,9 @@
 use crate::error::{Error, Result};
 use crate::limits::{BATCH_BYTES_MAX, LOCK_WAIT_MS_MAX};
 use crate::shard::Shard;
-use crate::shard::committer::Work;
-use crate::shard::entry::{Actor, BatchBuilder, Proposal};
-use crate::shard::epoch::Permit;
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::{Actor, BatchBuilder, Proposal};
+use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
 use crate::transaction::LockManager;
 use crate::transaction::admission::Admitted;

@@ -1,13 +1,13 @@
-//! Commits the part that a transaction over several groups has in one of them. `groups/coordinator.rs` orders the steps.
+//! Commits the part that a transaction over several groups has in one of them. `groups/transactions/coordinator.rs` orders the steps.
 //!
 //! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes. Only then a
 //! part is logged, because that releases what it has read (`locks/prepared.rs`).
 
 use crate::error::{Code, Error, Result};
 use crate::proof::Hash;
-use crate::shard::committer::{Committed, Work};
-use crate::shard::entry::Proposal;
-use crate::shard::requests::Mark;
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::entry::Proposal;
+use crate::shard::commit::requests::Mark;
 use crate::shard::sessions::Ending;
 use crate::shard::two_phase::{PrepareTerms, Share};
 use crate::transaction::commit::{Commit, moved};

@@ -13,11 +13,11 @@ use crate::error::Result;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
+use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord, Proposal};
+use crate::shard::commit::throttle::throttle;
 use crate::shard::core::Core;
-use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
-use crate::shard::epoch::Permit;
+use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
-use crate::shard::throttle::throttle;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
 use crate::transaction::locks::{LockManager, Mode, lock_of};
@@ -186,7 +186,7 @@ pub(super) fn admit<'v>(
     }
     let bytes = || batches.iter().map(|(batch, _)| batch.bytes() as u64).sum();
     throttle(shard, std::iter::once(&**core), bytes)?;
-    // The permit must be taken before the state is read (`shard/epoch.rs`).
+    // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
     let count: usize = batches.iter().map(|(batch, _)| batch.count()).sum();
     let mut wanted = Vec::with_capacity(count);

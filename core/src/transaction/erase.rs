@@ -1,6 +1,6 @@
 //! Erasing records by key. An erasure is a write: it takes the locks of the keys, waits for transactions that have read
 //! the documents, and is logged as one leaf of the collection. It takes effect when this leaf is applied. Removing the
-//! documents from the files follows (`shard/removal.rs`).
+//! documents from the files follows (`shard/erasure/removal.rs`).
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::acts::add_own_leaf;
-use crate::shard::committer::Work;
+use crate::shard::commit::acts::add_own_leaf;
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::core::Core;
-use crate::shard::entry::BatchBuilder;
-use crate::shard::retention::Retention;
+use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
 use crate::table::Entry;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
@@ -82,7 +82,7 @@ pub fn erase(
 ) -> Result<LoggedErasure> {
     check_limit("the number of keys in an erasure", keys.len(), BATCH_RECORDS_MAX)?;
     let core = &view.core;
-    // The permit must be taken before the state is read (`shard/epoch.rs`).
+    // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
     let mut owner = locks.begin();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
@@ -257,7 +257,7 @@ fn revisions_of(
     }
 }
 
-/// Rejects the erasure of a revision of a personal key before the earlier ones (`shard/keys.rs`).
+/// Rejects the erasure of a revision of a personal key before the earlier ones (`shard/read/keys.rs`).
 fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
     let is_chosen = |entry: &&Entry| seqs.contains(&entry.seq);
     match (found.iter().rfind(is_chosen), found.last()) {
@@ -271,7 +271,7 @@ fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
 }
 
 /// Finds the revisions of a personal key to erase, the oldest first: those that match, and all earlier ones, because they
-/// must be erased before (`shard/keys.rs`). Ends before a revision that a rule protects. Also returns the number of matching
+/// must be erased before (`shard/read/keys.rs`). Ends before a revision that a rule protects. Also returns the number of matching
 /// revisions that stay for this reason.
 fn up_to_match(
     found: &[Entry],

@@ -7,7 +7,7 @@ use crate::collection::query::Sort;
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
-use crate::shard::find::encoded;
+use crate::shard::read::find::encoded;
 
 /// Order of the merged result.
 pub(super) enum Order {

@@ -7,8 +7,8 @@ use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::shard::Shard;
+use crate::shard::commit::entry::Actor;
 use crate::shard::core::{CompiledSchema, Core};
-use crate::shard::entry::Actor;
 use crate::shard::index::{self, Index, RecordKeys, record_keys};
 use crate::transaction::locks::lock_of;
 

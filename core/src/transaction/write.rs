@@ -5,13 +5,13 @@ use crate::error::{Code, Error, Result};
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
-use crate::shard::committer::{Committed, Work};
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
+use crate::shard::commit::requests::Mark;
+use crate::shard::commit::throttle::throttle;
 use crate::shard::core::Core;
-use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
-use crate::shard::epoch::Permit;
-use crate::shard::requests::Mark;
+use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
-use crate::shard::throttle::throttle;
 use crate::table::Hit;
 use crate::transaction::admission::{Admission, Admitted};
 use crate::transaction::batches::OnError;
@@ -178,7 +178,7 @@ impl Rule {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
             throttle(shard, std::iter::once(&**core), bytes)?;
         }
-        // The permit must be taken before the state is read (`shard/epoch.rs`).
+        // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
         let permit = shard.permit()?;
         let replaces = expect != Expect::New;
         let admission = Admission { shard, core, name, replaces, wait_ms };

@@ -9,9 +9,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
+use blockdb::cluster::data::receiving::{self, ReceivingFolder};
+use blockdb::cluster::membership::{founding, members};
 use blockdb::cluster::peer::Wanted;
-use blockdb::cluster::receiving::{self, ReceivingFolder};
-use blockdb::cluster::{Member, MissingEntries, founding, members};
+use blockdb::cluster::{Member, MissingEntries};
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;

@@ -12,7 +12,7 @@ use axum::http::{Method, Request, Response};
 use blockdb::cluster::MissingEntries;
 use blockdb::cluster::peer::Wanted;
 use blockdb::database::Database;
-use blockdb::database::schedule::BackupSchedule;
+use blockdb::database::backup::schedule::BackupSchedule;
 use blockdb::shard::environment::Tuning;
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;

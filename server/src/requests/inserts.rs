@@ -9,7 +9,8 @@ use blockdb::access::{Needs, Permission};
 use blockdb::api::each::{Each, Insert, insert_each};
 use blockdb::database::Database;
 use blockdb::host::{arrivals, quick, supervision};
-use blockdb::shard::{epoch, logged};
+use blockdb::shard::commit::logged;
+use blockdb::shard::replica::epoch;
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 

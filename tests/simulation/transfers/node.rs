@@ -9,10 +9,10 @@ use blockdb::document::Value;
 use blockdb::ledger::Slot;
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::shard::Shard;
-use blockdb::shard::committer::Committed;
-use blockdb::shard::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::shard::commit::committer::Committed;
+use blockdb::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::shard::commit::requests::Mark;
 use blockdb::shard::read::KeyRange;
-use blockdb::shard::requests::Mark;
 use blockdb::shard::state::View;
 use blockdb::shard::two_phase::{
     Decider, LockHolder, Participant, PrepareTerms, PreparedInfo, Share, TxnId,

@@ -1,7 +1,8 @@
 //! Nodes that lack deleted log entries and copy the ledgers of another node, and requests to copy that are outdated.
 
-use blockdb::cluster::receiving::ReceivingFolder;
-use blockdb::cluster::{MissingEntries, NodeId, copying};
+use blockdb::cluster::data::copying;
+use blockdb::cluster::data::receiving::ReceivingFolder;
+use blockdb::cluster::{MissingEntries, NodeId};
 use blockdb::doc;
 use openraft::async_runtime::WatchReceiver;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::joining::{self, NewNode};
+use blockdb::cluster::membership::joining::{self, NewNode};
 use blockdb::cluster::{Member, NodeId};
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::campaign::{Campaign, Name};

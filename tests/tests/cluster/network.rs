@@ -6,9 +6,9 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::confirming;
 use blockdb::cluster::consensus::Node;
-use blockdb::cluster::returning::{Known, Probation};
+use blockdb::cluster::leading::confirming;
+use blockdb::cluster::membership::returning::{Known, Probation};
 use blockdb::cluster::{
     Command, Entry, GroupLog, LeaderId, Member, MissingEntries, NodeId, Payload, Vote,
 };

@@ -6,11 +6,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::{self, Node, Settings, Start, Timing, Waiting};
-use blockdb::cluster::returning::Returning;
-use blockdb::cluster::rounds::Rounds;
-use blockdb::cluster::{
-    Announced, LogId, Member, Membership, NodeId, RaftLog, RaftLogOptions, founding,
-};
+use blockdb::cluster::leading::rounds::Rounds;
+use blockdb::cluster::membership::founding;
+use blockdb::cluster::membership::returning::Returning;
+use blockdb::cluster::{Announced, LogId, Member, Membership, NodeId, RaftLog, RaftLogOptions};
 use blockdb::disk::simulated::{CrashMode, SimDisk};
 use blockdb::host::Host;
 use blockdb::host::simulated::{Dice, SimClock};

@@ -11,9 +11,9 @@ use blockdb::host::Host;
 use blockdb::host::simulated::{Dice, SimClock};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::shard::Shard;
-use blockdb::shard::agreement::Agreement;
-use blockdb::shard::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::shard::member::LogPosition;
+use blockdb::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::shard::replica::agreement::Agreement;
+use blockdb::shard::replica::member::LogPosition;
 use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::transaction::locks::{LockFigures, Mode, Owner, lock_of};
 use blockdb::{

@@ -13,7 +13,7 @@ use before::{
 };
 use blockdb::ledger::{Slot, StoredLeaf};
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::shard::signed::Signed;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Db, VerifyOptions, doc};
 use blockdb_tests::forger::{Block, Forger};
 

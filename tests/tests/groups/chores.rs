@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::groups::Mover;
-use blockdb::shard::departed::delete_departed;
+use blockdb::shard::placement::departed::delete_departed;
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 

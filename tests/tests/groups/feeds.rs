@@ -2,8 +2,8 @@
 
 use blockdb::proof::LeafKind;
 use blockdb::shard::Shard;
-use blockdb::shard::carried::CarriedLeaf;
-use blockdb::shard::moving::{MoveSource, MoveTarget, Order};
+use blockdb::shard::placement::carried::CarriedLeaf;
+use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Event, Record, Result};
 
 use crate::founding::founded;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use blockdb::cluster::{Member, Membership, founding};
+use blockdb::cluster::membership::founding;
+use blockdb::cluster::{Member, Membership};
 use blockdb::disk::simulated::SimDisk;
 use blockdb::host::simulated::SimClock;
-use blockdb::shard::acts::Act;
-use blockdb::shard::directory::{Group, Listing};
+use blockdb::shard::commit::acts::Act;
+use blockdb::shard::placement::directory::{Group, Listing};
 use blockdb::{CollectionOptions, Result, doc};
 use blockdb_tests::simulation::FOLDER;
 

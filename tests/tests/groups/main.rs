@@ -23,8 +23,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use blockdb::host::simulated::Dice;
-use blockdb::shard::directory::Group;
-use blockdb::shard::moving::{MoveSource, MoveTarget, Order};
+use blockdb::shard::placement::directory::Group;
+use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Code, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;

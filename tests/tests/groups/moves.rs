@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use blockdb::groups::Hub;
-use blockdb::shard::departed::has_no_trace_of;
-use blockdb::shard::directory::Place;
+use blockdb::shard::placement::departed::has_no_trace_of;
+use blockdb::shard::placement::directory::Place;
 use blockdb::{Code, Result};
 
 use crate::network::broken;

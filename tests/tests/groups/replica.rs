@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, Weak};
 
 use blockdb::groups::{Change, Lead, Members};
 use blockdb::shard::Shard;
-use blockdb::shard::agreement::Agreement;
-use blockdb::shard::directory::ReplicaId;
-use blockdb::shard::epoch::Permit;
-use blockdb::shard::member::LogPosition;
+use blockdb::shard::placement::directory::ReplicaId;
+use blockdb::shard::replica::agreement::Agreement;
+use blockdb::shard::replica::epoch::Permit;
+use blockdb::shard::replica::member::LogPosition;
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;

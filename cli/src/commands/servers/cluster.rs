@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use blockdb::cluster::recovering::{self, Newest, continues};
-use blockdb::cluster::{Member, founding};
+use blockdb::cluster::Member;
+use blockdb::cluster::membership::founding;
+use blockdb::cluster::membership::recovering::{self, Newest, continues};
 use blockdb::{Code, ConnectOptions, Error, Options, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use blockdb::Result;
 use blockdb::api::remote::Credentials;
-use blockdb::cluster::founding;
+use blockdb::cluster::membership::founding;
 use blockdb::{Code, Error};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,

@@ -1,6 +1,6 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
-use blockdb::shard::rebuild::Lost;
+use blockdb::shard::repair::rebuild::Lost;
 use blockdb::{Code, Error, Options};
 use clap::Args;
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::{self, Node, Start, Timing, Waiting};
-use blockdb::cluster::returning::Returning;
-use blockdb::cluster::{Announced, Member, Membership, NodeId, founding};
+use blockdb::cluster::membership::founding;
+use blockdb::cluster::membership::returning::Returning;
+use blockdb::cluster::{Announced, Member, Membership, NodeId};
 use blockdb::host::Clock;
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::mixed;

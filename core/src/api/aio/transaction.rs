@@ -5,7 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use super::twins::wait;
-use crate::api::{self, update};
+use crate::api::collection::update;
+use crate::api::{self};
 use crate::document::{Document, Timestamp};
 use crate::error::{Error, Result};
 use crate::shard::read::KeyRange;

@@ -9,7 +9,7 @@ use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::database::Database;
 use crate::error::Result;
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 use crate::shard::operations::Operation;
 use crate::transaction::{self, Caller};
 

@@ -10,7 +10,7 @@ use crate::api::record::Record;
 use crate::collection::query::{FieldPath, Filter, Reached};
 use crate::document::DocumentRef;
 use crate::error::Result;
-use crate::shard::find::Query;
+use crate::shard::read::find::Query;
 use crate::shard::state::View;
 
 /// The field that marks ended records; `None` if the collection has none.

@@ -8,7 +8,7 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::shard::requests::{Answer, Mark};
+use crate::shard::commit::requests::{Answer, Mark};
 
 /// The request's id with a hash of its content `asked`, or without a new hash if `asked` is empty.
 pub fn mark(id: &RequestId, asked: &[&[u8]]) -> Mark {

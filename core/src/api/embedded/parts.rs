@@ -9,7 +9,7 @@ use crate::api::db::Db;
 use crate::api::embedded::places::first_behind;
 use crate::api::embedded::target::Target;
 use crate::api::mark::Mark;
-use crate::api::operations::OperationResult;
+use crate::api::operation_list::OperationResult;
 use crate::api::place::LogBound;
 use crate::api::record::Record;
 use crate::database::Database;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::api::engine::Progress;
 use crate::database::Database;
-use crate::database::export_tlog::{self, TlogExport};
+use crate::database::proofs::export_tlog::{self, TlogExport};
 use crate::error::Result;
 
 /// Signs the log of a collection and writes it to `dir` in the tlog-tiles layout.

@@ -11,8 +11,8 @@ use crate::collection::query::{Aggregation, Cursor, Projection, Sort, query_hash
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
-use crate::shard::find::{Found, Query};
 use crate::shard::operations::Operation;
+use crate::shard::read::find::{Found, Query};
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 

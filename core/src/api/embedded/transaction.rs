@@ -17,7 +17,7 @@ use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::host::suspension::{self, repeatable};
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 use crate::shard::operations::Operation;
 use crate::shard::read::KeyRange;
 use crate::shard::state::View;

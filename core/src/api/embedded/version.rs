@@ -13,8 +13,8 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::shard::entry::Actor;
-use crate::shard::requests::{Answer, Mark};
+use crate::shard::commit::entry::Actor;
+use crate::shard::commit::requests::{Answer, Mark};
 use crate::shard::state::View;
 
 /// One revision of a key in one log.

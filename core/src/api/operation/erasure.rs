@@ -9,7 +9,7 @@ use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database
 use crate::access::{Guard, Permission};
 use crate::collection::descriptor::Hold;
 use crate::database::Database;
-use crate::database::erase::EraseOptions;
+use crate::database::erasure::records::EraseOptions;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Result};
 use crate::transaction::{Caller, ErasedRevisions};

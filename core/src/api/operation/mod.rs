@@ -51,7 +51,7 @@ use crate::api::engine::{Engine, Progress};
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::shard::entry::Actor;
+use crate::shard::commit::entry::Actor;
 
 pub use facts::{Facts, On, RouteFacts, Scope, on_collection, on_database, on_transaction};
 pub use offer::{ALL, Generic, Offer, PERFORM, find};

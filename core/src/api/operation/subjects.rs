@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Context, Facts, Operation, on_database};
 use crate::access::{Guard, Pattern, Permission, permitted_patterns};
 use crate::database::Database;
-use crate::database::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
+use crate::database::erasure::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
 
 /// Erases everything about one person.

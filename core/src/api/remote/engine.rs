@@ -16,7 +16,7 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::incoming::Incoming;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
-use crate::api::operations::{OperationList, OperationResult, OperationResults};
+use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
 use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;

@@ -23,7 +23,7 @@ use super::sending::Sending;
 use crate::cluster::types::{Member, NodeId, TypeConfig, Vote};
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
-use crate::shard::member::Identity;
+use crate::shard::replica::member::Identity;
 
 /// Time for sending and storing each MiB of entries, in addition to the time for an answer. An entry that does not arrive
 /// in time would be sent again and again, and the group could not commit anything after it.

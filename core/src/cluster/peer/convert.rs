@@ -7,13 +7,13 @@ use openraft::raft::{
 
 use super::super::consensus::GROUP;
 use super::super::encoding::{decode_payload, encode_payload};
-use super::super::missing::MissingEntries;
 use super::super::types::{Entry, LogId, TypeConfig, Vote};
+use crate::cluster::data::missing::MissingEntries;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::shard::agreed::ENTRY_HEAD;
-use crate::shard::light;
-use crate::shard::member::Identity;
+use crate::shard::replica::agreed::ENTRY_HEAD;
+use crate::shard::replica::light;
+use crate::shard::replica::member::Identity;
 
 /// The recipient of a message: a node, and the number of one of its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

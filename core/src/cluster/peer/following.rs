@@ -8,16 +8,16 @@ use tonic::Status;
 
 use super::convert::{self, Recipient};
 use super::service::{ON_PROBATION, check, malformed, status};
-use crate::cluster::confirming;
 use crate::cluster::consensus::Node;
 use crate::cluster::group_log::GroupLog;
-use crate::cluster::returning::Probation;
+use crate::cluster::leading::confirming;
+use crate::cluster::membership::returning::Probation;
 use crate::cluster::ticks::Heard;
 use crate::cluster::types::{NodeId, TypeConfig};
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::error::Error;
-use crate::shard::member::Identity;
+use crate::shard::replica::member::Identity;
 
 /// Appends entries to the log of this node.
 pub(super) struct Follower {

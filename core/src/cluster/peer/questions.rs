@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::client::Peer;
 use super::convert;
 use super::dialogue::{Open, exchange};
-use crate::cluster::rounds::Support;
+use crate::cluster::leading::rounds::Support;
 use crate::collection::CollectionId;
 use crate::database::leader::CommonEnd;
 use crate::document::Document;

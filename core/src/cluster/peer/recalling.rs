@@ -1,5 +1,5 @@
 //! The question of a node what the other members know about it: whether it still belongs to the cluster, and what it has
-//! promised to them (`returning.rs`).
+//! promised to them (`membership/returning.rs`).
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::service::{malformed, no_replica, status};
 use crate::cluster::consensus::Node;
 use crate::cluster::encoding::membership_of;
 use crate::cluster::group_log::GroupLog;
-use crate::cluster::recovering::continues;
-use crate::cluster::returning::Known;
+use crate::cluster::membership::recovering::continues;
+use crate::cluster::membership::returning::Known;
 use crate::cluster::types::{LogId, TypeConfig};
 use crate::error::{Code, Error, Result};
-use crate::shard::member::{Identity, Member};
+use crate::shard::replica::member::{Identity, Member};
 
 /// Time limit for an answer. Other nodes answer from memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -100,9 +100,9 @@ mod tests {
     use super::*;
     use crate::cluster::Membership;
     use crate::cluster::encoding::membership_bytes;
-    use crate::cluster::recovering::next_group;
-    use crate::shard::epoch::Epoch;
-    use crate::shard::member::{LogPosition, Members};
+    use crate::cluster::membership::recovering::next_group;
+    use crate::shard::replica::epoch::Epoch;
+    use crate::shard::replica::member::{LogPosition, Members};
 
     /// The state of node 1 in a cluster with node 2. Entry 9 has set the members.
     fn own(group: [u8; 16]) -> Member {

@@ -16,22 +16,22 @@ use super::following::Follower;
 use super::notes::Notes;
 use super::recalling::recall;
 use crate::access::AuditLog;
-use crate::cluster::comparing;
 use crate::cluster::consensus::Node;
-use crate::cluster::copying;
+use crate::cluster::data::comparing;
+use crate::cluster::data::copying;
+use crate::cluster::data::missing::MissingEntries;
 use crate::cluster::group_log::GroupLog;
-use crate::cluster::joining;
-use crate::cluster::members;
-use crate::cluster::missing::MissingEntries;
-use crate::cluster::returning::Probation;
-use crate::cluster::rounds::{Rounds, Support};
+use crate::cluster::leading::rounds::{Rounds, Support};
+use crate::cluster::membership::joining;
+use crate::cluster::membership::members;
+use crate::cluster::membership::returning::Probation;
 use crate::cluster::ticks::Heard;
 use crate::cluster::types::TypeConfig;
 use crate::database::Database;
 use crate::disk::encryption::is_encrypted_folder;
 use crate::document::Document;
 use crate::error::{Code, Error};
-use crate::shard::member::Identity;
+use crate::shard::replica::member::Identity;
 
 /// Actions that other nodes request and that need a restart of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,10 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::cluster::consensus::GROUP;
+use crate::cluster::data::receiving::{ReceivingFolder, begin_log};
 use crate::cluster::encoding::membership_bytes;
-use crate::cluster::receiving::{ReceivingFolder, begin_log};
-use crate::cluster::{Member, Membership, MissingEntries, founding, recovering};
+use crate::cluster::membership::{founding, recovering};
+use crate::cluster::{Member, Membership, MissingEntries};
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::recovery::SHARD;
@@ -18,9 +19,9 @@ use crate::disk::Access;
 use crate::disk::simulated::CrashMode;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::shard::epoch::Epoch;
-use crate::shard::member::{self, Identity, Members};
-use crate::shard::restart::RestartPoint;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::replica::epoch::Epoch;
+use crate::shard::replica::member::{self, Identity, Members};
 
 /// Returns options for a database on `disk`.
 fn on(disk: &SimDisk) -> Options {

@@ -27,7 +27,7 @@ use openraft::type_config::TypeConfigExt;
 use super::{Command, Entry, LogId, LogStore, Payload, RaftLog, RaftLogOptions, TypeConfig, Vote};
 use crate::disk::Vfs;
 use crate::disk::simulated::SimDisk;
-use crate::shard::agreed::ENTRY_HEAD;
+use crate::shard::replica::agreed::ENTRY_HEAD;
 
 const DATABASE: [u8; 16] = [7; 16];
 const DIR: &str = "db/log";

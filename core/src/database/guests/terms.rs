@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::database::folder_lock::{OF_COMMAND, SHARES, WITH_DURABILITY, is_locked};
 use crate::database::guests::Participant;
-use crate::database::keyring::key_folder;
+use crate::database::proofs::keyring::key_folder;
 use crate::database::{KeySource, Options};
 use crate::disk::{Access, Vfs};
 use crate::error::{Code, Error, Result, Storage};

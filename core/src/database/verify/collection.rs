@@ -4,10 +4,11 @@
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
 use crate::collection::render::hex;
 use crate::collection::{Descriptor, Status};
-use crate::database::erasure_check::{ErasureCheck, unremoved};
-use crate::database::pending_check::{HashedPending, PendingCheck};
-use crate::database::table_check::KeyCheck;
-use crate::database::{Database, index_check};
+use crate::database::Database;
+use crate::database::verify::erasures::{ErasureCheck, unremoved};
+use crate::database::verify::indexes;
+use crate::database::verify::pending::{HashedPending, PendingCheck};
+use crate::database::verify::tables::KeyCheck;
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
@@ -33,7 +34,7 @@ impl Database {
         let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
         let (mut key_check, mut index_checks, mut erasures) = {
             let work = core.table_work.lock();
-            let checks = index_check::checks(view, &work.manifest, is_behind);
+            let checks = indexes::checks(view, &work.manifest, is_behind);
             let watermark_seq = work.manifest.watermark_seq;
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
@@ -44,7 +45,7 @@ impl Database {
         let sizes = signatures.sizes();
         let mut each = |leaf: &StoredLeaf| {
             key_check.add_leaf(leaf);
-            index_check::add_leaf(&mut index_checks, leaf);
+            indexes::add_leaf(&mut index_checks, leaf);
             erasures.add_leaf(leaf);
             signatures.add_leaf(leaf);
         };

@@ -8,8 +8,8 @@ use crate::disk::simulated::SimDisk;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::shard::departed::{delete_departed, has_no_trace_of};
-use crate::shard::moving::{MoveSource, Order};
+use crate::shard::placement::departed::{delete_departed, has_no_trace_of};
+use crate::shard::placement::moving::{MoveSource, Order};
 use crate::{Options, doc};
 
 #[test]

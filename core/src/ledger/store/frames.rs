@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::{Store, read_exact, slot_fits};
 use crate::error::{Error, Result};
-use crate::ledger::block::{FrameKind, FrameRef};
-use crate::ledger::footer::Wanted;
-use crate::ledger::frame::{copy_slot, read_leaf, read_slot};
-use crate::ledger::leaf::{Slot, StoredLeaf};
-use crate::ledger::locate::Place;
-use crate::ledger::window::check_frame;
+use crate::ledger::format::block::{FrameKind, FrameRef};
+use crate::ledger::format::footer::Wanted;
+use crate::ledger::format::frame::{copy_slot, read_leaf, read_slot};
+use crate::ledger::format::leaf::{Slot, StoredLeaf};
+use crate::ledger::read::locate::Place;
+use crate::ledger::read::window::check_frame;
 
 /// Larger frames are not decompressed into the buffers of a thread, which stay allocated.
 const BUFFER_BYTES_MAX: usize = 64 << 10;

@@ -4,8 +4,8 @@
 use super::*;
 use crate::cases::sample;
 use crate::error::Code;
-use crate::ledger::block::FrameKind;
-use crate::ledger::footer::Wanted;
+use crate::ledger::format::block::FrameKind;
+use crate::ledger::format::footer::Wanted;
 use crate::proof::{consistency_path, inclusion_path, root_at, verify_consistency};
 
 /// A direct implementation of RFC 6962 section 2.1.1.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::disk::fields::Field;
-use crate::ledger::leaf::BorrowedBody;
+use crate::ledger::format::leaf::BorrowedBody;
 
 #[test]
 fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {

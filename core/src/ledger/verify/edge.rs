@@ -5,7 +5,7 @@
 //! group can be computed. The root of a whole group is stored, so the tree continues after the group.
 
 use crate::error::Result;
-use crate::ledger::tiles::{self, HALF_WIDTH, Levels};
+use crate::ledger::tree::tiles::{self, HALF_WIDTH, Levels};
 use crate::proof::{Frontier, Hash};
 
 /// Returns the stored root of a group, by its number; `None` if it cannot be read.

@@ -12,10 +12,10 @@ use super::edge::{Edge, Grown};
 use super::walk::{Job, missing_is_none, report};
 use super::{Fault, FaultKind, Report};
 use crate::error::Result;
-use crate::ledger::block::FrameKind;
+use crate::ledger::format::block::FrameKind;
+use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::store::Store;
-use crate::ledger::tiles::{HALF_WIDTH, LEVELS_MAX, hash_offset, hashes_at};
-use crate::ledger::window::{STREAM_BYTES, Window};
+use crate::ledger::tree::tiles::{HALF_WIDTH, LEVELS_MAX, hash_offset, hashes_at};
 use crate::proof::tile::perfect_root;
 use crate::proof::{Frontier, Hash};
 

@@ -8,15 +8,17 @@ use super::{Fault, FaultKind, Report};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
-use crate::ledger::block::BlockHead;
-use crate::ledger::footer::{IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole};
-use crate::ledger::locate::{purged_trailer, read_trailer};
+use crate::ledger::format::block::BlockHead;
+use crate::ledger::format::footer::{
+    IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole,
+};
 use crate::ledger::position::LedgerPosition;
-use crate::ledger::rebuild;
-use crate::ledger::recover::segment_number;
+use crate::ledger::read::locate::{purged_trailer, read_trailer};
+use crate::ledger::read::window::{HOP_BYTES, Window};
 use crate::ledger::store::Store;
-use crate::ledger::tiles::{self, LEVELS_MAX};
-use crate::ledger::window::{HOP_BYTES, Window};
+use crate::ledger::tree::rebuild;
+use crate::ledger::tree::tiles::{self, LEVELS_MAX};
+use crate::ledger::write::recover::segment_number;
 
 /// A block to hash.
 #[derive(Clone, Debug)]

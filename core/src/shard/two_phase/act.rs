@@ -16,12 +16,12 @@ use crate::host::bugs::bug;
 use crate::host::sync::{Mutex, RwLock};
 use crate::proof::{Hash, LeafKind};
 use crate::shard::Shard;
-use crate::shard::committer::{Committed, Work};
-use crate::shard::entry::Proposal;
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::entry::Proposal;
+use crate::shard::commit::stage::{Stage, Staged};
+use crate::shard::commit::state::Lane;
 use crate::shard::environment::Signal;
-use crate::shard::epoch::Permit;
-use crate::shard::lane::Lane;
-use crate::shard::stage::{Stage, Staged};
+use crate::shard::replica::epoch::Permit;
 use crate::shard::state::{ShardState, collection_not_found};
 
 /// The parts of two-phase commit that are not replicated.

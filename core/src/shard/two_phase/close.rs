@@ -12,10 +12,10 @@ use super::locks::LockHolder;
 use super::step::Step;
 use super::terms::{Decision, PrepareTerms, Share, Verdict};
 use crate::error::Result;
-use crate::shard::committer::{Committed, Work};
-use crate::shard::entry::Proposal;
-use crate::shard::lane::Lane;
-use crate::shard::stage::Stage;
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::entry::Proposal;
+use crate::shard::commit::stage::Stage;
+use crate::shard::commit::state::Lane;
 
 /// The home's part of a transaction that all others have prepared.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::limits::{
     PREPARED_LOCKS_MAX, PREPARED_MAX,
 };
 use crate::proof::Hash;
-use crate::shard::committer::Committed;
+use crate::shard::commit::committer::Committed;
 
 /// What to do with a Resolve.
 pub(super) enum Resolving {

@@ -25,7 +25,7 @@
 //!   ABORT has no requirements. Any participant that has waited long enough may request it, so a crashed coordinator
 //!   blocks no other client.
 //! - **A request is executed by the decision to commit.** The home's Prepare contains its id. A repeated request gets
-//!   the stored result, and waits for the records if they are not visible yet (`shard/requests.rs`).
+//!   the stored result, and waits for the records if they are not visible yet (`shard/commit/requests.rs`).
 //! - **Resolve assigns sequence numbers and a time when it is logged.** The time is not earlier than the decision, and
 //!   later than that of every earlier group of entries. Everything else in the records was fixed by the Prepare:
 //!   salts, bodies, commitments and revisions. After that, the records are a normal batch.

@@ -17,8 +17,8 @@ use crate::collection::CollectionId;
 use crate::disk::fields::{Field, Short};
 use crate::error::Result;
 use crate::proof::Hash;
-use crate::shard::entry::{Batch, Part, Proposal, Reader, decode_batch, malformed};
-use crate::shard::requests::Mark;
+use crate::shard::commit::entry::{Batch, Part, Proposal, Reader, decode_batch, malformed};
+use crate::shard::commit::requests::Mark;
 
 const TAG_PREPARE: u8 = 3;
 const TAG_DECIDE: u8 = 4;

@@ -18,11 +18,11 @@ use crate::error::Code;
 use crate::host::simulated::{Dice, SimRandom};
 use crate::limits::{BEGUN_AHEAD_MS_MAX, TOMBSTONE_MS, TOMBSTONES_MAX};
 use crate::proof::LeafKind;
-use crate::shard::committer::Committed;
-use crate::shard::entry::{self, BatchBuilder, Entry, NewRecord, Proposal};
-use crate::shard::epoch::Permit;
+use crate::shard::commit::committer::Committed;
+use crate::shard::commit::entry::{self, BatchBuilder, Entry, NewRecord, Proposal};
+use crate::shard::commit::requests::Mark;
 use crate::shard::read::KeyRange;
-use crate::shard::requests::Mark;
+use crate::shard::replica::epoch::Permit;
 
 const NOW_MS: u64 = 1_767_225_600_000;
 const NOW_US: i64 = NOW_MS as i64 * 1000;

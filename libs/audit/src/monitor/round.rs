@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
-use blockdb::database::mirror::Mirror;
+use blockdb::database::backup::mirror::Mirror;
 use blockdb::proof::{Progress, VerifierKeys};
 use blockdb::{
     BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,

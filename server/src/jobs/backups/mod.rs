@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::database::Database;
-use blockdb::database::schedule::BackupSchedule;
+use blockdb::database::backup::schedule::BackupSchedule;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;

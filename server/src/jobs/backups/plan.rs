@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::database::Database;
-use blockdb::database::succession::taken_over;
+use blockdb::database::backup::succession::taken_over;
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};

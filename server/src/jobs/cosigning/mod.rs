@@ -21,7 +21,7 @@ use blockdb::api::witness::{Exchange, store};
 use blockdb::collection::CollectionId;
 use blockdb::host::sync::Mutex;
 use blockdb::proof::{Note, VerifierKey};
-use blockdb::shard::signed::Signed;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Collection, Db, Error, Result};
 use blockdb_audit::cosigning::cosignature;
 use blockdb_storage::https::Sender;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;
-use blockdb::shard::signed::Signed;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Error};
 use blockdb_audit::cosigning::Address;
 use tokio::sync::Semaphore;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use blockdb::collection::CollectionId;
 use blockdb::host::sync::Mutex;
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::shard::signed::Signed;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::{Db, Result};
 
 use super::standing::Asked;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use blockdb::collection::CollectionId;
 use blockdb::proof::{Checkpoint, Note, root_at};
-use blockdb::shard::carried::advance_to;
-use blockdb::shard::signed::Signed;
+use blockdb::shard::placement::carried::advance_to;
+use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::access::Part;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::members;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{

@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::shard::epoch::Permit;
-use blockdb::shard::logged;
+use blockdb::shard::commit::logged;
+use blockdb::shard::replica::epoch::Permit;
 
 tokio::task_local! {
     /// The permit of the last write of the call.

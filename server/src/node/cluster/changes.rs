@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use blockdb::cluster::TypeConfig;
 use blockdb::cluster::consensus::Node;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use tokio::time::sleep;
 
 use super::contact::Contact;

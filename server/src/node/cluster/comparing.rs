@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use blockdb::cluster::TypeConfig;
-use blockdb::cluster::comparing::ends;
 use blockdb::cluster::consensus::Node;
-use blockdb::cluster::members;
+use blockdb::cluster::data::comparing::ends;
+use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::{Peer, Peers};
 use blockdb::database::Database;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error};
 
 use super::conditions::{Condition, Conditions};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use blockdb::cluster::TypeConfig;
 use blockdb::cluster::consensus::Node;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::members;
 use blockdb::database::Database;
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};

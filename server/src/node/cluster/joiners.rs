@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::Node;
+use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::Notes;
-use blockdb::cluster::{NodeId, TypeConfig, members};
-use blockdb::shard::member::Identity;
+use blockdb::cluster::{NodeId, TypeConfig};
+use blockdb::shard::replica::member::Identity;
 use blockdb_proto::cluster::StatusResponse;
 use tokio::time::Instant;
 

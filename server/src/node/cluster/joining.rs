@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb::api::remote::Credentials;
+use blockdb::cluster::data::receiving::ReceivingFolder;
 use blockdb::cluster::peer::{ENCRYPTED, NodeCertificate, line};
-use blockdb::cluster::receiving::ReceivingFolder;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};

@@ -7,13 +7,13 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::Node;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::members;
+use blockdb::cluster::membership::returning::Probation;
 use blockdb::cluster::peer::{Peer, Peers};
-use blockdb::cluster::returning::Probation;
 use blockdb::cluster::{GroupLog, TypeConfig};
 use blockdb::database::leader::{CommonEnd, Leader};
 use blockdb::document::Document;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
 

@@ -1,7 +1,7 @@
 //! What operators see of light nodes. These have no data of group 0, so they cannot replace its voters.
 
-use blockdb::cluster::joining::Role;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::joining::Role;
+use blockdb::cluster::membership::members;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::StatusResponse;
 

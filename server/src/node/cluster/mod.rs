@@ -33,16 +33,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::cluster::consensus::Node;
-use blockdb::cluster::joining::Role;
-use blockdb::cluster::members::{self, WITHOUT_MAJORITY};
+use blockdb::cluster::leading::rounds::Rounds;
+use blockdb::cluster::membership::joining::Role;
+use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
 use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
-use blockdb::cluster::rounds::Rounds;
 use blockdb::cluster::{GroupLog, TypeConfig};
 use blockdb::database::Database;
 use blockdb::groups::{Lead, RaftLead};
-use blockdb::shard::epoch::Permit;
-use blockdb::shard::member::Identity;
 use blockdb::shard::operations::EffortStats;
+use blockdb::shard::replica::epoch::Permit;
+use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
     AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse,

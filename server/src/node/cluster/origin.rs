@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Request};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use ring::hmac;
 
 use crate::requests::access::From;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::cluster::parting;
+use blockdb::cluster::membership::parting;
 use blockdb::{Code, Error, Result};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

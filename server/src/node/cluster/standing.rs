@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::{GROUP, Node};
-use blockdb::cluster::ended::Ended;
+use blockdb::cluster::membership::ended::Ended;
+use blockdb::cluster::membership::members;
+use blockdb::cluster::membership::returning::Known;
 use blockdb::cluster::peer::{Peer, Peers, read_known};
-use blockdb::cluster::returning::Known;
-use blockdb::cluster::{NodeId, TypeConfig, members};
+use blockdb::cluster::{NodeId, TypeConfig};
 use blockdb::database::Database;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

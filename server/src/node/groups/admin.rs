@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::groups::{Hub, NewGroups, Survey};
-use blockdb::shard::directory::{Phase, Wishes, node_of};
+use blockdb::shard::placement::directory::{Phase, Wishes, node_of};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, MoveRequest, PlaceStatus, PlannedStep,

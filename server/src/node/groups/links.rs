@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
-use blockdb::cluster::joining::Role;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::joining::Role;
+use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
 use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
 use blockdb::limits::MESSAGE_BYTES_MAX;
-use blockdb::shard::member::Identity;
+use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;

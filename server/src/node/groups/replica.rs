@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::cluster::MissingEntries;
+use blockdb::cluster::data::receiving::ReceivingFolder;
+use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::Wanted;
-use blockdb::cluster::receiving::ReceivingFolder;
-use blockdb::cluster::{MissingEntries, members};
 use blockdb::database::Database;
-use blockdb::groups::replicas::{Folder, Needed};
-use blockdb::shard::directory::ReplicaId;
+use blockdb::groups::placement::replicas::{Folder, Needed};
+use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;

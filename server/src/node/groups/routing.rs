@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::api::remote::reads::{GROUP, GROUP_LEADER, LEADER, SEEN};
 use blockdb::api::remote::status::error_of;
-use blockdb::cluster::members;
+use blockdb::cluster::membership::members;
 use blockdb::groups::coordinator_of;
 use blockdb::shard::state::is_elsewhere;
 use blockdb::{Code, Error, Result};

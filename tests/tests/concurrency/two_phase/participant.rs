@@ -5,7 +5,7 @@ use blockdb::disk::simulated::CrashMode;
 use blockdb::document::Value;
 use blockdb::host::Clock;
 use blockdb::host::simulated::SimRandom;
-use blockdb::shard::requests::{Answer, Mark};
+use blockdb::shard::commit::requests::{Answer, Mark};
 use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::transaction::locks::LockFigures;
 use blockdb::{Code, Durability, IndexOptions, Result, Transaction, TransactionOptions, doc};

@@ -60,7 +60,7 @@ impl Threads {
         told: impl FnOnce(),
     ) {
         use blockdb::proof::LeafKind;
-        use blockdb::shard::entry::{BatchBuilder, NewRecord};
+        use blockdb::shard::commit::entry::{BatchBuilder, NewRecord};
         let clock = blockdb::host::real::RealClock::new();
         let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.bits()));
         let mut participants: Vec<u32> = legs.iter().map(|leg| leg.shard).collect();

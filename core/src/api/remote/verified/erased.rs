@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::{Opened, Scan, newest};
 use crate::api::leaves::SEARCHED_AT_ONCE;
-use crate::api::omissions::{ProvenErasures, refuse_withheld};
+use crate::api::trust::omissions::{ProvenErasures, refuse_withheld};
 use crate::error::Result;
 use crate::proof::{LeafKind, Positions};
 

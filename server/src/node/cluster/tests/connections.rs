@@ -6,7 +6,7 @@ use std::time::Duration;
 use blockdb::cluster::peer::Peer;
 use blockdb::cluster::{TypeConfig, Vote};
 use blockdb::doc;
-use blockdb::shard::acts::Act;
+use blockdb::shard::commit::acts::Act;
 use openraft::RaftNetworkV2;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;

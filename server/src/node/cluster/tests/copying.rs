@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use blockdb::Code;
 use blockdb::cluster::peer::line;
-use blockdb::shard::restart::RestartPoint;
+use blockdb::shard::background::restart::RestartPoint;
 use blockdb_proto::cluster as wire;
 use tokio::time::sleep;
 use tonic::Status;

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
+use blockdb::cluster::membership::{founding, members, recovering};
 use blockdb::cluster::peer::line;
-use blockdb::cluster::{Member, Membership, founding, members, recovering};
+use blockdb::cluster::{Member, Membership};
 use blockdb_proto::cluster as wire;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;

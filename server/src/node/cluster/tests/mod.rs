@@ -14,12 +14,13 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::cluster::membership::founding;
 use blockdb::cluster::peer::{Peer, Peers, identity_target};
-use blockdb::cluster::{Member, Membership, NodeId, founding};
+use blockdb::cluster::{Member, Membership, NodeId};
 use blockdb::collection::CollectionId;
 use blockdb::host::Host;
-use blockdb::shard::member::Identity;
-use blockdb::shard::restart::RestartPoint;
+use blockdb::shard::background::restart::RestartPoint;
+use blockdb::shard::replica::member::Identity;
 use blockdb::{Db, Options, Result};
 use blockdb_proto::cluster as wire;
 use tokio::runtime::Runtime;

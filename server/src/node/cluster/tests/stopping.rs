@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use blockdb::cluster::consensus::GROUP;
-use blockdb::cluster::{RaftLog, RaftLogOptions, TypeConfig, founding};
+use blockdb::cluster::membership::founding;
+use blockdb::cluster::{RaftLog, RaftLogOptions, TypeConfig};
 use blockdb::host::Host;
 use blockdb::{Code, Options, TransactionOptions, VerifyOptions, doc};
 use openraft::storage::RaftLogStorage;

@@ -1,0 +1,128 @@
+//! Calls that programs would otherwise write again and again. They consist of other calls: [`Collection::update`] changes a
+//! record depending on its content, and [`Collection::get_or_insert`] inserts one unless it exists.
+
+use crate::api::collection::Collection;
+use crate::api::find::IntoFilter;
+use crate::api::record::Record;
+use crate::api::transaction::Transaction;
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
+use crate::host::suspension;
+use crate::transaction::TransactionOptions;
+
+impl Collection {
+    /// Changes a record: calls `change` with the newest document of `key`, and appends the document that it returns. The
+    /// collection needs the setting `revisions`. Concurrent updates of a key take turns, so none is lost. After a
+    /// `conflict` or `deadlock`, `change` runs again, as in [`Db::transaction`](crate::Db::transaction). Errors:
+    /// `not_found` if the key does not exist, those of [`Collection::put`], and those of `change`.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = blockdb::Db::open(dir.path())?;
+    /// use blockdb::{CollectionOptions, Value, doc};
+    /// let counters = db.create_collection("counters", CollectionOptions::new().revisions(true))?;
+    /// for _ in 0..3 {
+    ///     counters.update_or("visits", doc! { "n": 0 }, |counter| {
+    ///         let n = counter.get("n")?.as_ref().and_then(Value::as_i64).unwrap_or_default();
+    ///         Ok(doc! { "n": n + 1 })
+    ///     })?;
+    /// }
+    /// assert_eq!(counters.get("visits")?.unwrap().document, doc! { "n": 3 });
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn update(
+        &self,
+        key: &str,
+        change: impl FnMut(Document) -> Result<Document>,
+    ) -> Result<Record> {
+        self.update_from(key, None, change)
+    }
+
+    /// [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
+    pub fn update_or(
+        &self,
+        key: &str,
+        default: Document,
+        change: impl FnMut(Document) -> Result<Document>,
+    ) -> Result<Record> {
+        self.update_from(key, Some(default), change)
+    }
+
+    fn update_from(
+        &self,
+        key: &str,
+        default: Option<Document>,
+        mut change: impl FnMut(Document) -> Result<Document>,
+    ) -> Result<Record> {
+        let (name, options) = (self.name(), TransactionOptions::default());
+        let attempt = |tx: &Transaction| {
+            let own = tx.collection(name);
+            let found = own.get_for_update(key)?.map(|record| record.document);
+            let document = found.or_else(|| default.clone()).ok_or_else(|| no_key(name, key))?;
+            let changed = tx.run(|| change(document))?;
+            own.put(key, changed, None)?;
+            tx.commit_record(name, key)
+        };
+        // The function must not run again because of a wait, so it blocks the thread.
+        suspension::blocking(|| {
+            Transaction::of(self.engine.begin(options)?, options).retried(attempt)
+        })
+    }
+
+    /// Returns the newest revision of `key`. If the key does not exist, inserts `document` and returns the new record. If
+    /// several callers do this at the same time, all get the same record.
+    pub fn get_or_insert(&self, key: &str, document: Document) -> Result<Record> {
+        // These calls must not run again because of a wait, so they block the thread.
+        suspension::blocking(|| {
+            if let Some(found) = self.get(key)? {
+                return Ok(found);
+            }
+            match self.insert((key, document)) {
+                // Another caller was faster. If the key does not exist, the error is about a unique index.
+                Err(error) if error.code() == Code::DuplicateKey => self.get(key)?.ok_or(error),
+                inserted => inserted,
+            }
+        })
+    }
+
+    /// Returns the first record that matches `filter`. Without a sort, this can be any of them.
+    pub fn find_one(&self, filter: impl IntoFilter) -> Result<Option<Record>> {
+        self.find(filter)?.first()
+    }
+}
+
+/// The error of an update without a default.
+pub(in crate::api) fn no_key(collection: &str, key: &str) -> Error {
+    Error::new(Code::NotFound, format!("there is no key {key:?} in {collection:?}"))
+}
+
+/// The last record of a transaction, read before its commit. A commit that has to wait runs again, and the transaction may
+/// have ended by then.
+struct Staged(Record);
+
+impl Transaction {
+    /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
+    pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
+        let staged = match suspension::repeatable(suspension::take) {
+            Some(Staged(record)) => record,
+            None => {
+                let own = suspension::blocking(|| self.collection(collection).get(key))?;
+                own.ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
+            }
+        };
+        let committed = self.commit_now().inspect_err(|_| {
+            suspension::repeatable(|| {
+                if suspension::is_suspended() {
+                    suspension::keep(Staged(staged.clone()));
+                }
+            });
+        })?;
+        let mut written = committed.records.iter().rev();
+        let written = written.find(|it| it.collection == collection && it.key == key);
+        let (Some(written), Some(time)) = (written, &committed.timestamp) else {
+            return Err(Error::invalid(format!("the transaction has not written {key:?}")));
+        };
+        let (seq, revision, timestamp) = (written.seq, written.revision, Timestamp::parse(time)?);
+        Ok(Record { seq, revision, timestamp, ..staged })
+    }
+}

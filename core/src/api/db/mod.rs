@@ -1,0 +1,377 @@
+//! The database handle. It is cheap to clone and can be used from any thread. It behaves the same for an
+//! embedded database and for a server.
+
+pub(super) mod opened;
+#[cfg(feature = "client")]
+pub(super) mod shared_folder;
+pub(super) mod subjects;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::access::{AccessRequest, Answer};
+use crate::api::collection::Collection;
+#[cfg(feature = "client")]
+use crate::api::db::shared_folder::SharedFolder;
+use crate::api::embedded::Embedded;
+use crate::api::engine::{CollectionInfos, Engine, Events};
+use crate::api::info::CollectionInfo;
+use crate::api::operation::access::ManageAccess;
+use crate::api::operation::collections::{CreateCollection, DropCollection};
+use crate::api::operation::database::{StatsOfDatabase, VerifierKey, Verify, lines_of};
+use crate::api::operation::encryption::{Encrypt, Encryption, RotateMasterKey};
+use crate::api::operation::text::Base64;
+use crate::api::operation::{self, Control, Operation};
+use crate::api::trust::Trust;
+use crate::api::watch::Watch;
+use crate::collection::CollectionOptions;
+use crate::collection::descriptor::Tombstone;
+use crate::database::backup::BackupReport;
+use crate::database::encrypt::EncryptionStatus;
+use crate::database::memory::is_in_memory;
+use crate::database::stats::DatabaseStats;
+use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::database::{Database, Options, RecoveryReport};
+use crate::error::{Code, Error, Result};
+use crate::shard::environment::Durability;
+
+/// An open database.
+///
+/// ```
+/// # let dir = tempfile::tempdir().unwrap();
+/// use blockdb::{Db, doc};
+/// let db = Db::open(dir.path().join("data"))?;
+/// let events = db.create_collection("events", Default::default())?;
+/// events.insert(("e-1", doc! { "user": "u1", "amount_cents": 1200 }))?;
+/// assert_eq!(events.count()?, 1);
+/// db.close()?;
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+#[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
+pub struct Db {
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) trust: Arc<Trust>,
+}
+
+impl Options {
+    /// Opens the database in the folder `path`. If this process has it open with the same options, both handles share
+    /// it, and it is closed with the last one. A server's URL is refused, because it would be created as a folder.
+    ///
+    /// The path `:memory:` opens a new database in memory, which ends with its last handle. Use it in tests. Without
+    /// other verifier keys, it trusts its own.
+    ///
+    /// ```
+    /// use blockdb::{Db, doc};
+    /// let db = Db::open(":memory:")?;
+    /// db.create_collection("events", Default::default())?.insert(("e-1", doc! {}))?;
+    /// assert_eq!(Db::open(":memory:")?.collections("")?.len(), 0, "each has its own collections");
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn open(&self, path: impl AsRef<Path>) -> Result<Db> {
+        let path = path.as_ref();
+        if path.starts_with("http:") || path.starts_with("https:") {
+            let detail = format!("{} is a server's address; use connect", path.display());
+            return Err(Error::invalid(detail));
+        }
+        #[cfg(feature = "client")]
+        if self.guest_server.is_some() {
+            if is_in_memory(path) {
+                let detail =
+                    "only its own process can use a database in memory; open it without `shared`";
+                return Err(Error::invalid(detail));
+            }
+            return SharedFolder::open(self, path);
+        }
+        let mut trust = self.trust()?;
+        let database = opened::open(self, path)?;
+        let has_keys = self.durability != Durability::None;
+        if is_in_memory(path) && trust.keys().is_empty() && has_keys {
+            // The key of a new database cannot be known before. So verified calls trust it, unless other keys are given.
+            let own = database.verifier_key()?.join("\n");
+            trust = self.clone().verifier_key(&own).trust()?;
+        }
+        Ok(Db { engine: Arc::new(Embedded::new(database)), trust })
+    }
+
+    /// Connects to the process that shares the folder `path`, for a command that reads. `None` if there is none.
+    #[doc(hidden)]
+    #[cfg(feature = "client")]
+    pub fn join(&self, path: &Path) -> Result<Option<Db>> {
+        SharedFolder::join(self, path)
+    }
+
+    /// Returns a handle of the shared folder `path` without waiting: its first call connects to the owner, or takes over.
+    #[doc(hidden)]
+    #[cfg(feature = "client")]
+    pub fn join_later(&self, path: &Path) -> Result<Db> {
+        SharedFolder::join_later(self, path)
+    }
+
+    /// Lets other processes use `db`, which a command or a server has opened in `path` with these options. Does nothing if `db`
+    /// is a client, or if the options are not for a shared folder.
+    #[doc(hidden)]
+    pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
+        let Some((database, server)) = db.engine.embedded().zip(self.guest_server.as_deref())
+        else {
+            return Ok(());
+        };
+        let dir = std::path::absolute(path).map_err(|error| Error::storage("find", path, error))?;
+        database.serve_guests(&dir, server, self.participant)
+    }
+
+    /// Reads the trusted keys and the state file from these options. `BLOCKDB_VERIFIER_KEY` and
+    /// `BLOCKDB_STATE` replace a missing option.
+    pub(crate) fn trust(&self) -> Result<Arc<Trust>> {
+        let of_environment = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+        let key = self.verifier_key.clone().or_else(|| of_environment("BLOCKDB_VERIFIER_KEY"));
+        let state = self.state.clone();
+        let state = state.or_else(|| of_environment("BLOCKDB_STATE").map(PathBuf::from));
+        Trust::from_config(&self.host.vfs, key.as_deref(), state.as_deref()).map(Arc::new)
+    }
+}
+
+impl Db {
+    /// Opens the database in the folder `path` with the default [`Options`]. Creates the database if it does
+    /// not exist. The path `:memory:` opens a new database in memory.
+    pub fn open(path: impl AsRef<Path>) -> Result<Db> {
+        Options::new().open(path)
+    }
+
+    fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
+        operation::perform(&*self.engine, operation, &Control::default())
+    }
+
+    /// Creates a collection. Errors: `collection_exists`, unless `if_not_exists` is set and the named settings
+    /// are equal; `invalid_argument`.
+    pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
+        self.perform(&CreateCollection {
+            name: name.to_owned(),
+            settings: options.changes().iter().cloned().collect(),
+            schema: options.schema,
+            if_not_exists: options.if_not_exists,
+        })?;
+        Ok(self.collection(name))
+    }
+
+    /// Returns a handle to a collection, without I/O. If the collection does not exist, calls on the handle
+    /// return `collection_not_found`. The collection `default` is created by its first write.
+    pub fn collection(&self, name: &str) -> Collection {
+        Collection::new(self.engine.clone(), self.trust.clone(), name)
+    }
+
+    /// Returns the live collections whose names begin with `prefix`, ordered by name. Reserved collections,
+    /// whose names begin with `_`, are included only if `prefix` begins with `_` too.
+    pub fn collections(&self, prefix: &str) -> Result<Vec<CollectionInfo>> {
+        self.engine.collections(prefix, None)?.collect()
+    }
+
+    /// [`Db::collections`] as an iterator, which starts after the name `last`. A server returns such a list in
+    /// several parts.
+    #[doc(hidden)]
+    pub fn collections_after(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+        self.engine.collections(prefix, last)
+    }
+
+    /// Drops a collection: hides it, frees its name, and records its final size and root in `_system`. With
+    /// `purge`, its documents and tables are deleted immediately. Its leaves and tiles are always kept.
+    pub fn drop_collection(&self, name: &str, purge: bool) -> Result<Tombstone> {
+        let dropped = self.perform(&DropCollection { collection: name.to_owned(), purge })?;
+        self.trust.note_dropped(name);
+        Ok(dropped.into())
+    }
+
+    /// Returns all changes up to the present of the collections whose names begin with `prefix`, in commit
+    /// order. With `cursor`, the result starts after the event that has this cursor. A time such as
+    /// `2026-01-31T12:00:00Z` is also a valid cursor. The result then starts after everything committed up to
+    /// that time.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = blockdb::Db::open(dir.path())?;
+    /// use blockdb::doc;
+    /// for name in ["acme.orders", "acme.refunds"] {
+    ///     db.create_collection(name, Default::default())?.insert(("1", doc! {}))?;
+    /// }
+    /// let all = db.changes("acme.", None)?.collect::<blockdb::Result<Vec<_>>>()?;
+    /// assert_eq!(all.len(), 2);
+    /// assert_eq!(db.changes("acme.", Some(&all[0].cursor))?.count(), 1);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn changes(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
+        self.engine.changes_of(prefix, cursor)
+    }
+
+    /// Like [`Db::changes`], but without an end: it waits for new commits. Without `cursor` it starts with
+    /// the next commit. Collections created later are included.
+    pub fn watch(&self, prefix: &str, cursor: Option<&str>) -> Result<Watch> {
+        Ok(Watch::new(self.engine.watch_of(prefix, cursor)?))
+    }
+
+    /// Re-hashes all data and compares the result with the stored hashes. Writes nothing. `progress` is
+    /// called with the number of leaves verified so far and the total.
+    pub fn verify(
+        &self,
+        options: &VerifyOptions,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
+        let operation = Verify {
+            collection: options.collection.clone(),
+            verifier_key: options.verifier_keys.as_ref().map(lines_of),
+            against: options.against.clone(),
+            expect: options.expect.clone().map(Base64),
+            from_block: options.from_block,
+        };
+        let (stop, threads) = (options.stop.clone().unwrap_or_default(), options.threads);
+        operation::perform(&*self.engine, &operation, &Control { progress, stop, threads })
+    }
+
+    /// Writes a backup into the folder `dir` while the database is in use. If `dir` already has a backup of
+    /// this database, only missing data is added. [`restore`](crate::restore) creates a database from a
+    /// backup. For a server, `dir` is a folder on the server's machine.
+    ///
+    /// The backup does not contain the signing keys. Store `global_metadata/keys` separately. The errors are
+    /// those of [`Database::backup`].
+    pub fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
+        self.engine.backup(dir.as_ref())
+    }
+
+    /// Returns a handle with the current state. One that was opened read-only shows the state of that time, so this opens the
+    /// folder again. All others are always current.
+    pub fn refreshed(&self) -> Result<Db> {
+        match self.engine.embedded() {
+            Some(database) if database.shard.env.read_only => {
+                let engine = Arc::new(Embedded::new(database.open_again()?));
+                Ok(Db { engine, trust: self.trust.clone() })
+            }
+            _ => Ok(self.clone()),
+        }
+    }
+
+    /// Returns statistics of the database.
+    pub fn stats(&self) -> Result<DatabaseStats> {
+        self.perform(&StatsOfDatabase {})
+    }
+
+    /// Returns whether the files of the database are encrypted, and how many are not yet.
+    pub fn encryption(&self) -> Result<EncryptionStatus> {
+        self.perform(&Encryption {})
+    }
+
+    /// Encrypts the files of the database while it is in use. New files are encrypted from now on. The others follow in the
+    /// background, also after the next opening; [`Db::encryption`] shows the progress. The database must have been opened
+    /// with a master key. A server uses the one with which it was started. Errors: `precondition_failed` if the source has a
+    /// newer key that [`Db::rotate_master_key`] has not put to use.
+    pub fn encrypt(&self) -> Result<EncryptionStatus> {
+        self.perform(&Encrypt {})
+    }
+
+    /// Replaces the master key. First add the new key to the end of its source, for example with
+    /// `blockdb key master >> master.key`. The earlier key in this file still opens earlier backups. Errors:
+    /// `precondition_failed` if the source has no new key.
+    pub fn rotate_master_key(&self) -> Result<EncryptionStatus> {
+        self.perform(&RotateMasterKey {})
+    }
+
+    /// Returns the verifier keys for everyone who checks receipts: one key per line, the newest first. Keys
+    /// for COSE receipts are included. The lines of a revoked key give the log sizes up to which it is still
+    /// trusted.
+    pub fn verifier_key(&self) -> Result<String> {
+        self.perform(&VerifierKey {}).map(|keys| keys.lines)
+    }
+
+    /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
+    pub fn manage_access(&self, act: &AccessRequest) -> Result<Answer> {
+        self.perform(&ManageAccess { act: act.clone() })
+    }
+
+    /// Seals pending records, makes all writes durable and releases the lock. Afterwards all handles of this
+    /// database return `closed`. A second call does nothing. For a server, this closes only the connection.
+    pub fn close(&self) -> Result<()> {
+        self.engine.close()
+    }
+
+    /// The report of the recovery that ran when the database was opened; `None` for a server.
+    pub fn recovery(&self) -> Option<&RecoveryReport> {
+        self.engine.embedded().map(|database| &database.recovery)
+    }
+
+    /// True if this database was opened read-only while another process was writing to it. Only sealed
+    /// records are visible then.
+    pub fn is_beside_writer(&self) -> bool {
+        self.engine.embedded().is_some_and(|database| database.is_beside_writer())
+    }
+
+    /// Returns the embedded engine, for operations that need the database's files. Returns `unsupported` for
+    /// a server.
+    pub(crate) fn embedded(&self) -> Result<&Arc<Database>> {
+        self.engine.embedded().ok_or_else(|| {
+            Error::new(
+                Code::Unsupported,
+                "this operation needs the database's files and cannot be used through a server",
+            )
+        })
+    }
+
+    /// Waits until all accepted writes are durable, sealed and covered by tiles, and no background work is
+    /// left.
+    pub fn settle(&self) -> Result<()> {
+        let database = self.embedded()?;
+        database.check_writable()?;
+        database.shard.settle()
+    }
+
+    /// Runs all due background work on this thread, for hosts without background threads.
+    #[doc(hidden)]
+    pub fn run_background(&self) -> Result<()> {
+        self.embedded()?.shard.run_background()
+    }
+
+    /// Writes a restart point now.
+    #[doc(hidden)]
+    pub fn make_restart_point(&self) -> Result<()> {
+        self.embedded()?.shard.make_restart_point()
+    }
+
+    /// Rotates the memtable of a collection: new writes go to a new one, and the old one is flushed.
+    #[doc(hidden)]
+    pub fn rotate(&self, name: &str) -> Result<()> {
+        let shard = &self.embedded()?.shard;
+        let view = shard.snapshot().by_name(name)?.clone();
+        shard.rotate(view.core.id)
+    }
+
+    /// A handle of an open database, for the server.
+    #[doc(hidden)]
+    pub fn of_database(database: Arc<Database>) -> Result<Db> {
+        let trust = Trust::from_config(&database.shard.env.host.vfs, None, None)?;
+        Ok(Db { engine: Arc::new(Embedded::new(database)), trust: Arc::new(trust) })
+    }
+
+    /// Returns a handle of this embedded database whose records have `actor`, for tests without a server.
+    #[cfg(feature = "simulated")]
+    #[doc(hidden)]
+    pub fn writing_as(&self, actor: Option<&str>) -> Db {
+        let engine = Embedded::by(self.database().clone(), actor.map(Arc::from));
+        Db { engine: Arc::new(engine), trust: self.trust.clone() }
+    }
+
+    /// Returns a handle whose verified calls use `trust`, for tests whose client has a disk of its own.
+    #[doc(hidden)]
+    pub fn trusting(&self, trust: Arc<Trust>) -> Db {
+        Db { engine: self.engine.clone(), trust }
+    }
+
+    /// Whether the database is in this process, and not on a server or in another process that shares its folder. Then reads
+    /// of single records do not wait.
+    #[doc(hidden)]
+    pub fn is_embedded(&self) -> bool {
+        self.engine.embedded().is_some()
+    }
+
+    /// The embedded engine, for tests that inspect leaves and files, and for the server. Panics if the
+    /// database is remote.
+    #[doc(hidden)]
+    pub fn database(&self) -> &Arc<Database> {
+        self.engine.embedded().expect("only called on embedded databases")
+    }
+}

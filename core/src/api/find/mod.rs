@@ -1,0 +1,293 @@
+//! Queries: the filter, order, fields and limit of a query, and the calls that iterate, count, page or
+//! explain it.
+
+pub(super) mod aggregate;
+pub(super) mod notes;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::api::engine::{Engine, Records};
+use crate::api::place::LogBound;
+use crate::api::record::Record;
+use crate::collection::query::{Filter, Projection, Sort};
+use crate::document::{Document, Object};
+use crate::error::{Error, Result, check_limit};
+use crate::limits::PAGE_RECORDS_MAX;
+use crate::shard::read::find::Query;
+
+/// A query on a collection. Each call reads the newest snapshot, unless [`Find::as_of`] names an earlier one. All
+/// pages show the snapshot of the first page.
+///
+/// ```
+/// # let dir = tempfile::tempdir().unwrap();
+/// # let db = blockdb::Db::open(dir.path())?;
+/// # let events = db.create_collection("events", Default::default())?;
+/// use blockdb::doc;
+/// events.insert(("e-1", doc! { "user": "u1", "amount_cents": 1200 }))?;
+/// events.insert(("e-2", doc! { "user": "u2", "amount_cents": 800 }))?;
+/// events.create_index("by_amount", &["amount_cents"], Default::default())?;
+///
+/// let large = events.find(doc! { "amount_cents": { "$gt": 1000 } })?.sort("-$seq")?.limit(5);
+/// assert_eq!(large.explain()?.index.as_deref(), Some("by_amount"));
+/// let keys: Vec<String> = large.into_iter().map(|r| Ok(r?.key)).collect::<blockdb::Result<_>>()?;
+/// assert_eq!(keys, ["e-1"]);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Find {
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) name: String,
+    pub(crate) query: FindQuery,
+}
+
+/// A query in two forms: as the caller wrote it, which is sent to a server, and parsed.
+#[derive(Clone, Debug)]
+pub struct FindQuery {
+    /// The filter as the caller wrote it.
+    pub filter: Object,
+    /// The sort fields; a leading `-` means descending.
+    pub sort: Vec<String>,
+    /// The fields to return; all if empty.
+    pub fields: Vec<String>,
+    /// The moment whose state is read. [`LogBound::Open`] means the present.
+    pub as_of: LogBound,
+    /// Whether all revisions are searched, and not only the newest one of each key.
+    pub all_revisions: bool,
+    pub(crate) query: Query,
+    pub(crate) projection: Projection,
+    /// Maximum size of the documents of a page, unless it has a single one.
+    pub(crate) page_bytes_max: usize,
+}
+
+impl FindQuery {
+    /// Creates a query for all records that match `filter`. `invalid_argument` names the fault in the filter.
+    pub fn new(filter: Object) -> Result<Self> {
+        let query = Query {
+            filter: Filter::parse(&filter)?,
+            sort: Sort::default(),
+            limit: None,
+            after_seq: None,
+        };
+        Ok(FindQuery {
+            filter,
+            sort: Vec::new(),
+            fields: Vec::new(),
+            as_of: LogBound::Open,
+            all_revisions: false,
+            query,
+            projection: Projection::all(),
+            page_bytes_max: usize::MAX,
+        })
+    }
+
+    /// Sorts by these fields; a leading `-` means descending.
+    pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
+        self.query.sort = Sort::parse(fields)?;
+        self.sort = fields.to_vec();
+        Ok(self)
+    }
+
+    /// Returns only these fields of each document.
+    pub fn fields(mut self, fields: &[String]) -> Result<Self> {
+        self.projection = Projection::parse(fields)?;
+        self.fields = fields.to_vec();
+        Ok(self)
+    }
+
+    /// Returns at most `limit` records.
+    pub fn limit(mut self, limit: u64) -> Self {
+        self.query.limit = Some(limit);
+        self
+    }
+
+    /// Reads the state of an earlier moment ([`Find::as_of`]).
+    pub fn as_of(self, moment: impl Into<LogBound>) -> Self {
+        FindQuery { as_of: moment.into(), ..self }
+    }
+
+    /// Searches all revisions ([`Find::all_revisions`]).
+    pub fn all_revisions(self, all_revisions: bool) -> Self {
+        FindQuery { all_revisions, ..self }
+    }
+
+    /// Limits the documents of a page to `bytes_max` bytes, unless it has a single one. A server uses this for
+    /// clients that refuse long messages.
+    #[doc(hidden)]
+    pub fn page_bytes(self, bytes_max: usize) -> Self {
+        FindQuery { page_bytes_max: bytes_max, ..self }
+    }
+
+    /// The maximum number of records, if there is one.
+    pub fn limit_of(&self) -> Option<u64> {
+        self.query.limit
+    }
+}
+
+/// How a query was executed, and how much it read.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct Explain {
+    /// How records were found: `nothing`, `ledger`, `keys`, `key range` or `index`.
+    pub access: String,
+    /// The index used, if any.
+    pub index: Option<String>,
+    /// Number of index entries read.
+    pub entries_read: u64,
+    /// Number of records read.
+    pub records_read: u64,
+    /// Number of records in the result.
+    pub records_found: u64,
+    /// The plan in detail.
+    pub plan: Json,
+}
+
+/// One page of a result.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Page {
+    /// At most as many records as requested. The page has fewer if the records are large.
+    pub records: Vec<Record>,
+    /// The cursor for the next page; `None` on the last page.
+    pub next_cursor: Option<String>,
+}
+
+/// Types that can be used as a filter: a [`Document`] or an [`Object`].
+pub trait IntoFilter {
+    /// Converts to the filter's object.
+    fn into_filter(self) -> Result<Object>;
+}
+
+impl IntoFilter for Object {
+    fn into_filter(self) -> Result<Object> {
+        Ok(self)
+    }
+}
+
+impl IntoFilter for Document {
+    fn into_filter(self) -> Result<Object> {
+        self.try_to_object()
+    }
+}
+
+/// The methods that [`Find`] and [`TransactionFind`](crate::TransactionFind) share. The type needs a field `query` and a
+/// method `iter`.
+macro_rules! query_methods {
+    () => {
+        /// Sorts by fields, separated by commas; a leading `-` means descending: `sort("user,-$seq")`. Without a
+        /// sort, the order depends on the query plan and may change.
+        pub fn sort(self, fields: &str) -> Result<Self> {
+            self.sort_by(&$crate::collection::query::FieldPath::split_list(fields))
+        }
+
+        /// [`Self::sort`] with a list of fields.
+        pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
+            self.query = self.query.sort_by(fields)?;
+            Ok(self)
+        }
+
+        /// Returns only these fields (dotted paths) of each document.
+        pub fn fields(mut self, fields: &[String]) -> Result<Self> {
+            self.query = self.query.fields(fields)?;
+            Ok(self)
+        }
+
+        /// Returns at most `limit` records.
+        pub fn limit(mut self, limit: u64) -> Self {
+            self.query = self.query.limit(limit);
+            self
+        }
+
+        /// Returns the first record, if any.
+        pub fn first(self) -> Result<Option<Record>> {
+            self.limit(1).iter()?.next().transpose()
+        }
+
+        /// Reads all records into a vector.
+        pub fn all(&self) -> Result<Vec<Record>> {
+            self.iter()?.collect()
+        }
+    };
+}
+pub(super) use query_methods;
+
+impl Find {
+    query_methods!();
+
+    /// Reads the collection as it was at an earlier moment: a [`Timestamp`](crate::Timestamp), a sequence number or a
+    /// [`Record`]. The state includes everything committed up to this moment, except for documents that were erased since.
+    /// Errors: `precondition_failed` if the log has no such record.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = blockdb::Db::open(dir.path())?;
+    /// use blockdb::{CollectionOptions, doc};
+    /// let people = db.create_collection("people", CollectionOptions::new().revisions(true))?;
+    /// let first = people.put("ada", doc! { "city": "London" }, None)?;
+    /// people.put("ada", doc! { "city": "Paris" }, None)?;
+    /// let in_london = people.find(doc! { "city": "London" })?;
+    /// assert_eq!(in_london.count()?, 0);
+    /// assert_eq!(in_london.as_of(first.timestamp).count()?, 1);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn as_of(mut self, moment: impl Into<LogBound>) -> Self {
+        self.query = self.query.as_of(moment);
+        self
+    }
+
+    /// Searches all revisions of each key, and not only the newest one. They include the revisions that end a record, but
+    /// no erased ones. With [`Find::as_of`], they are those that were committed up to that moment.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = blockdb::Db::open(dir.path())?;
+    /// use blockdb::{CollectionOptions, doc};
+    /// let people = db.create_collection("people", CollectionOptions::new().revisions(true))?;
+    /// people.put("ada", doc! { "role": "admin" }, None)?;
+    /// people.put("ada", doc! { "role": "guest" }, None)?;
+    /// let admins = people.find(doc! { "role": "admin" })?;
+    /// assert_eq!(admins.count()?, 0);
+    /// assert_eq!(admins.all_revisions(true).count()?, 1);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn all_revisions(mut self, all_revisions: bool) -> Self {
+        self.query = self.query.all_revisions(all_revisions);
+        self
+    }
+
+    /// Returns an iterator that reads records on demand. Errors in planning the query are returned
+    /// immediately.
+    pub fn iter(&self) -> Result<Records> {
+        self.engine.find(&self.name, &self.query)
+    }
+
+    /// Counts the records that match. The limit is ignored.
+    pub fn count(&self) -> Result<u64> {
+        self.engine.count(&self.name, Some(&self.query))
+    }
+
+    /// Returns a page of up to `limit` records (1,000 at most). Without `cursor` it is the first page. All
+    /// pages of a query show the snapshot of the first one. Without a sort, pages are ordered by `$seq`.
+    /// Errors: `invalid_argument` if the cursor belongs to another query.
+    pub fn page(&self, limit: u64, cursor: Option<&str>) -> Result<Page> {
+        if limit == 0 {
+            return Err(Error::invalid("invalid limit 0: a page has at least one record"));
+        }
+        check_limit("the number of records in a page", limit, PAGE_RECORDS_MAX as u64)?;
+        self.engine.page(&self.name, &self.query, limit, cursor)
+    }
+
+    /// Executes the query, and returns its plan and how much it read.
+    pub fn explain(&self) -> Result<Explain> {
+        self.engine.explain(&self.name, &self.query)
+    }
+}
+
+impl IntoIterator for Find {
+    type Item = Result<Record>;
+    type IntoIter = Records;
+
+    fn into_iter(self) -> Records {
+        self.iter().unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
+    }
+}

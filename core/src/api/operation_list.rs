@@ -1,0 +1,470 @@
+//! A transaction as a list of operations, which is executed atomically. `blockdb txn` reads such lists, and a
+//! server accepts one per request.
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::api::db::Db;
+use crate::api::engine::Session;
+use crate::api::range::{IntoItem, Keyed};
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
+use crate::document::Document;
+use crate::document::mistake::explain;
+use crate::error::{Error, Result, check_limit};
+use crate::host::suspension;
+use crate::limits::BATCH_RECORDS_MAX;
+use crate::shard::commit::requests::TAKEN;
+use crate::text::without_mark;
+use crate::transaction::TransactionOptions;
+
+/// A list of operations to execute as one transaction.
+///
+/// ```
+/// # let dir = tempfile::tempdir().unwrap();
+/// # let db = blockdb::Db::open(dir.path())?;
+/// # db.create_collection("events", Default::default())?;
+/// use blockdb::OperationList;
+/// let list = OperationList::from_json(r#"[
+///     {"op": "insert", "collection": "events", "key": "e-1", "document": {"user": "u1"}},
+///     {"op": "get", "collection": "events", "key": "e-1"}
+/// ]"#)?;
+/// let done = db.run(&list, Default::default())?;
+/// assert_eq!(done.results.len(), 2);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct OperationList {
+    operations: Vec<Operation>,
+    /// Maximum size of the documents in the results.
+    held_bytes_max: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct Operation {
+    collection: String,
+    act: Act,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Act {
+    Insert(Option<String>, Document),
+    Put(String, Document, Option<u64>),
+    Get(String),
+}
+
+/// The result of one operation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum OperationResult {
+    /// The position of the inserted or put record.
+    Written(WrittenInfo),
+    /// The record read; `None` if the key does not exist.
+    Read(Option<Record>),
+}
+
+/// The results of a list.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OperationResults {
+    /// The transaction's id. Its records contain it.
+    pub transaction: String,
+    /// Commit time, RFC 3339; `None` if nothing was written.
+    pub timestamp: Option<String>,
+    /// One result for each operation, in order.
+    pub results: Vec<OperationResult>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wire<'a> {
+    op: String,
+    collection: String,
+    key: Option<String>,
+    #[serde(borrow)]
+    document: Option<&'a RawValue>,
+    expect: Option<u64>,
+}
+
+impl OperationList {
+    /// Parses a JSON array of `{"op": "insert|put|get", "collection", "key", "document", "expect"}`. An
+    /// `invalid_argument` error names the operation, counted from 0, and the field.
+    pub fn from_json(text: &str) -> Result<Self> {
+        let text = without_mark(text.as_bytes());
+        let raw: Vec<&RawValue> = serde_json::from_slice(text).map_err(|error| {
+            Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
+        })?;
+        check_limit("the number of operations in a transaction", raw.len(), BATCH_RECORDS_MAX)?;
+        let operations = raw.iter().enumerate().map(|(index, raw)| {
+            Operation::read(raw.get()).map_err(|error| {
+                let errors = error.errors().to_vec();
+                let detail = format!("operation {index}: {}", error.detail());
+                Error::new(error.code(), detail).with_errors(errors)
+            })
+        });
+        Ok(OperationList { operations: operations.collect::<Result<_>>()?, held_bytes_max: None })
+    }
+
+    /// Adds an insert.
+    pub fn insert(&mut self, collection: &str, item: impl IntoItem) {
+        let (key, document) = item.into_item();
+        self.add(collection, Act::Insert(key, document));
+    }
+
+    /// Adds a put.
+    pub fn put(&mut self, collection: &str, key: &str, document: Document, expect: Option<u64>) {
+        self.add(collection, Act::Put(key.to_owned(), document, expect));
+    }
+
+    /// Adds a get.
+    pub fn get(&mut self, collection: &str, key: &str) {
+        self.add(collection, Act::Get(key.to_owned()));
+    }
+
+    fn add(&mut self, collection: &str, act: Act) {
+        self.operations.push(Operation { collection: collection.to_owned(), act });
+    }
+
+    /// Limits the size of the documents in the results. Records beyond `bytes_max` have a document of zero bytes, which
+    /// [`complete`](crate::api::parts::complete) reads again. A server cannot hold 100,000 large documents in memory.
+    #[doc(hidden)]
+    pub fn holding_at_most(self, bytes_max: usize) -> Self {
+        OperationList { held_bytes_max: Some(bytes_max), ..self }
+    }
+
+    /// Whether [`OperationList::holding_at_most`] was called.
+    #[doc(hidden)]
+    pub fn is_limited(&self) -> bool {
+        self.held_bytes_max.is_some()
+    }
+
+    /// Adds the size of a record to `bytes`, the size of those before it. Releases its document if this is too much.
+    fn hold(&self, bytes: &mut usize, found: Option<&mut Record>) {
+        let (Some(bytes_max), Some(record)) = (self.held_bytes_max, found) else { return };
+        *bytes += record.document.len_bytes();
+        // The transaction's own records have no sequence number yet. They share their memory with its writes.
+        if *bytes > bytes_max && record.seq > 0 {
+            record.document = Document::from_trusted(Bytes::new());
+        }
+    }
+
+    /// The number of operations.
+    pub fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// True if the list is empty.
+    pub fn is_empty(&self) -> bool {
+        self.operations.is_empty()
+    }
+
+    /// The name and the collection of each operation, and the document that it writes.
+    pub(crate) fn operations(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, &str, Option<&Document>)> {
+        self.operations.iter().map(|operation| {
+            let (name, document) = match &operation.act {
+                Act::Insert(_, document) => ("insert", Some(document)),
+                Act::Put(_, document, _) => ("put", Some(document)),
+                Act::Get(_) => ("get", None),
+            };
+            (name, operation.collection.as_str(), document)
+        })
+    }
+}
+
+impl Operation {
+    fn read(text: &str) -> Result<Operation> {
+        let wire: Wire<'_> =
+            serde_json::from_str(text).map_err(|error| Error::invalid(error.to_string()))?;
+        let missing =
+            |field: &str| Error::invalid(format!("{:?} needs the field {field:?}", wire.op));
+        let useless =
+            |field: &str| Error::invalid(format!("{:?} takes no field {field:?}", wire.op));
+        let document = wire.document.map(|raw| Document::from_json(raw.get())).transpose()?;
+        let writes = wire.op != "get";
+        if !writes && document.is_some() {
+            return Err(useless("document"));
+        }
+        if wire.op != "put" && wire.expect.is_some() {
+            return Err(useless("expect"));
+        }
+        let needed = || document.clone().ok_or_else(|| missing("document"));
+        let key = || wire.key.clone().ok_or_else(|| missing("key"));
+        let act = match &wire.op[..] {
+            "insert" => Act::Insert(wire.key.clone(), needed()?),
+            "put" => Act::Put(key()?, needed()?, wire.expect),
+            "get" => Act::Get(key()?),
+            other => {
+                let detail = format!("op is {other:?}, expected \"insert\", \"put\" or \"get\"");
+                return Err(Error::invalid(detail));
+            }
+        };
+        Ok(Operation { collection: wire.collection, act })
+    }
+}
+
+impl Db {
+    /// Executes a list of operations atomically. If an operation fails, nothing is written, and the error
+    /// names the operation. After a conflict or a deadlock the list runs again, as in [`Db::transaction`].
+    pub fn run(
+        &self,
+        list: &OperationList,
+        options: TransactionOptions,
+    ) -> Result<OperationResults> {
+        self.engine.run(list, options, None)
+    }
+
+    /// [`Db::run`] with the request id `id`. If the request is repeated, nothing is written again. Writes
+    /// return their first result, and reads run again.
+    pub fn run_once(
+        &self,
+        list: &OperationList,
+        options: TransactionOptions,
+        id: &RequestId,
+    ) -> Result<OperationResults> {
+        self.engine.run(list, options, Some(id))
+    }
+}
+
+/// The state of a list that is being executed.
+struct Progress {
+    transaction: Transaction,
+    /// The results of the operations so far, as [`Operation::carry_out`] returns them.
+    read: Vec<Option<Option<Record>>>,
+    /// Size of the documents in `read`.
+    bytes: usize,
+}
+
+impl Progress {
+    fn begin(transaction: Transaction) -> Self {
+        Progress { transaction, read: Vec::new(), bytes: 0 }
+    }
+}
+
+impl OperationList {
+    /// Executes the operations in the transaction from `begin`, and again in a new one after a conflict or a
+    /// deadlock.
+    pub(crate) fn run(
+        &self,
+        begin: impl FnOnce() -> Result<Transaction>,
+        request: Option<&RequestId>,
+    ) -> Result<OperationResults> {
+        self.run_until(begin, request, |_| Ok(None))
+    }
+
+    /// Like [`OperationList::run`]. After each failed attempt, ends with the results that `earlier` returns for its error.
+    pub(crate) fn run_until(
+        &self,
+        begin: impl FnOnce() -> Result<Transaction>,
+        request: Option<&RequestId>,
+        earlier: impl Fn(&Error) -> Result<Option<OperationResults>>,
+    ) -> Result<OperationResults> {
+        let mut progress = match suspension::take() {
+            Some(progress) => progress,
+            None => Progress::begin(begin()?),
+        };
+        let commit = loop {
+            let error = match self.carry_on(&mut progress, request) {
+                Ok(commit) => break commit,
+                Err(error) if suspension::is_suspended() => {
+                    suspension::keep(progress);
+                    return Err(error);
+                }
+                Err(error) => error,
+            };
+            progress.transaction.rollback();
+            if let Some(results) = earlier(&error)? {
+                return Ok(results);
+            }
+            match progress.transaction.retry(error.code())? {
+                Some(next) => progress = Progress::begin(next),
+                None => return Err(error),
+            }
+        };
+        let commit = commit.expect("commit returns its info if it is asked to");
+        let (mut written, mut read) = (commit.records, progress.read.into_iter());
+        written.reverse();
+        let results = self.operations.iter().map(|operation| match read.next().flatten() {
+            Some(record) => OperationResult::Read(record),
+            // A result that was looked up after a lost answer has its records in this order only within each collection.
+            None => {
+                let at =
+                    written.iter().rposition(|record| record.collection == operation.collection);
+                OperationResult::Written(written.remove(at.expect("one for each write")))
+            }
+        });
+        Ok(OperationResults {
+            transaction: commit.transaction,
+            timestamp: commit.timestamp,
+            results: results.collect(),
+        })
+    }
+}
+
+impl OperationList {
+    /// Executes the operations that are left, and commits.
+    fn carry_on(
+        &self,
+        progress: &mut Progress,
+        request: Option<&RequestId>,
+    ) -> Result<Option<CommitInfo>> {
+        let session = progress.transaction.session();
+        for (index, operation) in self.operations.iter().enumerate().skip(progress.read.len()) {
+            let done = operation.carry_out(session);
+            let mut done = done.map_err(|error| error.note(format!("in operation {index}")))?;
+            self.hold(&mut progress.bytes, done.as_mut().and_then(Option::as_mut));
+            progress.read.push(done);
+        }
+        session.commit(true, request)
+    }
+
+    /// Formats the list as JSON, which [`OperationList::from_json`] can parse.
+    pub fn to_json(&self) -> String {
+        let operations: Vec<String> = self.operations.iter().map(Operation::to_json).collect();
+        format!("[{}]", operations.join(","))
+    }
+
+    /// Builds the results of a repeated request from its stored commit. Its reads run again.
+    pub(crate) fn again(
+        &self,
+        commit: CommitInfo,
+        get: impl Fn(&str, &str) -> Result<Option<Record>>,
+    ) -> Result<OperationResults> {
+        // Within each collection, the stored records are in the order of the writes.
+        let mut written = commit.records;
+        let mut bytes = 0;
+        let results = self.operations.iter().map(|operation| {
+            let name = &operation.collection;
+            if let Act::Get(key) = &operation.act {
+                let mut found = get(name, key)?;
+                self.hold(&mut bytes, found.as_mut());
+                return Ok(OperationResult::Read(found));
+            }
+            let at = written.iter().position(|record| record.collection == *name);
+            let at =
+                at.ok_or_else(|| Error::invalid(format!("{TAKEN}; it wrote other records")))?;
+            Ok(OperationResult::Written(written.remove(at)))
+        });
+        Ok(OperationResults {
+            results: results.collect::<Result<_>>()?,
+            transaction: commit.transaction,
+            timestamp: commit.timestamp,
+        })
+    }
+}
+
+impl Operation {
+    fn to_json(&self) -> String {
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        let key = |key: &str| format!(",\"key\":{}", quoted(key));
+        let (op, rest) = match &self.act {
+            Act::Insert(given, document) => {
+                let given = given.as_deref().map(key).unwrap_or_default();
+                ("insert", format!("{given},\"document\":{}", document.to_json()))
+            }
+            Act::Put(of, document, expect) => {
+                let expect = expect.map(|n| format!(",\"expect\":{n}")).unwrap_or_default();
+                ("put", format!("{},\"document\":{}{expect}", key(of), document.to_json()))
+            }
+            Act::Get(of) => ("get", key(of)),
+        };
+        format!("{{\"op\":\"{op}\",\"collection\":{}{rest}}}", quoted(&self.collection))
+    }
+
+    /// Executes the operation. Returns the record read, or `None` for a write.
+    fn carry_out(&self, session: &dyn Session) -> Result<Option<Option<Record>>> {
+        let name = &self.collection;
+        match &self.act {
+            Act::Insert(key, document) => {
+                let item = Keyed { key: key.clone(), document: document.clone() };
+                session.insert(name, item).map(|_| None)
+            }
+            Act::Put(key, document, expect) => {
+                session.put(name, key, document.clone(), *expect).map(|_| None)
+            }
+            Act::Get(key) => session.get(name, key, false).map(Some),
+        }
+    }
+}
+
+impl OperationResults {
+    /// The results as one JSON object on one line.
+    pub fn to_json(&self) -> String {
+        let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
+        let results: Vec<String> = self.results.iter().map(OperationResult::to_json).collect();
+        format!(
+            "{{\"transaction\":{},\"timestamp\":{},\"results\":[{}]}}",
+            quoted(&self.transaction),
+            self.timestamp.as_ref().map_or("null".to_owned(), quoted),
+            results.join(",")
+        )
+    }
+}
+
+impl OperationResult {
+    /// The result as one JSON object on one line, `null` for a key that does not exist.
+    pub fn to_json(&self) -> String {
+        match self {
+            OperationResult::Written(written) => serde_json::json!(written).to_string(),
+            OperationResult::Read(Some(record)) => record.to_json(),
+            OperationResult::Read(None) => "null".to_owned(),
+        }
+    }
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests {
+    use super::*;
+    use crate::api::parts;
+    use crate::{CollectionOptions, doc};
+
+    #[test]
+    fn a_list_from_the_builder_equals_the_parsed_list() {
+        let mut list = OperationList::default();
+        list.insert("events", ("e-1", doc! { "n": 1 }));
+        list.insert("events", doc! {});
+        list.put("notes", "n-1", doc! {}, Some(2));
+        list.get("events", "e-1");
+        assert_eq!(OperationList::from_json(&list.to_json()).unwrap(), list);
+        assert_eq!(list.len(), 4);
+    }
+
+    #[test]
+    fn documents_that_are_not_held_are_read_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = Db::open(dir.path().join("data")).unwrap();
+        let options = CollectionOptions::new().revisions(true);
+        let events = db.create_collection("events", options).unwrap();
+        events.insert(("e-1", doc! { "text": "x".repeat(1000) })).unwrap();
+        let mut list = OperationList::default();
+        list.insert("events", ("e-2", doc! { "own": true }));
+        ["e-1", "e-1", "e-2", "none"].iter().for_each(|key| list.get("events", key));
+        let id = RequestId::named("test", "list");
+        let run = |list: &OperationList| db.run_once(list, Default::default(), &id).unwrap();
+
+        let limited = list.clone().holding_at_most(1500);
+        for attempt in ["first", "repeated"] {
+            let done = run(&limited);
+            let OperationResult::Read(Some(released)) = &done.results[2] else {
+                panic!("{done:?}")
+            };
+            assert_eq!(released.document.len_bytes(), 0, "{attempt}");
+            // The results show the revision that the list has read.
+            events.put("e-1", doc! { "text": "y".repeat(1000) }, None).unwrap();
+            let complete = |result| parts::complete(db.database(), result).unwrap();
+            let results: Vec<OperationResult> = done.results.into_iter().map(complete).collect();
+            assert_eq!(results[1], results[2], "{attempt}");
+            let own = matches!(&results[3], OperationResult::Read(Some(own)) if own.key == "e-2");
+            assert!(own, "{attempt}: {results:?}");
+            assert_eq!(results[4], OperationResult::Read(None));
+        }
+        // A name can be used again by another log.
+        let released = run(&limited).results.remove(2);
+        db.drop_collection("events", false).unwrap();
+        assert!(parts::complete(db.database(), released.clone()).is_err());
+        let events = db.create_collection("events", Default::default()).unwrap();
+        events.insert_many((0..9).map(|n| doc! { "n": n })).unwrap();
+        assert!(parts::complete(db.database(), released).is_err());
+    }
+}

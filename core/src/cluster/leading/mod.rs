@@ -1,0 +1,8 @@
+//! What a leader does besides replicating entries: it sends heartbeats, and confirms that it still leads before it
+//! answers a read.
+
+pub mod confirming;
+pub(super) mod heartbeats;
+pub mod rounds;
+pub mod shared_round;
+pub(super) mod voters;

@@ -1,0 +1,217 @@
+//! The ledgers of a folder that is not an open database: a backup, or a database that a restore is
+//! creating. They grow by whole blocks copied from other ledgers. Only blocks below the ends in the
+//! restart point are valid.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::collection::CollectionId;
+use crate::database::recovery::{FOLDERS, SHARD, make_folders, refuse_remains, take_lock};
+use crate::disk::encryption::folder::KEY_FILES;
+use crate::disk::found::{list_found, read_found};
+use crate::disk::pool::FilePool;
+use crate::disk::replace::replace_file;
+use crate::disk::{Vfs, VfsLock};
+use crate::error::{Error, Result, Storage};
+use crate::host::Host;
+use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
+use crate::limits::NOTE_BYTES_MAX;
+use crate::proof::Positions;
+use crate::shard::background::restart::{self, RestartPoint};
+use crate::table::BlockCache;
+
+/// Limit of open files. They are closed when the copy is dropped.
+const FILE_HANDLES_MAX: usize = 16;
+const CACHE_BYTES: u64 = 4 << 20;
+
+/// The ledgers of a folder.
+#[derive(Debug)]
+pub(crate) struct Copy {
+    dir: PathBuf,
+    vfs: Arc<dyn Vfs>,
+    pool: Arc<FilePool>,
+    cache: Arc<BlockCache>,
+    segment_bytes: u64,
+}
+
+/// The result of copying one ledger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Copied {
+    /// The end of the copy; everything before it is durable.
+    pub end: LedgerPosition,
+    /// Blocks that this call added, and their bytes.
+    pub blocks: u64,
+    pub bytes: u64,
+}
+
+impl Copy {
+    /// Refers to the ledgers in `dir` without accessing any file.
+    pub fn new(host: &Host, dir: &Path, segment_bytes: u64) -> Self {
+        let (vfs, dir) = (host.vfs.clone(), dir.to_owned());
+        let pool = Arc::new(FilePool::new(vfs.clone(), FILE_HANDLES_MAX));
+        Copy { dir, vfs, pool, cache: Arc::new(BlockCache::new(CACHE_BYTES)), segment_bytes }
+    }
+
+    /// The folder of a collection.
+    fn folder(&self, id: CollectionId) -> PathBuf {
+        self.dir.join("collections").join(id.folder())
+    }
+
+    /// A ledger that ends at `position`.
+    pub fn ledger(&self, id: CollectionId, position: LedgerPosition) -> Ledger {
+        let options = LedgerOptions { segment_bytes: self.segment_bytes, ..Default::default() };
+        let (pool, cache) = (self.pool.clone(), self.cache.clone());
+        Ledger::open(pool, cache, self.folder(id), id.0, options, position)
+    }
+
+    /// Opens the ledger of `id`, which ends at `start`, to add blocks from elsewhere.
+    pub fn begin(&self, id: CollectionId, start: LedgerPosition) -> Result<Ledger> {
+        let (ledger, folder) = (self.ledger(id, start), self.folder(id));
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        ledger.cut()?;
+        Ok(ledger)
+    }
+
+    /// Appends the blocks of `source` up to `end_seq` to the ledger of `id`, which ends at `start`.
+    /// Then it reads the written blocks back and compares the root and the last header with those
+    /// of `source`.
+    pub fn grow(
+        &self,
+        id: CollectionId,
+        start: LedgerPosition,
+        source: &Ledger,
+        end_seq: u64,
+    ) -> Result<Copied> {
+        let ledger = self.ledger(id, start);
+        if start.end_seq >= end_seq {
+            let bytes = ledger.copy_blocks(source, end_seq)?;
+            return Ok(Copied { end: start, blocks: 0, bytes });
+        }
+        let folder = self.folder(id);
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        // Remove blocks that an interrupted copy left after the end in the restart point.
+        ledger.cut()?;
+        let bytes = ledger.copy_blocks(source, end_seq)?;
+        let end = ledger.sync()?;
+        // The last header contains the root of all leaves before it, so equal headers and equal
+        // roots mean equal ledgers.
+        let is_same = end.head == source.chained_head(end_seq)?
+            && ledger.root_read_back(start.end_seq)? == ledger.root()?;
+        if !is_same {
+            return Err(Error::corrupt(
+                &folder,
+                0,
+                "the copied blocks differ when they are read back",
+            ));
+        }
+        Ok(Copied { end, blocks: end.blocks - start.blocks, bytes })
+    }
+
+    /// Reads and hashes a whole ledger that ends at `end`, and compares its head and root with the
+    /// stored ones.
+    #[cfg(feature = "cluster")]
+    pub fn check(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
+        let ledger = self.ledger(id, end);
+        ledger.cut()?;
+        let is_same = ledger.chained_head(end.end_seq)? == end.head
+            && ledger.root_read_back(0)? == ledger.root()?;
+        match is_same {
+            true => Ok(()),
+            false => Err(Error::corrupt(&self.folder(id), 0, "the copy differs from its source")),
+        }
+    }
+
+    /// Erases all documents of a purged collection, including those copied before the purge.
+    /// Returns the new end of the ledger.
+    pub fn purge(&self, id: CollectionId, end: LedgerPosition) -> Result<LedgerPosition> {
+        let ledger = self.ledger(id, end);
+        ledger.purge_bodies()?;
+        Ok(ledger.position())
+    }
+
+    /// Erases the documents of the records `due`, which were copied before their erasure. Returns the new end of the
+    /// ledger.
+    pub fn erase(
+        &self,
+        id: CollectionId,
+        end: LedgerPosition,
+        due: &Positions,
+    ) -> Result<LedgerPosition> {
+        let ledger = self.ledger(id, end);
+        ledger.hide(due);
+        ledger.erase(due, &|| {})?;
+        Ok(ledger.position())
+    }
+
+    /// Copies the last signed checkpoint of a collection from the folder `from`, if there is one.
+    pub fn take_note(&self, id: CollectionId, from: &Path) -> Result<()> {
+        let path = from.join("checkpoint");
+        let note = read_found(&*self.vfs, &path, NOTE_BYTES_MAX)?;
+        note.map_or(Ok(()), |note| self.put_note(id, &note))
+    }
+
+    /// Stores the last signed checkpoint of a collection.
+    pub fn put_note(&self, id: CollectionId, note: &[u8]) -> Result<()> {
+        replace_file(&*self.vfs, &self.folder(id).join("checkpoint"), note)
+    }
+
+    /// The folder that holds a collection's checkpoint, for use as `from` in `take_note`.
+    pub fn note_folder(&self, id: CollectionId) -> PathBuf {
+        self.folder(id)
+    }
+
+    /// Stores the restart point, which makes all copied blocks valid at once.
+    pub fn store(&self, restart: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        let folder = self.dir.join("collections");
+        self.vfs.sync_dir(&folder).during("sync folder", &folder)?;
+        restart.store(&*self.vfs, &self.dir, database_id, SHARD)
+    }
+
+    /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
+    /// backup would look like a damaged database, and no backup could use the folder again.
+    pub fn begin_backup(&self, found: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        if found.copied.is_some() {
+            return Ok(());
+        }
+        let empty =
+            RestartPoint { copied: Some(restart::Copied::Backup), ..RestartPoint::default() };
+        self.store(&empty, database_id)
+    }
+}
+
+/// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:
+/// first without changing the folder, then under the folder's lock. A folder without a restart
+/// point must contain no foreign files.
+pub(in crate::database) fn take_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<(Box<dyn VfsLock>, T)> {
+    let look = || {
+        let found = RestartPoint::load(vfs, dir, SHARD)?;
+        if found.is_none() {
+            refuse_others(vfs, dir)?;
+        }
+        check(found)
+    };
+    look()?;
+    let lock = take_lock(vfs, dir, true)?;
+    let found = look()?;
+    make_folders(vfs, dir, &FOLDERS)?;
+    Ok((lock, found))
+}
+
+/// Refuses a folder that contains anything except what an interrupted creation leaves.
+fn refuse_others(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let entries = list_found(vfs, dir)?;
+    let own =
+        |name: &str| name == "LOCK" || FOLDERS.contains(&name) || name.starts_with(KEY_FILES[0]);
+    match entries.iter().find(|entry| !own(&entry.name)) {
+        Some(other) => Err(Error::invalid(format!(
+            "{} is not empty: it contains {}; name a new folder",
+            dir.display(),
+            other.name
+        ))),
+        None => refuse_remains(vfs, dir),
+    }
+}

@@ -1,0 +1,372 @@
+//! A backup that is made from the verified leaves of a server, on a machine that has no access to the server's files.
+//!
+//! ```text
+//!   server ──verified leaves──▶ Mirror::put ──whole blocks──▶ ledgers ──▶ Mirror::finish: restart point
+//! ```
+//!
+//! The folder is an ordinary backup ([`crate::database::backup`]), which later calls extend. The restart point is replaced
+//! last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted, with keys of its
+//! own.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::database::backup::copy::{Copy, take_folder};
+use crate::database::backup::keep::Keep;
+use crate::database::backup::restore::{descriptors, erasures_from};
+use crate::database::backup::states;
+use crate::database::backup::{BackupReport, check_own, newer};
+use crate::database::{Database, Options};
+use crate::disk::VfsLock;
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::Host;
+use crate::ledger::{Ledger, LedgerOptions, Slot, StoredLeaf};
+use crate::proof::{Erasure, Hash, Leaf, LeafKind, Positions, hash_leaf};
+use crate::shard::background::restart::{Copied, RestartPoint};
+use crate::shard::signing::signed::Signed;
+
+/// A backup folder that grows by verified leaves.
+#[derive(Debug)]
+pub struct Mirror {
+    database_id: CollectionId,
+    host: Host,
+    dir: PathBuf,
+    copy: Copy,
+    restart: RestartPoint,
+    growing: BTreeMap<CollectionId, Growing>,
+    /// The system collections of further groups that were copied.
+    of_groups: BTreeSet<CollectionId>,
+    _lock: Box<dyn VfsLock>,
+}
+
+/// The copy of one log.
+#[derive(Debug)]
+struct Growing {
+    ledger: Ledger,
+    next_seq: u64,
+    /// The leaves after the last whole block.
+    leaves: Vec<StoredLeaf>,
+    first_erasure: Option<u64>,
+    /// The new records without a document whose erasure leaves have not arrived yet.
+    unexplained: Positions,
+    /// Bytes of the blocks that were added.
+    bytes: u64,
+}
+
+/// A collection as a backup has to contain it.
+#[derive(Clone, Debug)]
+pub struct Original {
+    /// Its descriptor.
+    pub descriptor: Descriptor,
+    /// The number of its leaves.
+    pub end_seq: u64,
+    /// The hash of its last block.
+    pub head: Hash,
+    /// If it was dropped, its last signed checkpoint.
+    pub last_note: Option<(Signed, String)>,
+}
+
+impl Mirror {
+    /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
+    /// `options` have the master key. Errors are those of [`Database::backup`](crate::database::Database::backup).
+    pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
+        let mirror = Mirror::take(options.host.clone(), dir, database_id)?;
+        if let Some(encryption) = mirror.host.vfs.encryption() {
+            // An earlier call may have begun the folder without a master key.
+            encryption.begin(dir, true)?;
+        }
+        mirror.copy.begin_backup(&mirror.restart, database_id)?;
+        Ok(mirror)
+    }
+
+    /// Opens a backup of a node of a cluster with several groups. It is encrypted with the keys of the node, like every backup.
+    pub fn of_database(database: &Database, dir: &Path) -> Result<Self> {
+        let env = &database.shard.env;
+        let encryption = env.host.vfs.encryption();
+        encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
+        let mirror = Mirror::take(env.host.clone(), dir, env.database_id)?;
+        encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
+        mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
+        Ok(mirror)
+    }
+
+    fn take(host: Host, dir: &Path, database_id: CollectionId) -> Result<Self> {
+        let check = |found| check_own(found, database_id, dir);
+        let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
+        let copy = Copy::new(&host, dir, LedgerOptions::default().segment_bytes);
+        let (dir, growing) = (dir.to_owned(), BTreeMap::new());
+        Ok(Mirror {
+            database_id,
+            host,
+            dir,
+            copy,
+            restart,
+            growing,
+            of_groups: BTreeSet::new(),
+            _lock: lock,
+        })
+    }
+
+    /// The number of leaves that the folder has of a log.
+    pub fn size(&self, id: CollectionId) -> u64 {
+        match self.growing.get(&id) {
+            Some(growing) => growing.next_seq,
+            None => self.restart.collections.get(&id).map_or(0, |end| end.end_seq),
+        }
+    }
+
+    /// Whether `leaf` shows that the folder has another history of its log: it is at the position of the folder's last leaf,
+    /// which is the header of a block and so covers all earlier ones, but it differs.
+    pub fn is_contradicted_by(&self, leaf: &Leaf) -> bool {
+        let end = self.restart.collections.get(&CollectionId(leaf.collection));
+        end.is_some_and(|end| leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head)
+    }
+
+    /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can be
+    /// erased while the leaves before its erasure are copied.
+    pub fn is_whole(&self, id: CollectionId) -> bool {
+        self.size(id) > 0 && self.growing.get(&id).is_none_or(|it| it.unexplained.is_empty())
+    }
+
+    /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `opening` is the salt and the body;
+    /// `None` for block headers and erased documents.
+    ///
+    /// Returns `integrity_violation` if the leaf does not continue the log in the folder.
+    pub fn put(&mut self, leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> Result<()> {
+        let id = CollectionId(leaf.collection);
+        if leaf.seq < self.size(id) {
+            return Ok(());
+        }
+        let growing = match self.growing.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let start = self.restart.collections.get(&id).copied().unwrap_or_default();
+                let ledger = self.copy.begin(id, start)?;
+                let (next_seq, leaves) = (start.end_seq, Vec::new());
+                new.insert(Growing {
+                    ledger,
+                    next_seq,
+                    leaves,
+                    first_erasure: None,
+                    unexplained: Positions::default(),
+                    bytes: 0,
+                })
+            }
+        };
+        if leaf.seq != growing.next_seq {
+            let detail = format!("leaf {} of collection {id} is missing", growing.next_seq);
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
+        match leaf.kind {
+            LeafKind::BlockHeader => {
+                growing.bytes += growing.ledger.append_received(&growing.leaves, leaf)?;
+                growing.leaves.clear();
+            }
+            kind => {
+                if kind == LeafKind::Erasure {
+                    growing.first_erasure.get_or_insert(leaf.seq);
+                }
+                match &opening {
+                    None => growing.unexplained.push_last(leaf.seq),
+                    Some((_, body)) if kind == LeafKind::Erasure => {
+                        let body = Document::from_canonical(body.clone())?;
+                        growing
+                            .unexplained
+                            .remove(&Erasure::from_document(&body, leaf.seq)?.positions);
+                    }
+                    Some(_) => {}
+                }
+                growing.leaves.push(stored(leaf, opening));
+            }
+        }
+        growing.next_seq += 1;
+        Ok(())
+    }
+
+    /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish`].
+    pub fn note_group(&mut self, id: CollectionId) {
+        self.of_groups.insert(id);
+    }
+
+    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
+    /// A log that lacks the erasure leaf of a missing document keeps its earlier end.
+    pub fn finish(mut self) -> Result<BackupReport> {
+        self.growing.retain(|_, growing| growing.unexplained.is_empty());
+        let report = self.sync()?;
+        self.describe_groups()?;
+        self.store()?;
+        self.finish_encryption()?;
+        Ok(report)
+    }
+
+    /// Replaces the system collections of further groups by the descriptors in them, because a backup has the form of one group.
+    /// Fails if no group has described a collection as its own, because it has moved meanwhile. A restore would delete it.
+    fn describe_groups(&mut self) -> Result<()> {
+        if self.of_groups.is_empty() {
+            return Ok(());
+        }
+        self.restart.described.clear();
+        for id in &self.of_groups {
+            let end = self.restart.collections.remove(id).unwrap_or_default();
+            let found = descriptors(&self.copy.ledger(*id, end), u64::MAX)?.into_values();
+            self.restart.described.extend(found.filter(|it| it.id != *id && it.status.is_own()));
+        }
+        let all = self.descriptors()?;
+        let is_copied = |it: &&Descriptor| self.restart.collections.contains_key(&it.id);
+        match all.values().filter(is_copied).find(|it| !it.status.is_own()) {
+            None => Ok(()),
+            Some(Descriptor { name, .. }) => {
+                let detail = format!(
+                    "collection {name:?} has moved between groups while it was copied; the next round tries again"
+                );
+                Err(Error::new(Code::Unavailable, detail))
+            }
+        }
+    }
+
+    /// The newest descriptors of all collections.
+    fn descriptors(&self) -> Result<BTreeMap<CollectionId, Descriptor>> {
+        let system =
+            self.copy.ledger(self.database_id, self.restart.collections[&self.database_id]);
+        let mut descriptors = descriptors(&system, u64::MAX)?;
+        self.restart.describe(&mut descriptors);
+        Ok(descriptors)
+    }
+
+    /// Like [`Mirror::finish`], for a backup of the state at `time_us`, which consists of `originals`. `described` are those of other
+    /// groups than 0. Keeps the earlier states that `keep` includes.
+    pub fn finish_backup(
+        mut self,
+        originals: &[Original],
+        described: Vec<Descriptor>,
+        time_us: i64,
+        keep: &Keep,
+    ) -> Result<BackupReport> {
+        let report = self.sync()?;
+        let mut ends = self.restart.collections.clone();
+        for Original { descriptor, end_seq, head, last_note } in originals {
+            let end = ends.remove(&descriptor.id).unwrap_or_default();
+            if (end.end_seq, end.head) != (*end_seq, *head) {
+                return Err(newer(
+                    &self.dir,
+                    format!("the log of {} was rolled back or rewritten", descriptor.name),
+                ));
+            }
+            if let Some((signed, text)) = last_note
+                && self.restart.signed.insert(descriptor.id, *signed) != Some(*signed)
+            {
+                self.copy.put_note(descriptor.id, text.as_bytes())?;
+            }
+        }
+        if let Some(id) = ends.keys().next() {
+            return Err(newer(&self.dir, format!("collection {id} is missing")));
+        }
+        (self.restart.described, self.restart.last_time_us) = (described, time_us);
+        self.store()?;
+        states::add(&*self.host.vfs, &self.dir, self.database_id, &self.restart, keep)?;
+        self.finish_encryption()?;
+        Ok(report)
+    }
+
+    /// Makes the new blocks durable, and enters them in the restart point without storing it. The report leaves out the system
+    /// collections of further groups, because the backup does not keep them.
+    fn sync(&mut self) -> Result<BackupReport> {
+        let mut report = BackupReport::default();
+        for (id, growing) in &self.growing {
+            let before = self.restart.collections.get(id).copied().unwrap_or_default();
+            let end = growing.ledger.sync()?;
+            if !self.of_groups.contains(id) {
+                report.blocks += end.blocks - before.blocks;
+                report.bytes += growing.bytes;
+            }
+            self.restart.collections.insert(*id, end);
+            if let Some(seq) = growing.first_erasure {
+                self.restart.removed.entry(*id).or_insert(seq);
+            }
+        }
+        self.growing.clear();
+        if !self.restart.collections.contains_key(&self.database_id) {
+            let detail = "a copy needs the collection _system, which describes all others";
+            return Err(Error::invalid(detail));
+        }
+        for (_, end) in
+            self.restart.collections.iter().filter(|(id, _)| !self.of_groups.contains(*id))
+        {
+            report.collections += 1;
+            report.records += end.records;
+        }
+        let ends = self.restart.collections.values();
+        self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
+        (self.restart.clean, self.restart.copied) = (true, Some(Copied::Backup));
+        Ok(report)
+    }
+
+    /// Stores the restart point, and removes the documents that were erased or purged.
+    fn store(&mut self) -> Result<()> {
+        self.copy.store(&self.restart, self.database_id)?;
+        self.erase()?;
+        self.purge()
+    }
+
+    fn finish_encryption(&self) -> Result<()> {
+        if let Some(encryption) = self.host.vfs.encryption() {
+            encryption.encrypt_files(&self.dir, &mut |_| Ok(()))?;
+            encryption.finish(&self.dir)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the documents of purged collections. A restore would not return them either.
+    fn purge(&self) -> Result<()> {
+        let ends = &self.restart.collections;
+        for (id, descriptor) in self.descriptors()? {
+            if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged) {
+                self.copy.purge(id, *end)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the documents of records that were copied before their erasure.
+    fn erase(&mut self) -> Result<()> {
+        let mut is_changed = false;
+        for (id, removed_seq) in &mut self.restart.removed {
+            let Some(end) = self.restart.collections.get_mut(id) else { continue };
+            if *removed_seq >= end.end_seq {
+                continue;
+            }
+            let due = erasures_from(&self.copy.ledger(*id, *end), *removed_seq)?;
+            if !due.is_empty() {
+                *end = self.copy.erase(*id, *end, &due)?;
+            }
+            (*removed_seq, is_changed) = (end.end_seq, true);
+        }
+        if is_changed { self.copy.store(&self.restart, self.database_id) } else { Ok(()) }
+    }
+}
+
+fn stored(leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> StoredLeaf {
+    StoredLeaf {
+        seq: leaf.seq,
+        kind: leaf.kind,
+        key: leaf.key.clone().map(Bytes::from),
+        is_key_in_body: false,
+        revision: leaf.revision,
+        prev_seq: leaf.prev_seq,
+        time_us: leaf.time_us,
+        schema: leaf.schema,
+        txn: leaf.txn.clone().map(Bytes::from),
+        actor: leaf.actor.clone(),
+        commit_alg: leaf.commit_alg,
+        body_len: leaf.body_len,
+        slot: match opening {
+            Some((salt, body)) => Slot::Live { salt, body },
+            None => Slot::Erased(leaf.commitment),
+        },
+    }
+}

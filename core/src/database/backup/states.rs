@@ -1,0 +1,110 @@
+//! The earlier states in a backup. Ledgers only grow, so an earlier state is the beginning of the same ledgers and takes no
+//! space of its own. For each state, the folder has a copy of the restart point with which that backup ended.
+//!
+//! A later erasure or purge also removes the documents from the earlier states, because there is only one copy.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::collection::CollectionId;
+use crate::database::backup::check_own;
+use crate::database::backup::keep::Keep;
+use crate::database::backup::restore::load_backup;
+use crate::database::recovery::SHARD;
+use crate::database::{Database, Options};
+use crate::disk::Vfs;
+use crate::disk::found::{list_found, remove_found};
+use crate::disk::replace::replace_file;
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::shard::background::restart::RestartPoint;
+
+/// The copies are stored next to the restart point. Their names end with the time.
+const PREFIX: &str = "restart-";
+
+impl Database {
+    /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup. `invalid_argument` if
+    /// the folder holds a database, or the backup of another one.
+    pub fn backup_times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
+        let env = &self.shard.env;
+        let vfs = &*env.host.vfs;
+        let newest = check_own(RestartPoint::load(vfs, dir, SHARD)?, env.database_id, dir)?;
+        match newest.collections.is_empty() {
+            true => Ok(Vec::new()),
+            false => times(vfs, dir, &newest),
+        }
+    }
+}
+
+impl Options {
+    /// Returns the times of the states in the backup `dir`, oldest first. [`Options::restore_at`] restores each of them.
+    pub fn backup_times(&self, dir: impl AsRef<Path>) -> Result<Vec<Timestamp>> {
+        let (vfs, dir) = (&*self.host.vfs, dir.as_ref());
+        let (_, newest) = load_backup(vfs, dir)?;
+        times(vfs, dir, &newest)
+    }
+}
+
+fn times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timestamp>> {
+    let mut all = stored(vfs, dir)?;
+    // A crash may have prevented the copy of the newest restart point.
+    all.insert(newest.last_time_us);
+    Ok(all.into_iter().map(Timestamp::from_micros).collect())
+}
+
+fn path(dir: &Path, time_us: i64) -> PathBuf {
+    let name = format!("{PREFIX}{time_us}");
+    RestartPoint::path(dir, SHARD).with_file_name(name)
+}
+
+/// The times of the stored states.
+fn stored(vfs: &dyn Vfs, dir: &Path) -> Result<BTreeSet<i64>> {
+    let restart = RestartPoint::path(dir, SHARD);
+    let entries = list_found(vfs, restart.parent().unwrap_or(dir))?;
+    let time = |name: &str| name.strip_prefix(PREFIX)?.parse().ok();
+    Ok(entries.iter().filter_map(|entry| time(&entry.name)).collect())
+}
+
+/// Adds the state of a finished backup, and removes those that `keep` does not include.
+pub(in crate::database) fn add(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    database_id: CollectionId,
+    state: &RestartPoint,
+    keep: &Keep,
+) -> Result<()> {
+    let bytes = state.encode(database_id, SHARD);
+    replace_file(vfs, &path(dir, state.last_time_us), &bytes)?;
+    let all = stored(vfs, dir)?;
+    let kept = keep.kept(&all);
+    all.difference(&kept).try_for_each(|time_us| remove_found(vfs, &path(dir, *time_us)))
+}
+
+/// The newest state of a backup that is not after `at`. `newest` is the restart point of the backup.
+pub(in crate::database) fn at(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    database_id: CollectionId,
+    newest: &RestartPoint,
+    at: Timestamp,
+) -> Result<RestartPoint> {
+    if newest.last_time_us <= at.micros() {
+        return Ok(newest.clone());
+    }
+    let all = stored(vfs, dir)?;
+    let Some(time_us) = all.range(..=at.micros()).next_back() else {
+        let first_us = all.first().copied().unwrap_or(newest.last_time_us);
+        let detail = format!(
+            "the backup in {} has no state of {at} or before; its oldest one is of {}",
+            dir.display(),
+            Timestamp::from_micros(first_us)
+        );
+        return Err(Error::new(Code::NotFound, detail));
+    };
+    let path = path(dir, *time_us);
+    match RestartPoint::read(vfs, &path, SHARD)? {
+        Some((id, state)) if id == database_id => Ok(state),
+        Some(_) => Err(Error::corrupt(&path, 0, "the file belongs to another database")),
+        None => Err(Error::corrupt(&path, 0, "the file is missing")),
+    }
+}

@@ -1,0 +1,77 @@
+//! Which copy of a database continues a backup. A restored database has the id of its original, so the id does not distinguish
+//! them. The incarnation of the system collection does: each restore raises it, and nothing else changes it.
+
+use std::path::Path;
+
+use crate::database::Database;
+use crate::database::backup::check_own;
+use crate::database::backup::copy::Copy;
+use crate::database::backup::restore;
+use crate::database::recovery::SHARD;
+use crate::error::{Code, Error, Result};
+use crate::proof;
+use crate::shard::background::restart::RestartPoint;
+
+impl Database {
+    /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
+    pub fn incarnation(&self) -> u64 {
+        let state = self.shard.snapshot();
+        state.collections[&state.system].descriptor.incarnation()
+    }
+
+    /// The [incarnation](Database::incarnation) that has made the backup in `dir`. `None` if there is no backup.
+    pub fn backup_incarnation(&self, dir: &Path) -> Result<Option<u64>> {
+        let env = &self.shard.env;
+        let found =
+            check_own(RestartPoint::load(&*env.host.vfs, dir, SHARD)?, env.database_id, dir)?;
+        let Some(end) = found.collections.get(&env.database_id) else { return Ok(None) };
+        let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        let copied = copy.ledger(env.database_id, *end);
+
+        // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is scanned.
+        let state = self.shard.snapshot();
+        let system = &state.collections[&state.system];
+        let restored = system.core.newest(system.descriptor.key().as_bytes(), system.end_seq)?;
+        let tiles = system.core.ledger.tiles();
+        if restored.is_none_or(|hit| hit.seq < end.end_seq)
+            && end.end_seq <= tiles.size()
+            && proof::root_at(&tiles, end.end_seq)? == copied.root()?
+        {
+            return Ok(Some(self.incarnation()));
+        }
+        let descriptors = restore::descriptors(&copied, u64::MAX)?;
+        Ok(Some(descriptors.get(&env.database_id).map_or(1, |system| system.incarnation())))
+    }
+
+    /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
+    pub(in crate::database) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
+        if error.code() != Code::IntegrityViolation {
+            return error;
+        }
+        match self.backup_incarnation(dir) {
+            Ok(Some(found)) if found > self.incarnation() => {
+                taken_over(&dir.display().to_string(), found)
+            }
+            Ok(Some(found)) if found < self.incarnation() => Error::new(
+                Code::PreconditionFailed,
+                format!(
+                    "this database was restored, and the backup in {} has later records of its original; use a new place",
+                    dir.display()
+                ),
+            ),
+            Ok(_) => error,
+            Err(unread) => {
+                error.note(format!("its system collection cannot be read: {}", unread.detail()))
+            }
+        }
+    }
+}
+
+/// The error of a database whose backups in `place` were continued by its restored copy with this incarnation.
+pub fn taken_over(place: &str, incarnation: u64) -> Error {
+    let detail = format!(
+        "a restored copy of this database (restore-{incarnation}) has continued the backups in {place}, so a restore from there \
+         returns the records of this copy; use a new place for the backups of this database"
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}

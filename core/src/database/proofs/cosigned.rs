@@ -1,0 +1,233 @@
+//! Cosignatures of witnesses: storing them, adding them to checkpoints and receipts, and verifying their file.
+//!
+//! A collection keeps one cosigned checkpoint. A newer one replaces it when enough witnesses have signed that. So
+//! receipts satisfy the policy while a witness is absent, if their records are old enough.
+
+use std::sync::Arc;
+
+use crate::database::Database;
+use crate::database::proofs::Proven;
+use crate::database::verify::signatures::{KnownKeys, Promise};
+use crate::database::verify::{Fault, VerifyReport, of_error};
+use crate::error::{Code, Error, Result};
+use crate::proof::timestamp::is_timestamp;
+use crate::proof::{self, Checkpoint, Note, NoteSignature, VerifierKey};
+use crate::shard::signing::SignedNote;
+use crate::shard::signing::cosigned;
+use crate::shard::signing::signed::Signed;
+use crate::shard::state::View;
+
+impl Database {
+    /// Stores the cosignatures in `note`, a signed checkpoint of the collection `name`. `witnesses` are the keys of the
+    /// witnesses. If another checkpoint has the cosignatures of `witnesses_min` witnesses, only one with as many
+    /// replaces it. Returns the number of witnesses that have signed this one.
+    ///
+    /// Errors: `invalid_argument` if the note has no valid signature of the database or of a witness;
+    /// `integrity_violation` if a signature is invalid, or if the log never had this checkpoint.
+    pub fn add_cosignatures(
+        &self,
+        name: &str,
+        note: &str,
+        witnesses: &[VerifierKey],
+        witnesses_min: usize,
+    ) -> Result<usize> {
+        self.check_writable()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        let parsed = Note::parse(note)?;
+        let checkpoint = Checkpoint::parse_text(parsed.text())?;
+        let origin = self.origin(&view)?;
+        if checkpoint.origin != origin {
+            let detail = format!("the checkpoint is of {:?}, not of {origin:?}", checkpoint.origin);
+            return Err(Error::invalid(detail));
+        }
+        // Keep the signatures of the database and of the witnesses, and leave out all others.
+        let keyring = self.own_keyring()?;
+        let own = keyring.pairs().iter().map(|pair| pair.log.for_origin(&origin));
+        let mut keys = own.collect::<Result<Vec<VerifierKey>>>()?;
+        let own_count = keys.len();
+        keys.extend_from_slice(witnesses);
+        // The server has verified the time stamps before it stores them.
+        let stamps = parsed.signatures().iter().filter(|line| is_timestamp(line)).cloned();
+        let stamps: Vec<NoteSignature> = stamps.collect();
+        let (mut parsed, signers) = parsed.signed_by(&keys)?;
+        let is_own = |place: &usize| *place < own_count;
+        if !signers.iter().any(is_own) || (signers.iter().all(is_own) && stamps.is_empty()) {
+            let detail = "the checkpoint needs a signature of the database and one of a witness";
+            return Err(Error::invalid(detail));
+        }
+        stamps.into_iter().try_for_each(|stamp| parsed.push(stamp))?;
+        let tiles = view.core.ledger.tiles();
+        let signed = Signed { size: checkpoint.size, root: checkpoint.root };
+        if signed.size > tiles.size() || proof::root_at(&tiles, signed.size)? != signed.root {
+            let detail =
+                format!("{origin} never had this checkpoint of {} leaves", checkpoint.size);
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
+        let found = witness_count(&parsed, &origin);
+        let is_replaced =
+            view.core.cosigned.replace(&self.shard.env, &view.core.dir, |before| {
+                let before = match before {
+                    Some(note) => Some((note.signed, Note::parse(&note.text)?)),
+                    None => None,
+                };
+                let next = chosen(before, (signed, parsed), &origin, witnesses_min)?;
+                Ok(next.map(|note| SignedNote { signed, text: note.to_string() }))
+            })?;
+        if is_replaced {
+            self.shard.sealer.note_dirty([view.core.id]);
+        }
+        Ok(found)
+    }
+
+    /// Returns the last checkpoint of the collection `name` that witnesses have cosigned.
+    pub fn last_witnessed(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+        self.check_open()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        match self.shard.signing.note_of(&self.shard, &view)? {
+            Some(newest) => self.cosigned_like(&view, &newest),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the newest checkpoint `note` with the cosignatures of witnesses, if there are any.
+    pub(in crate::database) fn with_cosignatures(
+        &self,
+        view: &View,
+        note: Arc<SignedNote>,
+    ) -> Result<Arc<SignedNote>> {
+        let cosigned = self.cosigned_like(view, &note)?;
+        Ok(cosigned.filter(|cosigned| cosigned.signed == note.signed).unwrap_or(note))
+    }
+
+    /// Returns the same proof up to the last cosigned checkpoint, if the record is in that.
+    pub(in crate::database) fn below_cosigned(&self, proven: Proven) -> Result<Proven> {
+        let Some(note) = self.cosigned_like(&proven.view, &proven.note)? else { return Ok(proven) };
+        let tiles = proven.view.core.ledger.tiles();
+        if note.signed.size <= proven.leaf.seq || note.signed.size > tiles.size() {
+            return Ok(proven);
+        }
+        let path = proof::inclusion_path(&tiles.path(), proven.leaf.seq, note.signed.size)?;
+        let proven = Proven { path, note, ..proven };
+        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
+        Ok(proven)
+    }
+
+    /// Returns the last cosigned checkpoint, if the keys that have signed `newest` have signed it too. After a rotation of
+    /// the keys, some clients know only the new one.
+    fn cosigned_like(&self, view: &View, newest: &SignedNote) -> Result<Option<Arc<SignedNote>>> {
+        let Some(cosigned) = view.core.cosigned.note(&self.shard.env, &view.core.dir)? else {
+            return Ok(None);
+        };
+        let (parsed, newest) = (Note::parse(&cosigned.text)?, Note::parse(&newest.text)?);
+        let has = |name: &str, id: u32| {
+            parsed.signatures().iter().any(|line| line.name == name && line.key_id == id)
+        };
+        let is_like = newest.signatures().iter().all(|line| has(&line.name, line.key_id));
+        Ok(Some(cosigned).filter(|_| is_like))
+    }
+
+    /// Verifies the file of the cosigned checkpoint. Returns the root that it promises. Cosignatures are verified if the
+    /// caller has given the keys of their witnesses.
+    pub(in crate::database) fn cosigned_promise(
+        &self,
+        view: &View,
+        keys: &KnownKeys,
+        faults: &mut Vec<Fault>,
+        report: &mut VerifyReport,
+    ) -> Result<Option<Promise>> {
+        // The writer can be ahead of the leaves that are visible here.
+        if self.shard.env.beside_writer {
+            return Ok(None);
+        }
+        let file = cosigned::path(&view.core.dir);
+        let note = match cosigned::read(&self.shard.env, &view.core.dir) {
+            Ok(Some(note)) => note,
+            Ok(None) => return Ok(None),
+            Err(error) if error.code() == Code::Corrupt && !self.is_untouched() => {
+                report.not_checked.push(format!(
+                    "{}: damaged by a crash; the next cosignature replaces it",
+                    file.display()
+                ));
+                return Ok(None);
+            }
+            Err(error) => {
+                faults.push(of_error(&view.descriptor.name, &file, error)?);
+                return Ok(None);
+            }
+        };
+        match self.verified(view, &note.text, keys) {
+            Ok(_) => {
+                let Signed { size, root } = note.signed;
+                Ok(Some(Promise::new("the cosigned checkpoint", file, size, root)))
+            }
+            Err(_) if keys.unreadable && !keys.are_pinned => Ok(None),
+            Err(error) => {
+                let what = format!("invalid signature: {}", error.detail());
+                faults.push(Fault::of_file(view, file, None, what));
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// Chooses between the stored checkpoint and `next`. Returns the note to store, or `None` to keep the stored one.
+fn chosen(
+    stored: Option<(Signed, Note)>,
+    next: (Signed, Note),
+    origin: &str,
+    witnesses_min: usize,
+) -> Result<Option<Note>> {
+    let Some((signed, mut note)) = stored else { return Ok(Some(next.1)) };
+    if signed == next.0 {
+        let before = note.clone();
+        next.1.signatures().iter().try_for_each(|line| note.put(line.clone()))?;
+        return Ok(Some(note).filter(|note| *note != before));
+    }
+    let is_enough = |note: &Note| witness_count(note, origin) >= witnesses_min;
+    let replaces = signed.size < next.0.size && (is_enough(&next.1) || !is_enough(&note));
+    Ok(replaces.then_some(next.1))
+}
+
+/// The number of witnesses that have signed a checkpoint. A witness can sign with several keys.
+fn witness_count(note: &Note, origin: &str) -> usize {
+    let lines = note.signatures().iter().filter(|line| !is_timestamp(line));
+    let mut names: Vec<&str> = lines.map(|line| &*line.name).collect();
+    names.retain(|name| *name != origin);
+    names.sort_unstable();
+    names.dedup();
+    names.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG: &str = "log.example";
+
+    fn note(size: u64, witnesses: &[&str]) -> (Signed, Note) {
+        let root = [size as u8; 32];
+        let mut note = Note::unsigned(format!("{LOG}\n{size}\n")).unwrap();
+        for (id, name) in [LOG].iter().chain(witnesses).enumerate() {
+            let name = (*name).to_owned();
+            note.push(NoteSignature { name, key_id: id as u32, signature: vec![1] }).unwrap();
+        }
+        (Signed { size, root }, note)
+    }
+
+    #[test]
+    fn a_newer_checkpoint_replaces_the_stored_one_if_enough_witnesses_have_signed_it() {
+        let choose = |stored: Option<(Signed, Note)>, next: (Signed, Note)| {
+            let chosen = chosen(stored, next, LOG, 2).unwrap();
+            chosen.map(|note| (note.text().to_owned(), witness_count(&note, LOG)))
+        };
+        let text = |size: u64| format!("{LOG}\n{size}\n");
+        assert_eq!(choose(None, note(5, &["a"])), Some((text(5), 1)));
+        assert_eq!(choose(Some(note(5, &["a"])), note(9, &["b"])), Some((text(9), 1)));
+        assert_eq!(choose(Some(note(5, &["a", "b"])), note(9, &["b"])), None);
+        assert_eq!(choose(Some(note(5, &["a", "b"])), note(9, &["a", "b"])), Some((text(9), 2)));
+        assert_eq!(choose(Some(note(9, &["a"])), note(5, &["a", "b"])), None);
+        // Both are the same checkpoint.
+        assert_eq!(choose(Some(note(5, &["a", "b"])), note(5, &["a"])), None);
+        assert_eq!(choose(Some(note(5, &["a"])), note(5, &["a", "b"])), Some((text(5), 2)));
+    }
+}

@@ -1,0 +1,266 @@
+//! The signing keys of a database. [`Keyring`] creates, rotates and revokes them, and signs
+//! checkpoints.
+//!
+//! A new database gets one key for checkpoints and one for COSE receipts, named
+//! `<name>/<database id>`. The secrets are stored in the folder `global_metadata/keys`, readable
+//! only by their owner, or elsewhere: in other files, in a program, or in a [`Signer`]. The public
+//! keys are records `signing/<number>` of the system collection, one record per pair.
+//!
+//! A rotation is a record signed by the old key and the new one. Until its overlap ends, both sign
+//! every checkpoint. A revocation is the next revision of the revoked pair's record, signed by the
+//! newest key. It lists, for each log, the last size for which the revoked key is still trusted.
+
+mod files;
+mod pair;
+mod revocation;
+mod source;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::disk::Vfs;
+use crate::document::Document;
+use crate::error::{Code, Error, Result, check_limit};
+use crate::host::Clock;
+use crate::ledger::Slot;
+use crate::limits::VERIFIER_KEYS_MAX;
+use crate::proof::keys::sign_statement;
+use crate::proof::{Checkpoint, Note, Signer, VerifiedCheckpoint, VerifierKey, VerifierKeys};
+use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
+use crate::shard::read::KeyRange;
+use crate::shard::signing::CheckpointSigner;
+
+use pair::RECORD_PREFIX;
+use revocation::revocations;
+use source::{Secrets, behind_command, given, made, read_pair};
+
+pub(in crate::database) use files::{key_folder, key_paths, read_key};
+pub use pair::KeyPair;
+pub(in crate::database) use pair::record_key;
+pub(in crate::database) use revocation::REVOCATION;
+pub use revocation::verifier_lines;
+pub use source::KeySource;
+
+/// Default prefix of the name of a database's keys.
+pub const LOG_NAME_DEFAULT: &str = "blockdb.local";
+/// Default time for which the old key continues to sign after a rotation.
+pub const OVERLAP_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The keys of a database, with the secrets that are available.
+#[derive(Debug)]
+pub struct Keyring {
+    /// `<name>/<database>`.
+    name: String,
+    /// Oldest first.
+    pairs: Vec<KeyPair>,
+    /// The available secrets, by the number of their pair.
+    secrets: Vec<(u32, Secrets)>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Keyring {
+    /// The keys recorded in the system collection; empty if the database has none yet.
+    pub fn recorded(shard: &Shard) -> Result<Vec<KeyPair>> {
+        let state = shard.snapshot();
+        let view = &state.collections[&state.system];
+        let mut pairs = Vec::new();
+        for leaf in view.scan(&KeyRange::prefix(RECORD_PREFIX.as_bytes())) {
+            if let Slot::Live { body, .. } = leaf?.slot {
+                pairs.push(KeyPair::from_document(&Document::from_canonical(body)?)?);
+            }
+        }
+        pairs.sort_by_key(|pair| pair.number);
+        Ok(pairs)
+    }
+
+    /// The keys of an opened database. Creates and records them if the database has none.
+    pub fn open(shard: &Shard, name: Option<&str>, source: &KeySource) -> Result<Keyring> {
+        let host = &shard.env.host;
+        let mut pairs = Keyring::recorded(shard)?;
+        let name = match (pairs.first(), name) {
+            (Some(pair), None) => pair.log.name().to_owned(),
+            (Some(pair), Some(name)) if pair.log.name() == full_name(name, shard) => {
+                full_name(name, shard)
+            }
+            (Some(pair), Some(name)) => {
+                let own = pair.log.name();
+                return Err(Error::invalid(format!(
+                    "the log name of this database is {own:?}; it cannot be changed to {name:?}"
+                )));
+            }
+            (None, name) => full_name(name.unwrap_or(LOG_NAME_DEFAULT), shard),
+        };
+        if pairs.is_empty() {
+            let secrets = made(host, &shard.env.dir, &name, 1, source)?;
+            let pair = KeyPair::of(1, &secrets, host.clock.wall_us());
+            record(&Act::begin(shard)?, &pair)?;
+            pairs.push(pair);
+        }
+        let mut keyring = Keyring { name, pairs, secrets: Vec::new(), clock: host.clock.clone() };
+        keyring.find_secrets(&*host.vfs, &shard.env.dir, source)?;
+        Ok(keyring)
+    }
+
+    /// Loads the available secrets from the source and from the key folder. Refuses a source whose
+    /// key does not belong to the database, because an attacker may have replaced it.
+    fn find_secrets(&mut self, vfs: &dyn Vfs, dir: &Path, source: &KeySource) -> Result<()> {
+        let brought = given(vfs, source)?;
+        for pair in self.pairs.iter().filter(|pair| pair.revocation.is_none()) {
+            let found = match &brought {
+                Some(secrets) if secrets.log.verifier() == pair.log => Some(secrets.clone()),
+                _ => read_pair(vfs, dir, pair.number)?,
+            };
+            let is_newest = pair.number == self.newest().number;
+            let found = found.or_else(|| behind_command(source, pair).filter(|_| is_newest));
+            let Some(found) = found else { continue };
+            check_own(&found, &pair.log)?;
+            self.secrets.push((pair.number, found));
+        }
+        // The source may hold an older key as long as the newest one is in the folder.
+        let Some(brought) = brought else { return Ok(()) };
+        let log = brought.log.verifier();
+        match self.can_sign() && self.pairs.iter().any(|pair| pair.log == log) {
+            true => Ok(()),
+            false => check_own(&brought, &self.newest().log),
+        }
+    }
+
+    fn newest(&self) -> &KeyPair {
+        self.pairs.last().expect("`open` records a pair if there is none")
+    }
+
+    /// All pairs, oldest first.
+    pub fn pairs(&self) -> &[KeyPair] {
+        &self.pairs
+    }
+
+    /// `<name>/<database>`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether checkpoints can be signed.
+    pub fn can_sign(&self) -> bool {
+        self.secrets.iter().any(|(number, _)| *number == self.newest().number)
+    }
+
+    /// The signer of COSE receipts.
+    pub fn cose_signer(&self) -> Option<Arc<dyn Signer>> {
+        let newest = self.newest().number;
+        let (_, secrets) = self.secrets.iter().find(|(number, _)| *number == newest)?;
+        secrets.cose.clone()
+    }
+
+    /// Creates a new pair. The previous pair continues to sign for `overlap`. Returns the new
+    /// keyring.
+    pub fn rotate(
+        &self,
+        shard: &Shard,
+        act: &Act<'_>,
+        source: &KeySource,
+        overlap: Duration,
+    ) -> Result<Keyring> {
+        let host = &shard.env.host;
+        let old = self.newest();
+        let number = old.number + 1;
+        let (_, old_secrets) =
+            self.secrets.iter().find(|(number, _)| *number == old.number).ok_or_else(|| {
+                Error::invalid("rotation needs the current signing key, which is not available")
+            })?;
+        let secrets = made(host, &shard.env.dir, &self.name, number, source)?;
+        if secrets.log.verifier() == old.log {
+            return Err(Error::invalid("the new signing key is the old one"));
+        }
+        let now_us = host.clock.wall_us();
+        let mut pair = KeyPair::of(number, &secrets, now_us);
+        pair.overlap_until_us = now_us.saturating_add(overlap.as_micros() as i64);
+        let statement = pair.rotation_text();
+        pair.rotation =
+            Some(sign_statement(&statement, &[&*old_secrets.log, &*secrets.log])?.to_string());
+        record(act, &pair)?;
+        let mut pairs = self.pairs.clone();
+        pairs.push(pair);
+        let mut all = self.secrets.clone();
+        all.push((number, secrets));
+        Ok(Keyring { name: self.name.clone(), pairs, secrets: all, clock: self.clock.clone() })
+    }
+
+    /// Revokes an older pair. `sizes` lists, by origin, the last size of each log for which its
+    /// signatures stay valid. The newest pair cannot be revoked; it must be rotated first.
+    pub fn revoke(&self, act: &Act<'_>, id: u32, sizes: &[(String, u64)]) -> Result<Keyring> {
+        let at = self.pairs.iter().position(|pair| pair.log.id() == id);
+        let Some(at) = at else {
+            return Err(Error::new(Code::NotFound, format!("no signing key has the id {id:08x}")));
+        };
+        if at + 1 == self.pairs.len() {
+            return Err(Error::invalid("the newest key is rotated first, then revoked"));
+        }
+        let newest = self.newest().number;
+        let (_, secrets) =
+            self.secrets.iter().find(|(number, _)| *number == newest).ok_or_else(|| {
+                Error::invalid("revocation needs the newest signing key, which is not available")
+            })?;
+        let mut pairs = self.pairs.clone();
+        // A second revocation would contradict the first one.
+        if pairs[at].revocation.is_none() {
+            let notes = revocations(&pairs[at].log, sizes, &*secrets.log)?;
+            let (pair, mut notes) = (&mut pairs[at], notes.into_iter());
+            pair.revocation = notes.next();
+            pair.more_revocations = notes.collect();
+            // `VerifierKeys` would refuse more lines.
+            let lines = verifier_lines(&pairs, &|_| true)?.len();
+            check_limit(
+                "the number of verifier keys after this revocation",
+                lines,
+                VERIFIER_KEYS_MAX,
+            )?;
+            record(act, &pairs[at])?;
+        }
+        let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[at].number);
+        let secrets = secrets.cloned().collect();
+        Ok(Keyring { name: self.name.clone(), pairs, secrets, clock: self.clock.clone() })
+    }
+}
+
+impl CheckpointSigner for Keyring {
+    fn origin(&self, log_name: &str) -> String {
+        format!("{}/{log_name}", self.name)
+    }
+
+    fn sign(&self, checkpoint: &Checkpoint) -> Result<Note> {
+        let newest = self.newest();
+        let before = newest.number.checked_sub(1);
+        let overlaps = self.clock.wall_us() < newest.overlap_until_us;
+        let due = |number: u32| number == newest.number || (overlaps && Some(number) == before);
+        let due = self.secrets.iter().rev().filter(|(number, _)| due(*number));
+        let signers: Vec<&dyn Signer> = due.map(|(_, secrets)| &*secrets.log).collect();
+        checkpoint.sign(&signers)
+    }
+
+    fn is_signed(&self, note: &str) -> bool {
+        let lines = verifier_lines(&self.pairs, &|_| true);
+        let keys = lines.and_then(|lines| VerifierKeys::parse(&lines.join("\n")));
+        keys.is_ok_and(|keys| VerifiedCheckpoint::verify(note, &keys).is_ok())
+    }
+}
+
+fn check_own(secrets: &Secrets, own: &VerifierKey) -> Result<()> {
+    let found = secrets.log.verifier();
+    match found == *own {
+        true => Ok(()),
+        false => Err(Error::invalid(format!(
+            "the signing key given is {found}, the database signs with {own}"
+        ))),
+    }
+}
+
+fn full_name(name: &str, shard: &Shard) -> String {
+    format!("{name}/{}", shard.env.database_id)
+}
+
+/// Records a new pair, or the revocation of an existing one.
+fn record(act: &Act<'_>, pair: &KeyPair) -> Result<()> {
+    act.record_system(&record_key(pair.number), &pair.to_document()?)
+}

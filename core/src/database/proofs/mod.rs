@@ -1,0 +1,433 @@
+//! Proofs for records: signed checkpoints, receipts and consistency proofs. If a record is not in a
+//! signed block yet, the call blocks until one is made; concurrent callers share it.
+//!
+//! Proofs are made from tiles, which have no checksums. Therefore each proof is checked against the
+//! signed root before it is returned.
+
+pub(super) mod cosigned;
+pub mod export_tlog;
+pub mod keyring;
+pub mod range;
+pub(super) mod replacement;
+pub mod timestamps;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::host::{Background, supervision};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::header::HEADER_SALT;
+use crate::proof::history::second_history;
+use crate::proof::{
+    self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, LogName,
+    Note, Opening, Receipt, TlogProof, VerifierKey,
+};
+use crate::shard::commit::acts::Act;
+use crate::shard::environment::Durability;
+use crate::shard::signing::{CheckpointSigner, SignedNote};
+use crate::shard::state::View;
+use crate::shard::two_phase::Reach;
+
+use keyring::{KeyPair, KeySource, Keyring, verifier_lines};
+
+/// Minimum time between two blocks of a collection that are sealed early for proofs.
+const PROOF_SEAL_US: u64 = 10_000;
+
+/// Optional parts of a receipt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProveOptions {
+    /// A revision of the key; the newest one by default.
+    pub revision: Option<u64>,
+    /// A checkpoint that the caller already has, as a signed note. The receipt then includes a
+    /// consistency proof from it.
+    pub since: Option<String>,
+    /// Include the header of the record's block, and its proof.
+    pub block: bool,
+    /// Include a COSE receipt (RFC 9942).
+    pub cose: bool,
+}
+
+/// A record with its proof, from which a receipt is made.
+pub struct Proven {
+    /// The record's leaf.
+    pub leaf: StoredLeaf,
+    /// The encoded leaf. Its commitment is computed from the salt and the document in `leaf`.
+    pub leaf_bytes: Vec<u8>,
+    /// The inclusion path from the leaf to the root.
+    pub path: Vec<Hash>,
+    /// The checkpoint with that root.
+    pub note: Arc<SignedNote>,
+    /// The collection at the time of the proof.
+    pub view: View,
+}
+
+impl Proven {
+    /// Verifies the path, because tiles have no checksums.
+    pub(super) fn check(&self) -> Result<()> {
+        let Proven { leaf, leaf_bytes, path, note, view } = self;
+        let hash = proof::hash_leaf(leaf_bytes);
+        let root = proof::inclusion_root(&hash, leaf.seq, note.signed.size, path);
+        if root.ok() == Some(note.signed.root) { Ok(()) } else { Err(damaged(view, leaf.seq)) }
+    }
+}
+
+impl Database {
+    /// The origin of a collection's log.
+    pub fn origin(&self, view: &View) -> Result<String> {
+        let log_name = view.descriptor.log_name();
+        if let Some(keyring) = &*self.keyring.lock() {
+            return Ok(keyring.origin(&log_name));
+        }
+        match self.key_pairs()?.first() {
+            Some(pair) => Ok(format!("{}/{log_name}", pair.log.name())),
+            None => Err(no_keys()),
+        }
+    }
+
+    /// The keys recorded in the system collection, oldest first.
+    pub fn key_pairs(&self) -> Result<Vec<KeyPair>> {
+        self.check_open()?;
+        Keyring::recorded(self.key_shard())
+    }
+
+    /// The lines to give to auditors, newest key first.
+    pub fn verifier_key(&self) -> Result<Vec<String>> {
+        self.verifier_key_of(&|_| true)
+    }
+
+    /// [`Database::verifier_key`] for a user who sees only some collections. The lines of a revoked
+    /// key name the collections for which it is still trusted in part.
+    pub fn verifier_key_of(&self, sees: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
+        let pairs = self.key_pairs()?;
+        if pairs.is_empty() {
+            return Err(no_keys());
+        }
+        verifier_lines(&pairs, sees)
+    }
+
+    /// Creates a new pair of keys. The old pair continues to sign for `overlap`.
+    pub fn rotate_key(&self, source: &KeySource, overlap: Duration) -> Result<VerifierKey> {
+        self.check_writable()?;
+        if self.shard.is_replica() {
+            // The new secret would exist only on this node, so the next leader could not sign.
+            let detail = "the signing keys of a cluster cannot be rotated yet";
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+        self.check_has_keys()?;
+        let act = Act::begin(&self.shard)?;
+        let keyring = self.own_keyring()?;
+        let next = self.adopt(keyring.rotate(&self.shard, &act, source, overlap)?);
+        let newest = next.pairs().last().expect("a pair was added");
+        Ok(newest.log.clone())
+    }
+
+    /// Revokes the older key with this id. Its signatures stay valid up to the current signed size
+    /// of each log, but not beyond.
+    pub fn revoke_key(&self, id: u32) -> Result<()> {
+        self.check_writable()?;
+        self.check_has_keys()?;
+        let act = Act::begin(&self.shard)?;
+        let keyring = self.own_keyring()?;
+        let mut sizes: Vec<(String, u64)> = Vec::new();
+        for shard in self.shards() {
+            for view in shard.snapshot().collections.values() {
+                let earlier = self.earlier_logs(view)?.into_iter();
+                sizes.extend(earlier.map(|(log, size)| (keyring.origin(&log), size)));
+                let Some(signed) = view.signed else { continue };
+                sizes.push((keyring.origin(&view.descriptor.log_name()), signed.size));
+            }
+        }
+        sizes.sort();
+        self.adopt(keyring.revoke(&act, id, &sizes)?);
+        Ok(())
+    }
+
+    pub(super) fn own_keyring(&self) -> Result<Arc<Keyring>> {
+        self.keyring.lock().clone().ok_or_else(no_keys)
+    }
+
+    /// Seals the current block of a collection, signs its log, and returns the note.
+    pub fn checkpoint(&self, name: &str) -> Result<Arc<SignedNote>> {
+        self.check_open()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        if !self.shard.env.read_only {
+            if self.shard.env.durability == Durability::None {
+                return Err(unsigned_mode());
+            }
+            self.shard.seal(view.core.id)?;
+            self.wait_for_ledger(view.core.id)?;
+            self.shard.signing.sign(&self.shard, &[view.core.id])?;
+        }
+        self.last_checkpoint(name)?.ok_or_else(|| unsigned(name))
+    }
+
+    /// The newest signed checkpoint of a collection. Does not create one. If witnesses have cosigned it, the note
+    /// contains their signatures.
+    pub fn last_checkpoint(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+        self.check_open()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        let note = self.shard.signing.note_of(&self.shard, &view)?;
+        note.map(|note| self.with_cosignatures(&view, note)).transpose()
+    }
+
+    /// The consistency proof between two sizes of a collection's log.
+    pub fn consistency(&self, name: &str, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
+        self.check_open()?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        consistency_of(&view, from_size, to_size)
+    }
+
+    /// A record with its inclusion proof. Blocks until the record is in a signed block. Returns
+    /// `not_found` if the key or revision does not exist.
+    pub fn prove_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
+        let proven = self.locate_record(name, key, revision)?;
+        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
+        Ok(proven)
+    }
+
+    /// Like [`Database::prove_record`], for callers that check the proof themselves.
+    pub fn locate_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
+        self.check_open()?;
+        let view = self.shard.readers().settled_view(name, Reach::Key(key.as_bytes()))?;
+        view.check_live()?;
+        let found = view.get(key.as_bytes(), revision)?;
+        let leaf = found.ok_or_else(|| {
+            let which = revision.map(|number| format!("revision {number} of ")).unwrap_or_default();
+            Error::new(Code::NotFound, format!("collection {name:?} has no {which}key {key:?}"))
+        })?;
+        let (view, note) = self.signed_beyond(&view, leaf.seq)?;
+        let leaf_bytes = encoded(&view, &leaf)?;
+        let tiles = view.core.ledger.tiles();
+        let path = proof::inclusion_path(&tiles.path(), leaf.seq, note.signed.size)?;
+        Ok(Proven { leaf, leaf_bytes, path, note, view })
+    }
+
+    /// The newest checkpoint that contains leaf `seq`. Creates one if there is none.
+    pub fn signed_beyond(&self, view: &View, seq: u64) -> Result<(View, Arc<SignedNote>)> {
+        let newest = |view: &View| -> Result<Option<Arc<SignedNote>>> {
+            let note = self.shard.signing.note_of(&self.shard, view)?;
+            Ok(note.filter(|note| note.signed.size > seq))
+        };
+        if let Some(note) = newest(view)? {
+            return Ok((view.clone(), note));
+        }
+        let name = &view.descriptor.name;
+        if self.shard.env.read_only {
+            let detail = format!(
+                "leaf {seq} of collection {name:?} is not covered by a checkpoint yet; a database \
+                 opened read-only cannot sign one"
+            );
+            return Err(Error::new(Code::ReadOnly, detail));
+        }
+        if self.shard.env.durability == Durability::None {
+            return Err(unsigned_mode());
+        }
+        let (core, clock) = (&view.core, &self.shard.env.host.clock);
+        // Several proofs wait for one signature.
+        supervision::rest();
+        let mut last_us = core.proof_turn.lock();
+        loop {
+            // The previous holder of `proof_turn` may already have signed this leaf.
+            let state = self.shard.snapshot();
+            let now = state.view_of(core, name)?.clone();
+            if let Some(note) = newest(&now)? {
+                return Ok((now, note));
+            }
+            if core.ledger.position().end_seq <= seq {
+                let wait_us = (*last_us + PROOF_SEAL_US).saturating_sub(clock.monotonic_us());
+                let threads = self.shard.env.host.background == Background::Threads;
+                if *last_us > 0 && wait_us > 0 && threads {
+                    let seen = self.shard.env.progress.seen();
+                    self.shard.env.progress.wait(seen, Some(Duration::from_micros(wait_us)));
+                    continue;
+                }
+                self.shard.seal(core.id)?;
+                *last_us = clock.monotonic_us().max(1);
+                self.wait_for_ledger(core.id)?;
+            }
+            self.shard.signing.sign(&self.shard, &[core.id])?;
+        }
+    }
+
+    /// The receipt of a record. It contains the last checkpoint that witnesses have cosigned, if the record is in it.
+    pub fn prove(&self, name: &str, key: &str, options: &ProveOptions) -> Result<Receipt> {
+        let held = options.since.as_deref().map(held_size).transpose()?;
+        let proven = self.prove_record(name, key, options.revision)?;
+        let proven = self.with_replacement(self.below_cosigned(proven)?)?;
+        let proven = self.with_timestamp(proven)?;
+        self.receipt(&proven, held, options)
+    }
+
+    fn receipt(
+        &self,
+        proven: &Proven,
+        held: Option<Checkpoint>,
+        options: &ProveOptions,
+    ) -> Result<Receipt> {
+        let Proven { leaf, leaf_bytes, path, note, view } = proven;
+        let text = TlogProof::new(leaf.seq, path.clone(), note.text.clone())?;
+        let mut receipt = Receipt::new(leaf_bytes.clone(), &text);
+        if let (Slot::Live { salt, .. }, Some(body)) = (&leaf.slot, leaf.body()) {
+            receipt.opening = Some(Opening { salt: *salt, body: body.into() });
+        }
+        if let Some(held) = held {
+            receipt.since = Some(self.since(view, &note.signed, &held)?);
+        }
+        if options.block {
+            receipt.block = Some(self.block_proof(view, leaf.seq, note)?);
+        }
+        if options.cose {
+            receipt.cose = Some(self.cose_receipt(proven)?);
+        }
+        Ok(receipt)
+    }
+
+    /// The consistency proof from a checkpoint that the caller holds. Returns an error if the log
+    /// never had this checkpoint.
+    fn since(
+        &self,
+        view: &View,
+        signed: &crate::shard::signing::signed::Signed,
+        held: &Checkpoint,
+    ) -> Result<proof::ConsistencyProof> {
+        let origin = self.origin(view)?;
+        let (held_log, own_log) = (LogName::of(&held.origin), LogName::of(&origin));
+        if held_log.name != own_log.name {
+            let detail =
+                format!("the checkpoint in `since` is of {:?}, not of {origin:?}", held.origin);
+            return Err(Error::invalid(detail));
+        }
+        if held.size == 0 {
+            return Err(Error::invalid(
+                "the checkpoint in `since` has no leaves; a consistency proof needs at least one",
+            ));
+        }
+        if held_log.number > own_log.number {
+            let detail = format!(
+                "the checkpoint in `since` is of {held_log}, which has replaced {origin}: this is an older copy"
+            );
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
+        let end = view.core.ledger.tiles().size();
+        if held_log != own_log {
+            let tiles = view.core.ledger.tiles();
+            if held.size > end || proof::root_at(&tiles, held.size)? != held.root {
+                return Err(second_history(held, &origin));
+            }
+        }
+        if held.size > end {
+            let detail = format!(
+                "the checkpoint in `since` has {} leaves of {origin}, but the log has only {end}: \
+                 it was rolled back",
+                held.size
+            );
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        }
+        let (from, to) = (held.size.min(signed.size), held.size.max(signed.size));
+        let path = consistency_of(view, from, to)?;
+        let old = if held.size <= signed.size { held.root } else { signed.root };
+        let new = if held.size <= signed.size { signed.root } else { held.root };
+        proof::verify_consistency(from, &old, to, &new, &path).map_err(|_| {
+            Error::new(
+                Code::IntegrityViolation,
+                format!(
+                    "the checkpoint in `since`, of {} leaves of {origin}, is of another history",
+                    held.size
+                ),
+            )
+        })?;
+        Ok(proof::ConsistencyProof { held_size: held.size, path })
+    }
+
+    fn block_proof(&self, view: &View, seq: u64, note: &SignedNote) -> Result<BlockProof> {
+        let ledger = &view.core.ledger;
+        let Some((header, _)) = ledger.header_of_seq(seq)? else {
+            return Err(damaged(view, seq));
+        };
+        let at = header.first_seq + header.count;
+        if at >= note.signed.size {
+            return Err(Error::new(
+                Code::Unavailable,
+                format!("the block of leaf {seq} ends beyond the newest checkpoint"),
+            ));
+        }
+        let leaf = ledger.read(at)?.ok_or_else(|| damaged(view, at))?;
+        let bytes = encoded(view, &leaf)?;
+        let path = proof::inclusion_path(&ledger.tiles(), at, note.signed.size)?;
+        let hash = proof::hash_leaf(&bytes);
+        if proof::inclusion_root(&hash, at, note.signed.size, &path).ok() != Some(note.signed.root)
+        {
+            return Err(damaged(view, at));
+        }
+        let text = TlogProof::new(at, path, note.text.clone())?;
+        debug_assert!(leaf.kind == LeafKind::BlockHeader && HEADER_SALT == [0; 16]);
+        Ok(BlockProof { leaf: bytes, proof: text.to_string(), body: header.body() })
+    }
+
+    fn cose_receipt(&self, proven: &Proven) -> Result<Vec<u8>> {
+        let signer = self.keyring.lock().as_ref().and_then(|keyring| keyring.cose_signer());
+        let signer = signer.ok_or_else(|| {
+            let detail = "cannot sign a COSE receipt; open the database for writing, with the key \
+                          for COSE receipts";
+            Error::invalid(detail)
+        })?;
+        let issuer = self.origin(&proven.view)?;
+        // The leaf of a personal key does not contain it. Others can read the claims, so they do not contain it either.
+        let key = proven.leaf.key.as_deref().filter(|_| !proven.leaf.is_key_in_body);
+        let subject = key.map_or_else(|| issuer.clone(), |key| String::from_utf8_lossy(key).into());
+        let claims = CoseClaims { issuer, subject };
+        let signed = &proven.note.signed;
+        let (size, index, path) = (signed.size, proven.leaf.seq, proven.path.clone());
+        let way = CoseProof::Inclusion { size, index, path };
+        Ok(CoseReceipt::sign(&*signer, Some(claims), way, &signed.root)?.encode())
+    }
+}
+
+/// The encoded leaf, as it is hashed.
+fn encoded(view: &View, leaf: &StoredLeaf) -> Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(192);
+    leaf.encode(view.core.id.0, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// The consistency proof between two sizes of the ledger.
+pub fn consistency_of(view: &View, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
+    let tiles = view.core.ledger.tiles();
+    if to_size > tiles.size() {
+        let detail = format!("the log has {} leaves in its ledger, not {to_size}", tiles.size());
+        return Err(Error::invalid(detail));
+    }
+    proof::consistency_path(&tiles, from_size, to_size)
+}
+
+/// The checkpoint in a note. The signature is not verified.
+fn held_size(note: &str) -> Result<Checkpoint> {
+    let read = Note::parse(note).and_then(|note| Checkpoint::parse_text(note.text()));
+    read.map_err(|error| Error::invalid(format!("since: {}", error.detail())))
+}
+
+fn damaged(view: &View, seq: u64) -> Error {
+    let name = &view.descriptor.name;
+    let detail = format!(
+        "collection {name:?}: tiles or leaf {seq} do not match the signed root; `blockdb verify` \
+         names the place"
+    );
+    Error::corrupt(&view.core.dir.join("tiles"), 0, detail)
+}
+
+fn unsigned(name: &str) -> Error {
+    Error::new(Code::NotFound, format!("collection {name:?} has no signed checkpoint yet"))
+}
+
+fn unsigned_mode() -> Error {
+    let detail =
+        "nothing is signed with the durability none, because signed records must be durable";
+    Error::new(Code::Unsupported, detail)
+}
+
+fn no_keys() -> Error {
+    let detail = "the database has no signing keys yet; it gets them when it is opened for writing";
+    Error::new(Code::NotFound, detail)
+}

@@ -1,0 +1,179 @@
+//! Ranges of a log with their proofs, for clients that verify them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::ledger::{LedgerIter, Slot, StoredLeaf, encode_leaves};
+use crate::limits::{ANSWER_BYTES_MAX, NOTE_BYTES_MAX};
+use crate::proof::batch::LeafBatch;
+use crate::proof::{self, RangeProof};
+use crate::shard::Shard;
+use crate::shard::state::View;
+
+/// Leaves per run. Each run has one range proof.
+const RUN_LEAVES: u64 = 1024;
+/// The leaves and documents of a run, unless a single one is larger. A server sends each run as one
+/// message, and the checkpoint with the first one.
+const RUN_BYTES_MAX: usize = ANSWER_BYTES_MAX - NOTE_BYTES_MAX;
+/// Size of a leaf in a message without its texts and its document: at most 160 bytes of other fields
+/// (`ledger/format/leaf.rs`), the salt, and the lengths of all parts.
+const LEAF_FIELDS_BYTES: usize = 200;
+/// Interval at which a run that waits for an erasure checks whether the engine has failed.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// An encoded leaf with its salt and document, unless these were erased.
+#[derive(Clone, Debug)]
+pub struct ProvenLeaf {
+    /// The encoded leaf.
+    pub leaf: Vec<u8>,
+    /// Salt and body, as they were hashed. The body of a personal key contains the key.
+    pub opening: Option<([u8; 16], Bytes)>,
+}
+
+/// Consecutive leaves, and the hashes of the subtrees on both sides.
+#[derive(Clone, Debug)]
+pub struct ProvenRun {
+    /// Sequence number of the first leaf.
+    pub first_seq: u64,
+    /// The leaves.
+    pub leaves: Vec<ProvenLeaf>,
+    /// The proof against the checkpoint.
+    pub proof: RangeProof,
+}
+
+/// Iterator over the runs of a range.
+pub struct ProvenRange {
+    shard: Arc<Shard>,
+    view: View,
+    leaves: LedgerIter,
+    /// The leaf at `next_seq`, if it was read but did not fit into the last run.
+    held: Option<StoredLeaf>,
+    next_seq: u64,
+    end_seq: u64,
+    size: u64,
+}
+
+impl Database {
+    /// The leaves from `first_seq` up to `end_seq` (exclusive, by default the current end), with a
+    /// signed checkpoint that covers them. Returns `None` if the range is empty. Blocks until the
+    /// last leaf is in a signed block. Fails with `precondition_failed` if the leaf before
+    /// `first_seq` is beyond the end of the log, because that leaf was in another log.
+    pub fn prove_range(
+        &self,
+        name: &str,
+        first_seq: u64,
+        end_seq: Option<u64>,
+    ) -> Result<Option<(String, ProvenRange)>> {
+        self.check_open()?;
+        let view = self.shard.current().by_name(name)?.clone();
+        if first_seq > view.end_seq && !self.shard.env.read_only {
+            let detail = format!(
+                "the log of collection {name:?} ends at {}, before place {}: the database was \
+                 restored from an older backup, or the collection was created again; start again \
+                 from the beginning",
+                view.end_seq.saturating_sub(1),
+                first_seq - 1,
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let end_seq = end_seq.map_or(view.end_seq, |end_seq| end_seq.min(view.end_seq));
+        let Some(last) = end_seq.checked_sub(1).filter(|last| first_seq <= *last) else {
+            return Ok(None);
+        };
+        let (view, note) = self.signed_beyond(&view, last)?;
+        let leaves = view.core.ledger.iter(first_seq, true).for_hashing();
+        let size = note.signed.size;
+        let shard = self.shard.clone();
+        let range =
+            ProvenRange { shard, view, leaves, held: None, next_seq: first_seq, end_seq, size };
+        Ok(Some((note.text.clone(), range)))
+    }
+}
+
+impl ProvenRange {
+    fn run(&mut self) -> Result<ProvenRun> {
+        let first_seq = self.next_seq;
+        let count = RUN_LEAVES.min(self.end_seq - first_seq);
+        let mut stored = Vec::with_capacity(count as usize);
+        let mut bytes = 0;
+        while stored.len() < count as usize {
+            supervision::check()?;
+            let found = match self.held.take() {
+                Some(held) => Some(held),
+                None => self.leaves.next().transpose()?,
+            };
+            let found = found.filter(|leaf| leaf.seq == self.next_seq).ok_or_else(|| {
+                let detail = format!("leaf {} is not in the ledger", self.next_seq);
+                Error::new(Code::Corrupt, detail)
+            })?;
+            bytes += message_bytes(&found);
+            if bytes > RUN_BYTES_MAX && !stored.is_empty() {
+                self.held = Some(found);
+                break;
+            }
+            stored.push(found);
+            self.next_seq += 1;
+        }
+        if stored.iter().any(StoredLeaf::is_erased) {
+            self.wait_for_erasures()?;
+        }
+        let mut encoded = LeafBatch::default();
+        encode_leaves(self.view.core.id.0, &stored, &mut encoded)?;
+        let leaves = encoded.leaves().zip(stored).map(|(leaf, stored)| ProvenLeaf {
+            leaf: leaf.to_vec(),
+            opening: match stored.slot {
+                Slot::Live { salt, body } => Some((salt, body)),
+                _ => None,
+            },
+        });
+        let leaves = leaves.collect();
+        let tiles = self.view.core.ledger.tiles();
+        let proof = proof::range_proof(&tiles.path(), first_seq, self.next_seq, self.size)?;
+        Ok(ProvenRun { first_seq, leaves, proof })
+    }
+
+    /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that misses a
+    /// document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge has no leaf.
+    fn wait_for_erasures(&self) -> Result<()> {
+        let (env, core) = (&self.shard.env, &self.view.core);
+        let last = core.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
+        loop {
+            let seen = env.published.seen();
+            if self.shard.snapshot().view_of(core, &self.view.descriptor.name)?.end_seq > last {
+                return Ok(());
+            }
+            env.check_healthy()?;
+            supervision::check()?;
+            env.published.wait(seen, Some(LOOK));
+        }
+    }
+}
+
+impl Iterator for ProvenRange {
+    type Item = Result<ProvenRun>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.next_seq >= self.end_seq {
+            return None;
+        }
+        let run = self.run();
+        if run.is_err() {
+            self.next_seq = self.end_seq;
+        }
+        Some(run)
+    }
+}
+
+/// An upper bound for the size of a leaf with its document in a message.
+fn message_bytes(leaf: &StoredLeaf) -> usize {
+    let texts =
+        [leaf.key.as_deref(), leaf.txn.as_deref(), leaf.actor.as_deref().map(str::as_bytes)];
+    let texts: usize = texts.into_iter().flatten().map(<[u8]>::len).sum();
+    let body = if let Slot::Live { body, .. } = &leaf.slot { body.len() } else { 0 };
+    LEAF_FIELDS_BYTES + texts + body
+}

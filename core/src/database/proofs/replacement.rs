@@ -1,0 +1,123 @@
+//! Finds out how a log began that is not the first one of its name, so that its receipts can say so
+//! ([`crate::proof::Replacement`]).
+
+use crate::collection::Descriptor;
+use crate::database::Database;
+use crate::database::proofs::Proven;
+use crate::document::Document;
+use crate::error::{Code, Result};
+use crate::ledger::Slot;
+use crate::proof::replacement::{created_line, restored_line};
+use crate::proof::{self, LeafKind, Note, NoteSignature, Opening};
+use crate::shard::incarnation::Beginning;
+use crate::shard::signing::SignedNote;
+use crate::shard::state::View;
+
+impl Database {
+    /// Adds the statement about the earlier log to the checkpoint of `proven`, if there was such a log.
+    pub(in crate::database) fn with_replacement(&self, proven: Proven) -> Result<Proven> {
+        if proven.view.descriptor.incarnation() == 1 {
+            return Ok(proven);
+        }
+        let line = match self.replacement_line(&proven.view, proven.note.signed.size) {
+            Ok(Some(line)) => line,
+            Ok(None) => return Ok(proven),
+            // Damage in other leaves must not prevent the receipt. Its check then reports that the statement is missing.
+            Err(error) if error.code() == Code::Corrupt => {
+                self.shard.env.pool.damages().note(&error);
+                return Ok(proven);
+            }
+            Err(error) => return Err(error),
+        };
+        let mut note = Note::parse(&proven.note.text)?;
+        note.put(line)?;
+        let note = SignedNote { signed: proven.note.signed, text: note.to_string() };
+        Ok(Proven { note: note.into(), ..proven })
+    }
+
+    /// The line for a checkpoint of `size` leaves.
+    fn replacement_line(&self, view: &View, size: u64) -> Result<Option<NoteSignature>> {
+        let incarnation = view.descriptor.incarnation();
+        let known = *view.core.beginning.lock();
+        let beginning = match known.filter(|(of, _)| *of == incarnation) {
+            Some((_, beginning)) => Some(beginning),
+            None => self.find_beginning(view)?,
+        };
+        let Some(beginning) = beginning else { return Ok(None) };
+        *view.core.beginning.lock() = Some((incarnation, beginning));
+        let seq = match beginning {
+            Beginning::Created { earlier } => return Ok(Some(created_line(earlier))),
+            Beginning::Restored { seq } => seq,
+        };
+        let leaf = view.core.read(seq)?;
+        let Slot::Live { salt, body } = &leaf.slot else { return Ok(None) };
+        let mut encoded = Vec::new();
+        leaf.encode(view.core.id.0, &mut encoded)?;
+        let path = proof::inclusion_path(&view.core.ledger.tiles(), seq, size)?;
+        Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
+    }
+
+    /// The names of the logs that this collection had before restores, each with the number of its leaves that were restored.
+    pub(in crate::database) fn earlier_logs(&self, view: &View) -> Result<Vec<(String, u64)>> {
+        let (own, mut logs) = (&view.descriptor, Vec::new());
+        if own.incarnation() == 1 {
+            return Ok(logs);
+        }
+        let state = self.key_shard().snapshot();
+        // The first descriptor of the system collection is not stored.
+        let mut last = (own.id == state.system).then(|| own.name.clone());
+        for revision in state.collections[&state.system].history(own.key().as_bytes())? {
+            let Slot::Live { body, .. } = revision.slot else { continue };
+            let log = Descriptor::from_document(&Document::from_canonical(body)?)?.log_name();
+            let Some(earlier) = last.replace(log.clone()).filter(|it| *it != log) else { continue };
+            // The log of a dropped collection gets no leaf for a restore.
+            let size = match restore_leaf(view, revision.time_us)? {
+                Some(Beginning::Restored { seq }) => seq,
+                _ => view.end_seq,
+            };
+            logs.push((earlier, size));
+        }
+        Ok(logs)
+    }
+
+    /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
+    /// has them, also after a move. `None` if it does not.
+    fn find_beginning(&self, view: &View) -> Result<Option<Beginning>> {
+        let state = self.key_shard().snapshot();
+        let own = &view.descriptor;
+        let revisions = state.collections[&state.system].history(own.key().as_bytes())?;
+        for (place, revision) in revisions.into_iter().enumerate() {
+            let Slot::Live { body, .. } = revision.slot else { continue };
+            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+            if descriptor.incarnation() != own.incarnation() {
+                continue;
+            }
+            // The first descriptor of the system collection is not stored.
+            if place > 0 || own.id == state.system {
+                return restore_leaf(view, revision.time_us);
+            }
+            let all = state.collections.values().map(|other| &other.descriptor);
+            let earlier = all.filter(|other| other.name == own.name && other.id != own.id);
+            let earlier = earlier.map(|other| other.incarnation());
+            let earlier = earlier.filter(|number| *number < own.incarnation()).max();
+            return Ok(Some(Beginning::Created { earlier }));
+        }
+        Ok(None)
+    }
+}
+
+/// Finds the leaf that a restore has committed at `time_us`, together with the descriptor. Leaves of the backup can have
+/// the same time if the clock was behind.
+fn restore_leaf(view: &View, time_us: i64) -> Result<Option<Beginning>> {
+    let mut found = None;
+    for leaf in view.core.ledger.iter(view.seq_at(time_us)?, false) {
+        let leaf = leaf?;
+        if leaf.time_us > time_us {
+            break;
+        }
+        if leaf.kind == LeafKind::Incarnation {
+            found = Some(Beginning::Restored { seq: leaf.seq });
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,276 @@
+//! Verifies the signing keys. The records of the system collection must be signed by the keys, no
+//! later revision may replace a key, and the files with the secrets must match the records. An
+//! earlier key of the caller is enough after a rotation.
+
+use std::path::{Path, PathBuf};
+
+use crate::database::Database;
+use crate::database::proofs::keyring::{self, KeyPair, REVOCATION, record_key};
+use crate::database::verify::signatures::KnownKeys;
+use crate::database::verify::{Fault, VerifyReport};
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
+use crate::ledger::Slot;
+use crate::proof::{Note, VerifierKey, VerifierKeys};
+use crate::shard::state::View;
+
+impl KnownKeys {
+    /// Adds the successors of the caller's keys. The old key and the new one sign each rotation, so
+    /// a caller who trusts the old key can verify signatures of the new one. The report names the
+    /// new key, because only the operator can confirm the rotation.
+    pub(in crate::database) fn follow_rotations(
+        &mut self,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
+        if !self.are_pinned {
+            return Ok(());
+        }
+        let Some(trusted) = &mut self.deciding else { return Ok(()) };
+        for neighbours in self.pairs.windows(2) {
+            let [before, pair] = neighbours else { continue };
+            // `verify_key_records` reports an invalid rotation.
+            if check_rotation(pair, Some(before)).is_err() {
+                continue;
+            }
+            let added = successors(trusted, &before.log, &pair.log)?;
+            if added.is_empty() {
+                continue;
+            }
+            report.not_checked.push(format!(
+                "whether the operator replaced signing key {:08x} by {:08x} at {}: both keys signed \
+                 the rotation, so signatures of the new key were accepted. If the operator confirms \
+                 it, add the new key to your verifier keys: {}",
+                before.log.id(),
+                pair.log.id(),
+                Timestamp::from_micros(pair.created_us),
+                pair.log
+            ));
+            let cose = match (&before.cose, &pair.cose) {
+                (Some(before), Some(cose)) => successors(trusted, before, cose)?,
+                _ => Vec::new(),
+            };
+            for key in added.into_iter().chain(cose) {
+                trusted.push(key)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The lines that `trusted` needs for `new`: one for each line of `old`, with the same name. Empty if
+/// `trusted` already contains the new key, or if it lists the old one as revoked.
+fn successors(
+    trusted: &VerifierKeys,
+    old: &VerifierKey,
+    new: &VerifierKey,
+) -> Result<Vec<VerifierKey>> {
+    let is_same = |line: &VerifierKey, key: &VerifierKey| {
+        line.kind() == key.kind() && line.public_bytes() == key.public_bytes()
+    };
+    let is_settled =
+        |line: &VerifierKey| is_same(line, new) || (is_same(line, old) && line.until().is_some());
+    if trusted.iter().any(is_settled) {
+        return Ok(Vec::new());
+    }
+    let lines = trusted.iter().filter(|line| is_same(line, old) && new.covers(line.name()));
+    lines.map(|line| new.for_origin(line.name())).collect()
+}
+
+impl Database {
+    /// Verifies the records of the keys.
+    pub(in crate::database) fn verify_key_records(
+        &self,
+        keys: &KnownKeys,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
+        if self.parent.is_some() {
+            // The verification of group 0 checks them.
+            return Ok(());
+        }
+        let state = self.shard.snapshot();
+        let system = &state.collections[&state.system];
+        let pairs = &keys.pairs;
+        for (place, pair) in pairs.iter().enumerate() {
+            let (before, after) = (&pairs[..place], &pairs[place + 1..]);
+            let judged = check_number(pair, place, &pairs[0])
+                .and_then(|()| check_rotation(pair, before.last()))
+                .and_then(|()| check_revocation(pair, after))
+                .and_then(|()| check_revisions(system, pair));
+            let Err(error) = judged else { continue };
+            if error.place().is_some() {
+                // The ledger or a table is damaged. The verification of that file reports it.
+                continue;
+            }
+            let what = format!("the record of signing key {}: {}", pair.number, error.detail());
+            report.faults.push(Fault::of_file(system, system.core.dir.clone(), None, what));
+        }
+        Ok(())
+    }
+
+    /// Verifies the files in the key folder.
+    pub(in crate::database) fn verify_key_files(
+        &self,
+        keys: &KnownKeys,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
+        if self.parent.is_some() {
+            return Ok(());
+        }
+        let (vfs, dir) = (&*self.shard.env.host.vfs, &self.shard.env.dir);
+        let folder = keyring::key_folder(dir);
+        // No folder: the secrets are stored elsewhere.
+        let Ok(entries) = vfs.list(&folder) else { return Ok(()) };
+        let mut known: Vec<(PathBuf, u32, &VerifierKey)> = Vec::new();
+        for pair in &keys.pairs {
+            let [log, cose] = keyring::key_paths(dir, pair.number);
+            known.push((log, pair.number, &pair.log));
+            known.extend(pair.cose.iter().map(|key| (cose.clone(), pair.number, key)));
+        }
+        for entry in &entries {
+            let path = folder.join(&entry.name);
+            match known.iter().find(|(file, ..)| *file == path) {
+                Some((_, number, key)) => self.verify_key_file(&path, *number, key, report),
+                // The file belongs to a key that is being created, or a crash came before the key
+                // was recorded.
+                None if is_key_file(&entry.name) => {}
+                None => {
+                    report.not_checked.push(format!("{}: not a file of BlockDB", path.display()));
+                }
+            }
+        }
+        let newest = keys.pairs.last().map(|pair| pair.number);
+        for (path, ..) in known.iter().filter(|(_, number, _)| Some(*number) == newest) {
+            if entries.iter().all(|entry| folder.join(&entry.name) != *path) {
+                report.not_checked.push(format!("{}: the signing key is missing", path.display()));
+            }
+        }
+        Ok(())
+    }
+
+    fn verify_key_file(
+        &self,
+        path: &Path,
+        number: u32,
+        key: &VerifierKey,
+        report: &mut VerifyReport,
+    ) {
+        let vfs = &*self.shard.env.host.vfs;
+        if matches!(vfs.is_private(path), Ok(Some(false))) {
+            let advice = match cfg!(windows) {
+                true => "remove their permissions with `icacls`",
+                false => "set its mode to 0600",
+            };
+            report.not_checked.push(format!(
+                "{}: other users can read the signing key; {advice}",
+                path.display()
+            ));
+        }
+        let what = match keyring::read_key(vfs, path) {
+            Ok(Some(found)) if found.verifier() == *key => return,
+            Ok(Some(_)) => format!("it is not signing key {number} of the system collection"),
+            Ok(None) => return,
+            Err(error) if error.code() == Code::InvalidArgument => error.detail().to_owned(),
+            // An auditor does not need read access to the secrets.
+            Err(error) => {
+                report.not_checked.push(format!("{}: {}", path.display(), error.detail()));
+                return;
+            }
+        };
+        report.faults.push(Fault::new(path, what));
+    }
+}
+
+fn is_key_file(name: &str) -> bool {
+    let stem = name.strip_suffix(".key").or_else(|| name.strip_suffix(".tmp"));
+    let number = stem.and_then(|stem| stem.strip_prefix("log-").or(stem.strip_prefix("cose-")));
+    number.is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+fn wrong(what: impl Into<String>) -> Error {
+    Error::new(Code::IntegrityViolation, what)
+}
+
+/// Numbers start at 1 without gaps, and all keys have one name.
+fn check_number(pair: &KeyPair, place: usize, first: &KeyPair) -> Result<()> {
+    if pair.number as usize != place + 1 {
+        return Err(wrong(format!("number {} is missing", place + 1)));
+    }
+    let mut names = std::iter::once(&pair.log).chain(&pair.cose).map(VerifierKey::name);
+    match names.all(|name| name == first.log.name()) {
+        true => Ok(()),
+        false => Err(wrong("its name differs from that of the first key")),
+    }
+}
+
+/// Checks that a key pair after the first is signed by its predecessor and by itself.
+fn check_rotation(pair: &KeyPair, before: Option<&KeyPair>) -> Result<()> {
+    let (before, note) = match (before, &pair.rotation) {
+        (None, None) => return Ok(()),
+        (Some(before), Some(note)) => (before, Note::parse(note)?),
+        (None, Some(_)) => return Err(wrong("the first key must not have a rotation statement")),
+        (Some(_), None) => return Err(wrong("its rotation statement is missing")),
+    };
+    if note.text() != pair.rotation_text() {
+        return Err(wrong("its rotation statement does not match the record"));
+    }
+    match note.signers(&[before.log.clone(), pair.log.clone()])?.len() {
+        2 => Ok(()),
+        _ => Err(wrong("its rotation is not signed by the key before and by itself")),
+    }
+}
+
+/// Checks that the revocations are signed by later keys.
+fn check_revocation(pair: &KeyPair, after: &[KeyPair]) -> Result<()> {
+    let begins = format!("{REVOCATION}\n{}\n{}\n", pair.log.name(), pair.log);
+    let later: Vec<VerifierKey> = after.iter().map(|pair| pair.log.clone()).collect();
+    for note in pair.revocations() {
+        let note = Note::parse(note)?;
+        if !note.text().starts_with(&begins) {
+            return Err(wrong("its revocation statement is about another key"));
+        }
+        if note.signers(&later)?.is_empty() {
+            return Err(wrong("its revocation is not signed by a later key"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that later revisions of the record only add a revocation.
+fn check_revisions(system: &View, pair: &KeyPair) -> Result<()> {
+    for leaf in system.history(record_key(pair.number).as_bytes())? {
+        let Slot::Live { body, .. } = leaf.slot else { continue };
+        let earlier = KeyPair::from_document(&Document::from_canonical(body)?)?;
+        let same = earlier.log == pair.log
+            && earlier.cose == pair.cose
+            && earlier.rotation == pair.rotation
+            && (earlier.revocation.is_none() || earlier.revocations().eq(pair.revocations()));
+        if !same {
+            let revision = leaf.revision.unwrap_or(1);
+            return Err(wrong(format!("its revision {revision} has another key or statement")));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proof::{KeyKind, SigningKey};
+
+    fn key(seed: u8) -> VerifierKey {
+        SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap().verifier()
+    }
+
+    #[test]
+    fn the_successor_of_a_trusted_key_is_trusted_unless_the_key_was_revoked() {
+        let (old, new) = (key(1), key(2));
+        let added =
+            |lines: &str| successors(&VerifierKeys::parse(lines).unwrap(), &old, &new).unwrap();
+        assert_eq!(added(&old.to_string()), std::slice::from_ref(&new));
+        let of_events = |key: &VerifierKey| key.for_origin("n/d/events").unwrap();
+        assert_eq!(added(&of_events(&old).to_string()), [of_events(&new)]);
+        for lines in [format!("{old} until 9"), format!("{old}\n{new}"), key(3).to_string()] {
+            assert!(added(&lines).is_empty(), "{lines}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Repeats a read-only open or a verification that has found faults in files which can have changed while they were read.
+//! A writer replaces tables, manifests, segments and checkpoints one after the other, so a reader can see files that do
+//! not belong together. Damage is still there in the next attempt, and such a mixture is not.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::database::folder_lock::is_locked;
+use crate::database::recovery::{self, Opened, SHARD};
+use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
+use crate::database::{Database, Options};
+use crate::disk::Vfs;
+use crate::error::{Code, Result};
+use crate::host::Background;
+use crate::shard::background::restart::RestartPoint;
+
+/// Limit of the further attempts. A busy writer can disturb each of them at another file.
+const RECHECKS_MAX: usize = 3;
+/// Another process sees a change of a collection when its descriptor is in a block, which takes up to a second.
+const SEALED_WITHIN: Duration = Duration::from_millis(1_500);
+
+/// Opens the database in `dir`. A read-only open is repeated if it finds damage while another process writes.
+pub(in crate::database) fn open(dir: &Path, options: &Options) -> Result<Opened> {
+    if !options.read_only {
+        return recovery::open(dir, options);
+    }
+    let vfs = &*options.host.vfs;
+    let before = stored_restart_point(vfs, dir);
+    let is_doubtful = |opened: &Result<Opened>| match opened {
+        Ok(opened) => !opened.shard.env.pool.damages().list().is_empty(),
+        Err(error) => matches!(error.code(), Code::Corrupt | Code::StorageFailed),
+    };
+    let mut opened = recovery::open(dir, options);
+    for _ in 0..RECHECKS_MAX {
+        if !is_doubtful(&opened) || !was_written(vfs, dir, before.as_ref())? {
+            break;
+        }
+        opened = recovery::open(dir, &Options { assumes_writer: true, ..options.clone() });
+    }
+    opened
+}
+
+/// Returns `None` if the restart point is missing or unreadable. Opening the database reports this.
+fn stored_restart_point(vfs: &dyn Vfs, dir: &Path) -> Option<RestartPoint> {
+    RestartPoint::load(vfs, dir, SHARD).ok().flatten().map(|(_, restart)| restart)
+}
+
+/// Whether a writer has the folder open, or has replaced the restart point `before`.
+fn was_written(vfs: &dyn Vfs, dir: &Path, before: Option<&RestartPoint>) -> Result<bool> {
+    let is_replaced = |now: RestartPoint| before.is_some_and(|before| *before != now);
+    Ok(is_locked(vfs, dir)? || stored_restart_point(vfs, dir).is_some_and(is_replaced))
+}
+
+impl Database {
+    /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two runs
+    /// in a row find faults in its file. A run that was interrupted is not repeated.
+    pub(in crate::database) fn recheck(
+        &self,
+        options: &VerifyOptions,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
+        if report.is_clean() || report.interrupted.is_some() || !self.can_have_changed()? {
+            return Ok(());
+        }
+        let mut unconfirmed = BTreeSet::new();
+        for _ in 0..RECHECKS_MAX {
+            let names: BTreeSet<String> =
+                report.faults.iter().filter_map(|fault| fault.collection.clone()).collect();
+            let mut again = self.find_faults_again(options, &names)?;
+            if again.interrupted.is_some() || options.stopped() {
+                return Ok(());
+            }
+            // A worker may have rebuilt a damaged file meanwhile.
+            let damages = self.shard.env.pool.damages().list();
+            let (before, now) = (files_of(&report.faults), files_of(&again.faults));
+            let was_rebuilt = |fault: &&Fault| {
+                damages.iter().any(|damage| damage.is_repaired && damage.file == fault.file)
+                    && !now.contains(&fault.file)
+            };
+            let rebuilt: Vec<Fault> = report.faults.iter().filter(was_rebuilt).cloned().collect();
+            again.faults.extend(rebuilt);
+            unconfirmed = &now - &before;
+            report.replace(&names, again);
+            if unconfirmed.is_empty() {
+                break;
+            }
+        }
+        report.faults.retain(|fault| !unconfirmed.contains(&fault.file));
+        report.not_checked.extend(unconfirmed.iter().map(|file| {
+            format!("{}: a writer changed the files while they were read", file.display())
+        }));
+        Ok(())
+    }
+
+    fn can_have_changed(&self) -> Result<bool> {
+        let env = &self.shard.env;
+        if !env.read_only {
+            return Ok(env.host.background == Background::Threads);
+        }
+        let before = self.shard.restart_point();
+        Ok(env.beside_writer || was_written(&*env.host.vfs, &env.dir, Some(&before))?)
+    }
+
+    /// Verifies the current state of the collections `names`, and the files that belong to no collection.
+    fn find_faults_again(
+        &self,
+        options: &VerifyOptions,
+        names: &BTreeSet<String>,
+    ) -> Result<VerifyReport> {
+        let Some(reopening) = &self.reopening else {
+            return self.find_faults(options, Some(names), &|_, _| {});
+        };
+        let env = &self.shard.env;
+        if env.host.background == Background::Threads {
+            env.progress.wait(env.progress.seen(), Some(SEALED_WITHIN));
+        }
+        let reopening = Options { assumes_writer: true, ..reopening.clone() };
+        Database::open(&env.dir, &reopening)?.find_faults(options, Some(names), &|_, _| {})
+    }
+}
+
+fn files_of(faults: &[Fault]) -> BTreeSet<PathBuf> {
+    faults.iter().map(|fault| fault.file.clone()).collect()
+}
+
+impl VerifyReport {
+    /// Replaces the faults, and the results of the collections `names`, by those of a later run.
+    fn replace(&mut self, names: &BTreeSet<String>, later: VerifyReport) {
+        self.faults = later.faults;
+        self.collections.retain(|each| !names.contains(&each.name));
+        self.collections.extend(later.collections);
+        self.collections.sort_by(|a, b| a.name.cmp(&b.name));
+        let is_replaced =
+            |line: &str| line.split_once(": ").is_some_and(|(name, _)| names.contains(name));
+        self.not_checked.retain(|line| !is_replaced(line) && !later.not_checked.contains(line));
+        self.not_checked.extend(later.not_checked);
+        self.seconds += later.seconds;
+    }
+}

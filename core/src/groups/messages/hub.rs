@@ -1,0 +1,317 @@
+//! The replicas of one node, and calls from this node to the leaders of all groups.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::calls::Call;
+use super::links::{Lead, Links, Message};
+use super::wire::{decode, encode};
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::groups::transactions::branches::Branches;
+use crate::groups::transactions::coordinator::Coordinated;
+use crate::groups::whole::usage::Counted;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::sync::{Mutex, RwLock};
+use crate::host::{quick, supervision};
+use crate::shard::placement::directory::{Directory, ReplicaId, node_of};
+
+/// How long a call waits for the election of a leader.
+pub(in crate::groups) const LEADER_WITHIN: Duration = Duration::from_secs(8);
+/// Pause after all replicas of a group have refused a call.
+const ASK_AGAIN: Duration = Duration::from_millis(20);
+
+/// A running replica.
+pub(in crate::groups) struct Replica {
+    pub id: ReplicaId,
+    pub database: Arc<Database>,
+    pub lead: Arc<dyn Lead>,
+    pub branches: Branches,
+}
+
+/// One node of a cluster with all its groups.
+#[derive(blockdb_derive::ThreadSafe)]
+pub struct Hub {
+    /// The number of this node.
+    pub(in crate::groups) node: u64,
+    /// Its replica of group 0.
+    pub(in crate::groups) root: Arc<Database>,
+    pub(in crate::groups) links: Arc<dyn Links>,
+    replicas: RwLock<BTreeMap<u32, Arc<Replica>>>,
+    /// For each group, the node that is asked next if this one does not know the leader.
+    guesses: Mutex<BTreeMap<u32, u64>>,
+    pub(in crate::groups) coordinated: Coordinated,
+    pub(in crate::groups) counted: Counted,
+    is_stopping: AtomicBool,
+}
+
+impl fmt::Debug for Hub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub").field("node", &self.node).finish_non_exhaustive()
+    }
+}
+
+impl Hub {
+    /// Creates the hub of the node `node`, whose replica of group 0 is `root`.
+    pub fn new(
+        node: u64,
+        root: Arc<Database>,
+        lead: Arc<dyn Lead>,
+        links: Arc<dyn Links>,
+    ) -> Arc<Hub> {
+        let hub = Arc::new(Hub {
+            node,
+            root: root.clone(),
+            links,
+            replicas: RwLock::default(),
+            guesses: Mutex::default(),
+            coordinated: Coordinated::default(),
+            counted: Counted::default(),
+            is_stopping: AtomicBool::new(false),
+        });
+        root.set_other_groups(Arc::new(Arc::downgrade(&hub)));
+        hub.add_replica(0, node, root, lead);
+        hub
+    }
+
+    /// Lets a replica answer calls. Its opening must be complete.
+    pub fn add_replica(
+        &self,
+        group: u32,
+        id: ReplicaId,
+        database: Arc<Database>,
+        lead: Arc<dyn Lead>,
+    ) {
+        let replica = Replica { id, database, lead, branches: Branches::default() };
+        self.replicas.write().insert(group, Arc::new(replica));
+    }
+
+    /// Stops passing calls to a replica, and rolls back the transactions that are open on it.
+    pub fn remove_replica(&self, group: u32) {
+        let removed = self.replicas.write().remove(&group);
+        if let Some(replica) = removed {
+            replica.database.end_waits();
+            replica.branches.end_all();
+        }
+    }
+
+    pub(in crate::groups) fn replica(&self, group: u32) -> Option<Arc<Replica>> {
+        self.replicas.read().get(&group).cloned()
+    }
+
+    pub(in crate::groups) fn replicas(&self) -> BTreeMap<u32, Arc<Replica>> {
+        self.replicas.read().clone()
+    }
+
+    /// The groups that this node leads, in ascending order.
+    pub fn led(&self) -> Vec<u32> {
+        let replicas = self.replicas.read();
+        let led = replicas.iter().filter(|(_, replica)| replica.database.shard.leads());
+        led.map(|(group, _)| *group).collect()
+    }
+
+    /// The directory as this node knows it. It can be outdated.
+    pub fn directory(&self) -> Arc<Directory> {
+        self.root.shard.current().directory.clone().unwrap_or_default()
+    }
+
+    /// The time of this node's monotonic clock, in microseconds.
+    pub(in crate::groups) fn now_us(&self) -> u64 {
+        self.root.shard.env.host.clock.monotonic_us()
+    }
+
+    /// The monotonic time after `time` from now.
+    pub(in crate::groups) fn after(&self, time: Duration) -> u64 {
+        self.now_us().saturating_add(time.as_micros() as u64)
+    }
+
+    /// Ends all waits of this node for locks and for other nodes, now and later.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+        self.replicas().values().for_each(|replica| replica.database.end_waits());
+    }
+
+    /// Whether a wait until `end_us` has to end.
+    pub(in crate::groups) fn is_over(&self, end_us: u64) -> bool {
+        self.now_us() >= end_us || self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Waits until `look` returns a value. Returns `None` after `within`.
+    pub(in crate::groups) fn wait<T>(
+        &self,
+        within: Duration,
+        mut look: impl FnMut() -> Option<T>,
+    ) -> Option<T> {
+        let (end_us, mut pause) = (self.after(within), Duration::from_micros(200));
+        loop {
+            let found = look();
+            if found.is_some() || self.is_over(end_us) {
+                return found;
+            }
+            supervision::rest();
+            self.links.pause(pause);
+            pause = (pause * 2).min(Duration::from_millis(5));
+        }
+    }
+
+    /// The node that probably leads a group. `None` if this node knows no replica of it.
+    pub fn leader_of(&self, group: u32) -> Option<u64> {
+        let known = self.replica(group).and_then(|replica| replica.lead.leader());
+        known.map(node_of).or_else(|| {
+            let nodes = self.nodes_of(group);
+            let guess = self.guesses.lock().get(&group).copied();
+            guess.filter(|guess| nodes.contains(guess)).or(nodes.first().copied())
+        })
+    }
+
+    /// Notes that `node` does not lead a group, or cannot be reached. The next call goes to another replica.
+    pub fn note_refusal(&self, group: u32, node: u64) {
+        let nodes = self.nodes_of(group);
+        let next = nodes.iter().find(|other| **other > node).or(nodes.first());
+        self.guesses.lock().extend(next.map(|next| (group, *next)));
+    }
+
+    /// The nodes with replicas of a group other than 0, in ascending order.
+    pub fn nodes_of(&self, group: u32) -> Vec<u64> {
+        let directory = self.directory();
+        let replicas = directory.groups.get(&group).into_iter().flat_map(|group| group.all());
+        let mut nodes: Vec<u64> = replicas.map(node_of).collect();
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// Sends a call to the leader of a group.
+    pub(in crate::groups) fn call<C: Call>(
+        self: &Arc<Self>,
+        group: u32,
+        call: &C,
+    ) -> Result<C::Reply> {
+        self.call_leader(group, call, LEADER_WITHIN).1
+    }
+
+    /// [`Hub::call`] that does not wait for an election. For work that is repeated anyway.
+    pub(in crate::groups) fn try_call<C: Call>(
+        self: &Arc<Self>,
+        group: u32,
+        call: &C,
+    ) -> Result<C::Reply> {
+        self.call_leader(group, call, Duration::ZERO).1
+    }
+
+    /// Asks each replica at least once, and continues for `patience`. Also returns the node that has answered, or may have.
+    pub(in crate::groups) fn call_leader<C: Call>(
+        self: &Arc<Self>,
+        group: u32,
+        call: &C,
+        patience: Duration,
+    ) -> (Option<u64>, Result<C::Reply>) {
+        let end_us = self.after(patience);
+        let mut refusal = String::from("there is no leader");
+        loop {
+            for _ in 0..self.nodes_of(group).len().max(1) {
+                let Some(node) = self.leader_of(group) else { break };
+                match self.call_at(node, group, call) {
+                    Err(error) if can_try_again(call, &error) => {
+                        refusal = error.detail().to_owned()
+                    }
+                    answer => return (Some(node), answer),
+                }
+                self.note_refusal(group, node);
+            }
+            if self.is_over(end_us) {
+                let detail = format!(
+                    "group {group} of the cluster does not answer: more than half of its replicas must run ({refusal})"
+                );
+                return (None, Err(Error::new(Code::Unavailable, detail)));
+            }
+            self.links.pause(ASK_AGAIN);
+        }
+    }
+
+    /// Sends a call to the replica on one node.
+    pub(in crate::groups) fn call_at<C: Call>(
+        self: &Arc<Self>,
+        node: u64,
+        group: u32,
+        call: &C,
+    ) -> Result<C::Reply> {
+        quick::check()?;
+        if node == self.node {
+            return self.answer_here(group, call);
+        }
+        self.send(std::iter::once((node, group, call))).pop().expect("one message has one answer")
+    }
+
+    /// Sends calls at the same time, each to the replica of a group on a node.
+    pub(in crate::groups) fn call_each_at<C: Call>(
+        self: &Arc<Self>,
+        calls: &[(u64, u32, C)],
+    ) -> Vec<Result<C::Reply>> {
+        match calls {
+            [(node, group, call)] => vec![self.call_at(*node, *group, call)],
+            _ => self.send(calls.iter().map(|(node, group, call)| (*node, *group, call))),
+        }
+    }
+
+    /// Sends calls to the leaders of their groups. Usually this happens at the same time.
+    pub(in crate::groups) fn call_each<C: Call>(
+        self: &Arc<Self>,
+        calls: Vec<(u32, C)>,
+        patience: Duration,
+    ) -> Vec<Result<C::Reply>> {
+        let to_leader = |(group, call)| (self.leader_of(group).unwrap_or(self.node), group, call);
+        let calls: Vec<(u64, u32, C)> = calls.into_iter().map(to_leader).collect();
+        let answers = self.call_each_at(&calls).into_iter().zip(&calls);
+        let end_us = self.after(patience);
+        let answers = answers.map(|(answer, (node, group, call))| match answer {
+            Err(error) if can_try_again(call, &error) => {
+                self.note_refusal(*group, *node);
+                let left = Duration::from_micros(end_us.saturating_sub(self.now_us()));
+                self.call_leader(*group, call, left).1
+            }
+            answer => answer,
+        });
+        answers.collect()
+    }
+
+    /// Sends the same call to the leaders of `groups`. Fails if one of them does.
+    pub(in crate::groups) fn call_all<C: Call + Clone>(
+        self: &Arc<Self>,
+        groups: &[u32],
+        call: &C,
+    ) -> Result<Vec<C::Reply>> {
+        let calls = groups.iter().map(|group| (*group, call.clone())).collect();
+        self.call_each(calls, LEADER_WITHIN).into_iter().collect()
+    }
+
+    /// Sends a call without waiting for anything. It can get lost.
+    pub(in crate::groups) fn post<C: Call>(&self, node: u64, group: u32, call: &C) {
+        self.links.post(message(node, group, call));
+    }
+
+    fn send<'c, C: Call + 'c>(
+        &self,
+        calls: impl Iterator<Item = (u64, u32, &'c C)>,
+    ) -> Vec<Result<C::Reply>> {
+        supervision::rest();
+        let answers =
+            self.links.send(calls.map(|(node, group, call)| message(node, group, call)).collect());
+        answers.into_iter().map(|answer| decode(C::NAME, &answer?)).collect()
+    }
+}
+
+fn message<C: Call>(node: u64, group: u32, call: &C) -> Message {
+    let tenant = supervision::tenant();
+    Message { node, group, name: C::NAME, body: encode(call), within: C::WITHIN, tenant }
+}
+
+fn can_try_again(call: &impl Call, error: &Error) -> bool {
+    error.code() == Code::NotLeader || (call.can_repeat() && is_unknown(error))
+}
+
+/// Whether a call that has failed with this error may have had its effect.
+pub(in crate::groups) fn is_unknown(error: &Error) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::Timeout)
+}

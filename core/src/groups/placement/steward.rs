@@ -1,0 +1,153 @@
+//! The leader of group 0 records where the replicas of all groups should be, as `plan.rs` decides it. The nodes and the leaders of the
+//! groups follow these records (`replicas.rs`). So a new leader of group 0 needs nothing but the directory to continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::plan::Step;
+use super::survey::{HandOver, Survey};
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::hub::Hub;
+use crate::shard::commit::acts::Act;
+use crate::shard::placement::directory::{Group, Listing, Wishes, node_of};
+
+/// Only one group of at least this size gets new replicas at a time, so that copies do not use all of the network.
+const LARGE_BYTES: u64 = 16 << 20;
+/// Number of steps that one round looks at.
+const STEPS_MAX: usize = 256;
+
+impl Hub {
+    /// Takes the steps that are possible now. Returns whether further ones are waiting. This node must lead group 0.
+    pub fn arrange(self: &Arc<Self>, survey: &Survey) -> Result<bool> {
+        let mut groups: BTreeMap<u32, Group> = BTreeMap::new();
+        let mut changing = BTreeSet::new();
+        for (number, group) in &survey.directory.groups {
+            let next = noted(survey, *number, group);
+            if !next.is_founded || !survey.is_complete(*number) {
+                changing.insert(*number);
+            }
+            groups.insert(*number, next);
+        }
+        let is_large =
+            |number: &u32| survey.leader(*number).is_some_and(|leader| leader.bytes >= LARGE_BYTES);
+        let mut copies = changing.iter().any(is_large);
+        let (mut has_steps, mut handed_over) = (false, Ok(()));
+        let mut touched = BTreeSet::new();
+        for (number, step) in survey.plan(false).take(STEPS_MAX) {
+            has_steps = true;
+            let group = groups.get_mut(&number).expect("the plan has the groups of the directory");
+            let is_lost = |node: u64| !survey.members.contains_key(&node);
+            // A change that waits for a removed node would never end.
+            let is_urgent =
+                matches!(step, Step::Move(from, _) | Step::Remove(from) if is_lost(from));
+            let is_free = !changing.contains(&number)
+                && (!touched.contains(&number) || matches!(step, Step::Add(_)));
+            let may_copy = !copies || !is_large(&number) || touched.contains(&number);
+            match step {
+                Step::Lead(to) if is_free => {
+                    let to = group.replica_on(to).unwrap_or_default();
+                    handed_over = handed_over.and(self.try_call(number, &HandOver { to }));
+                }
+                Step::Lead(_) => continue,
+                _ if group.is_founded && (is_urgent || (is_free && may_copy)) => {
+                    take(group, step);
+                    copies |= is_large(&number);
+                }
+                _ => continue,
+            }
+            touched.insert(number);
+        }
+        for (number, next) in groups {
+            self.replace_group(
+                number,
+                survey.directory.groups.get(&number).map(|group| &**group),
+                next,
+            )?;
+        }
+        let is_busy = has_steps || !changing.is_empty();
+        let is_known = survey.reports.values().all(Result::is_ok);
+        self.change_wishes(|wishes| {
+            wishes.leaving.retain(|node| survey.members.contains_key(node));
+            // An operator may have asked for it after the survey.
+            wishes.is_balancing &= is_busy || !is_known || !survey.directory.wishes.is_balancing;
+        })?;
+        handed_over.map(|()| is_busy)
+    }
+
+    /// Records the next state of a group, if it differs. Fails with `conflict` if the group is not `before` any more.
+    pub(in crate::groups) fn replace_group(
+        &self,
+        number: u32,
+        before: Option<&Group>,
+        next: Group,
+    ) -> Result<()> {
+        if before == Some(&next) {
+            return Ok(());
+        }
+        let act = Act::begin(&self.root.shard)?;
+        let directory = self.directory();
+        let is_used = before.is_none() && number <= directory.last_number;
+        if is_used || directory.groups.get(&number).map(|group| &**group) != before {
+            return Err(Error::new(
+                Code::Conflict,
+                format!("group {number} was changed meanwhile; try again"),
+            ));
+        }
+        Listing::Group(number, next).record(&act)
+    }
+
+    /// Changes the wishes of operators. This node must lead group 0.
+    pub fn change_wishes(&self, change: impl Fn(&mut Wishes)) -> Result<()> {
+        let changed = || {
+            let before = self.directory().wishes.clone();
+            let mut next = before.clone();
+            change(&mut next);
+            (next != before).then_some(next)
+        };
+        // Most calls change nothing, and must not wait for other administrative operations.
+        if changed().is_none() {
+            return Ok(());
+        }
+        let act = Act::begin(&self.root.shard)?;
+        changed().map_or(Ok(()), |next| Listing::Wishes(next).record(&act))
+    }
+}
+
+/// Returns a group with what it has achieved since its last record.
+fn noted(survey: &Survey, number: u32, group: &Group) -> Group {
+    let mut next = group.clone();
+    let leader = survey.leader(number);
+    next.is_founded |= leader.is_some();
+    let is_member = |id: &u64| survey.members.contains_key(&node_of(*id));
+    if survey.is_complete(number) {
+        next.leaving.clear();
+    } else if !next.is_founded && !next.replicas.iter().any(is_member) {
+        // It has no data yet, so another node can begin it.
+        next.replicas.clear();
+        let mut usable = survey
+            .layout()
+            .nodes
+            .into_iter()
+            .filter(|(_, node)| node.keeps_replicas && node.answers);
+        usable.next().into_iter().for_each(|(node, _)| next.add_replica(node));
+    } else if let Some(leader) = leader.filter(|_| !next.replicas.iter().any(is_member)) {
+        // A node has recovered the cluster alone while its replica was leaving.
+        next.leaving.retain(|id| *id != leader.id);
+        next.replicas.push(leader.id);
+    }
+    next
+}
+
+/// Changes the replicas of a group. A node whose earlier replica is still leaving gets a new one in a later round.
+fn take(group: &mut Group, step: Step) {
+    if let Step::Add(to) | Step::Move(_, to) = step
+        && group.replica_on(to).is_none()
+    {
+        group.add_replica(to);
+    }
+    if let Step::Remove(from) | Step::Move(from, _) = step
+        && group.replicas.len() > 1
+    {
+        group.remove_replica(from);
+    }
+}

@@ -1,0 +1,188 @@
+//! The state of all nodes and their replicas, as they report it to the leader of group 0.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::plan::{self, Layout, Step};
+use crate::collection::name::is_reserved;
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::hub::Hub;
+use crate::groups::messages::links::{Change, Members, NodeFacts};
+use crate::shard::placement::directory::{Directory, Group, ReplicaId, node_of};
+
+messages! {
+    /// Returns the state of a node, and of its replicas by group.
+    struct Report {}
+    /// The state of a replica.
+    struct ReplicaReport {
+        /// Its id.
+        id: ReplicaId,
+        /// Whether it leads its group.
+        leads: bool,
+        /// The members of the group.
+        members: Members,
+        /// The number of its collections, without reserved ones.
+        collections: u64,
+        /// The size of their documents.
+        bytes: u64,
+    }
+    /// Transfers the lead of a group.
+    struct HandOver { to: ReplicaId, }
+}
+
+type NodeReport = (NodeFacts, BTreeMap<u32, ReplicaReport>);
+
+impl Call for Report {
+    type Reply = NodeReport;
+    const NEEDS_LEAD: bool = false;
+    const WITHIN: Duration = BRIEF;
+
+    fn answer(&self, at: &At<'_>) -> Result<NodeReport> {
+        let replicas = at.hub.replicas().into_iter().map(|(group, replica)| {
+            let (shard, members) = (&replica.database.shard, replica.lead.members());
+            let state = shard.snapshot();
+            let collections = state.names.keys().filter(|name| !is_reserved(name)).count() as u64;
+            let bytes = state.collections.values().map(|view| view.body_bytes).sum();
+            (
+                group,
+                ReplicaReport { id: replica.id, leads: shard.leads(), members, collections, bytes },
+            )
+        });
+        Ok((at.hub.links.facts(), replicas.collect()))
+    }
+}
+
+impl Call for HandOver {
+    type Reply = ();
+
+    fn answer(&self, at: &At<'_>) -> Result<()> {
+        match at.replica.lead.members().caught_up.contains(&self.to) {
+            true => at.replica.lead.change(Change::HandOver(self.to)),
+            false => Err(Error::new(
+                Code::Conflict,
+                format!("node {} has not caught up", node_of(self.to)),
+            )),
+        }
+    }
+}
+
+/// The state of a cluster.
+#[derive(Debug)]
+pub struct Survey {
+    /// The directory from before the nodes were asked.
+    pub directory: Arc<Directory>,
+    /// The nodes of the cluster, each with whether it may have replicas.
+    pub members: BTreeMap<u64, bool>,
+    /// The answer of each node.
+    pub reports: BTreeMap<u64, Result<NodeReport>>,
+}
+
+impl Hub {
+    /// Asks all nodes for their state.
+    pub fn survey(self: &Arc<Self>) -> Result<Survey> {
+        let (directory, members) = (self.directory(), self.links.nodes()?);
+        let calls: Vec<_> = members.keys().map(|node| (*node, 0, Report {})).collect();
+        let reports = members.keys().copied().zip(self.call_each_at(&calls)).collect();
+        Ok(Survey { directory, members, reports })
+    }
+}
+
+impl Survey {
+    /// The report of the replica of `group` on `node`.
+    pub fn replica(&self, group: u32, node: u64) -> Option<&ReplicaReport> {
+        let report = self.reports.get(&node)?.as_ref().ok()?.1.get(&group)?;
+        let is_listed = |listed: &Arc<Group>| listed.replica_on(node) == Some(report.id);
+        (group == 0 || self.directory.groups.get(&group).is_some_and(is_listed)).then_some(report)
+    }
+
+    /// The report of the leader of `group`. A leader that has lost its majority has no replica that has caught up.
+    pub fn leader(&self, group: u32) -> Option<&ReplicaReport> {
+        let replicas = self.reports.keys().filter_map(|node| self.replica(group, *node));
+        replicas
+            .filter(|replica| replica.leads)
+            .max_by_key(|replica| replica.members.caught_up.len())
+    }
+
+    /// Whether the members of a group are those that the directory wants.
+    pub fn is_complete(&self, number: u32) -> bool {
+        let (Some(group), Some(leader)) = (self.directory.groups.get(&number), self.leader(number))
+        else {
+            return false;
+        };
+        leader.members.are(&group.replicas)
+    }
+
+    /// The input of the planner.
+    pub fn layout(&self) -> Layout {
+        let nodes = self.members.iter().map(|(number, may_have)| {
+            let facts = self.reports.get(number).and_then(|report| Some(&report.as_ref().ok()?.0));
+            let node = plan::Node {
+                region: facts.map(|facts| facts.region.clone()).unwrap_or_default(),
+                keeps_replicas: *may_have && !self.directory.wishes.leaving.contains(number),
+                answers: facts.is_some(),
+                is_drained: facts.is_some_and(|facts| facts.is_drained),
+                leads_root: self.replica(0, *number).is_some_and(|root| root.leads),
+            };
+            (*number, node)
+        });
+        let groups = self.directory.groups.iter().map(|(number, group)| {
+            let leader = self.leader(*number);
+            let group = plan::Group {
+                wanted: group.wanted as usize,
+                nodes: group.replicas.iter().copied().map(node_of).collect(),
+                leader: leader.map(|leader| node_of(leader.id)),
+                lead_in: group.lead_in.clone(),
+                bytes: leader.map_or(0, |leader| leader.bytes),
+            };
+            (*number, group)
+        });
+        Layout { nodes: nodes.collect(), groups: groups.collect() }
+    }
+
+    /// The steps that are left. If it `balances`, with those that balancing would take.
+    pub fn plan(&self, balances: bool) -> impl Iterator<Item = (u32, Step)> + use<> {
+        self.layout().plan(balances || self.directory.wishes.is_balancing)
+    }
+
+    /// The problems of the groups, each with what solves it.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
+            let nodes = || group.replicas.iter().copied().map(node_of);
+            let is_silent = |node: &u64| self.reports.get(node).is_none_or(Result::is_err);
+            let silent: Vec<String> =
+                nodes().filter(is_silent).map(|node| node.to_string()).collect();
+            if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
+                let nodes: Vec<String> = nodes().map(|node| node.to_string()).collect();
+                problems.push(format!(
+                    "group {number} has no leader with a majority, so its collections cannot be used: more than half of the nodes {} must \
+                     run",
+                    nodes.join(", ")
+                ));
+            } else if group.replicas.len() < group.wanted as usize
+                && self.plan(false).all(|(other, _)| other != *number)
+            {
+                problems.push(format!(
+                    "group {number} has {} of {} replicas: add a node with `blockdb --db FOLDER serve --join ADDRESS`",
+                    group.replicas.len(),
+                    group.wanted
+                ));
+            }
+        }
+        for node in
+            self.directory.wishes.leaving.iter().filter(|node| self.members.contains_key(node))
+        {
+            problems.push(format!(
+                "node {node} is being removed, and keeps no replicas: finish this with `blockdb cluster remove {node}`, or undo it with \
+                 `blockdb cluster balance`"
+            ));
+        }
+        for (node, report) in &self.reports {
+            let own = report.iter().flat_map(|(facts, _)| &facts.problems);
+            problems.extend(own.map(|problem| format!("node {node}: {problem}")));
+        }
+        problems
+    }
+}

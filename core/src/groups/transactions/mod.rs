@@ -1,0 +1,10 @@
+//! Transactions over several groups: the coordinator on the node of the client, and the branches on the leaders of the
+//! groups. `shard/two_phase/` has the steps that they log.
+
+pub(super) mod branch_calls;
+pub(super) mod branches;
+pub(super) mod commit;
+pub(super) mod coordinator;
+pub(super) mod cut;
+pub(super) mod outcome;
+pub(super) mod settling;

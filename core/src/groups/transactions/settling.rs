@@ -1,0 +1,149 @@
+//! Ends what coordinators have left. The leader of each group does this for its own log:
+//! - If a transaction stays prepared, it asks the home for the decision. The home aborts the transaction if it has none.
+//! - For each decision that it stores as a home, it makes sure that all participants have resolved the transaction. Then it replaces
+//!   the decision by a tombstone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::hub::Hub;
+use crate::shard::Shard;
+use crate::shard::commit::committer::Committed;
+use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
+
+/// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs milliseconds.
+const PREPARED_US: u64 = 1_500_000;
+/// Number of decisions that one round completes.
+const DECISIONS_AT_ONCE: usize = 10_000;
+
+messages! {
+    /// Returns the decision of the home, and its time. Aborts a transaction that has no decision yet. If the caller
+    /// `can_wait`, this fails instead while the coordinator is still committing.
+    struct Decide { asking: PreparedInfo, can_wait: bool, }
+    /// Ends transactions that are decided, each with its verdict and the time of the decision.
+    struct Resolve { decided: Vec<(TxnId, Verdict, i64)>, }
+}
+
+impl Call for Decide {
+    type Reply = (Verdict, i64);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        // Another participant may need seconds to prepare large writes.
+        if self.can_wait && at.replica.branches.is_advancing(self.asking.terms.txn, at.hub.now_us())
+        {
+            return Err(Error::new(
+                Code::Conflict,
+                "the coordinator of the transaction is still committing it",
+            ));
+        }
+        at.shard().participant().decide_for_prepared(&self.asking)
+    }
+}
+
+impl Call for Resolve {
+    type Reply = Vec<Committed>;
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        let resolved = at.shard().participant().resolve_each(&self.decided);
+        let resolved = resolved.into_iter().collect::<Result<Vec<_>>>();
+        // A deposed leader may not know the transaction at all.
+        resolved.or_else(|error| at.confirm().and(Err(error)))
+    }
+}
+
+impl Hub {
+    /// Rolls back the branches on this node whose coordinators are silent. Must be called twice a second.
+    pub fn expire_branches(&self) {
+        let now_us = self.now_us();
+        self.replicas().values().for_each(|replica| replica.branches.expire(now_us));
+    }
+
+    /// Whether [`Hub::settle`] has something to do.
+    pub fn has_unsettled(&self, group: u32) -> bool {
+        self.replica(group).is_some_and(|replica| {
+            let state = replica.database.shard.current();
+            state.two_phase.has_prepared() || state.two_phase.decisions().next().is_some()
+        })
+    }
+
+    /// Takes one round for the replica of `group`. Must be called twice a second. `seen` is for this function alone: it notes since
+    /// when each transaction is prepared, because the clock of an earlier leader may have been wrong.
+    ///
+    /// After an error, the next round tries again.
+    pub fn settle(self: &Arc<Self>, group: u32, seen: &mut BTreeMap<TxnId, u64>) -> Result<()> {
+        let Some(replica) = self.replica(group) else { return Ok(()) };
+        let (shard, now_us) = (&replica.database.shard, self.now_us());
+        let prepared = shard.participant().prepared();
+        // Followers note the times too, so that a new leader need not wait again.
+        *seen = prepared
+            .iter()
+            .map(|it| (it.terms.txn, *seen.get(&it.terms.txn).unwrap_or(&now_us)))
+            .collect();
+        if !shard.leads() {
+            return Ok(());
+        }
+        let is_old = |prepared: &PreparedInfo| seen[&prepared.terms.txn] + PREPARED_US <= now_us;
+        let asked = self.ask_homes(shard, prepared.into_iter().filter(is_old).collect());
+        self.complete_decisions(group, shard).and(asked)
+    }
+
+    fn ask_homes(self: &Arc<Self>, shard: &Shard, old: Vec<PreparedInfo>) -> Result<()> {
+        if old.is_empty() {
+            return Ok(());
+        }
+        let calls = old
+            .iter()
+            .map(|asking| (asking.terms.home, Decide { asking: asking.clone(), can_wait: true }));
+        let (mut decided, mut failure) = (Vec::new(), Ok(()));
+        for (prepared, answer) in old.iter().zip(self.call_each(calls.collect(), Duration::ZERO)) {
+            match answer {
+                Ok((verdict, time_us)) => decided.push((prepared.terms.txn, verdict, time_us)),
+                Err(error) => failure = Err(error),
+            }
+        }
+        if !decided.is_empty() {
+            let resolved = shard.participant().resolve_each(&decided);
+            resolved.into_iter().try_for_each(|resolved| resolved.map(drop))?;
+        }
+        failure
+    }
+
+    fn complete_decisions(self: &Arc<Self>, home: u32, shard: &Shard) -> Result<()> {
+        let state = shard.snapshot();
+        let mut txns = BTreeSet::new();
+        let mut by_group = BTreeMap::<u32, Vec<(TxnId, Verdict, i64)>>::new();
+        for (txn, decision) in state.two_phase.decisions().take(DECISIONS_AT_ONCE) {
+            txns.insert(txn);
+            for share in decision.shares.iter().filter(|share| share.shard != home) {
+                by_group.entry(share.shard).or_default().push((
+                    txn,
+                    decision.verdict,
+                    decision.time_us,
+                ));
+            }
+        }
+        if txns.is_empty() {
+            return Ok(());
+        }
+        let calls =
+            by_group.iter().map(|(group, decided)| (*group, Resolve { decided: decided.clone() }));
+        let mut failure = Ok(());
+        for (decided, answer) in
+            by_group.values().zip(self.call_each(calls.collect(), Duration::ZERO))
+        {
+            if let Err(error) = answer {
+                for (txn, ..) in decided {
+                    txns.remove(txn);
+                }
+                failure = Err(error);
+            }
+        }
+        if !txns.is_empty() {
+            shard.participant().acknowledge_each(&Vec::from_iter(txns))?;
+        }
+        failure
+    }
+}

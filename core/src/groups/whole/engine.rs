@@ -1,0 +1,190 @@
+//! The whole database of a cluster with several groups, as an [`Engine`].
+//!
+//! A server uses it for the requests that do not concern exactly one collection. It sends the others to the engine of their group, so
+//! most calls on one collection are not offered here.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::gathering::Perform;
+use crate::access::Guard;
+use crate::api::Db;
+use crate::api::engine::{CollectionInfos, Committed, Engine, Events, Follow, Records, Session};
+use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::guarded::Guardable;
+use crate::api::incoming::Incoming;
+use crate::api::operation::collections::CreateCollection;
+use crate::api::operation::database::{StatsOfDatabase, Verify};
+use crate::api::operation::erasure::Erasures;
+use crate::api::operation::expiry::Expire;
+use crate::api::operation::subjects::{EraseSubject, ExportSubject};
+use crate::api::operation::{Execution, Operation};
+use crate::api::operation_list::{OperationList, OperationResults};
+use crate::api::place::{LogBound, Span};
+use crate::api::range::Keyed;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::results::{BulkResult, InsertMany};
+use crate::api::transaction::CommitInfo;
+use crate::api::trust::Trust;
+use crate::database::Database;
+use crate::database::backup::BackupReport;
+use crate::document::{Document, Object};
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::hub::Hub;
+use crate::groups::transactions::coordinator::Coordinator;
+use crate::shard::commit::entry::Actor;
+use crate::shard::read::KeyRange;
+use crate::transaction::TransactionOptions;
+
+#[derive(Debug)]
+struct Spread {
+    hub: Arc<Hub>,
+    actor: Actor,
+}
+
+impl Hub {
+    /// Returns a handle of the whole database.
+    pub fn whole(self: &Arc<Self>) -> Result<Db> {
+        let engine = Arc::new(Spread { hub: self.clone(), actor: None });
+        Ok(Db { engine, ..Db::of_database(self.root.clone())? })
+    }
+}
+
+impl Spread {
+    /// Creates a collection in group 0, where names are unique. Then it moves to another group if collections are spread.
+    fn create(&self, name: &str, perform: &Perform) -> Result<String> {
+        let hub = &self.hub;
+        let is_new = hub.locate(name)? == 0 && hub.root.shard.current().by_name(name).is_err();
+        let created = hub.in_group_of(name, |group| hub.call(group, perform))?;
+        if is_new && hub.directory().wishes.spreads_collections {
+            hub.spread(name)
+                .map_err(|error| error.note("the collection was created in group 0"))?;
+        }
+        Ok(created)
+    }
+}
+
+impl Guardable for Spread {
+    fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
+        let (hub, facts, path) = (&self.hub, execution.facts(), execution.path());
+        if facts.is_of_node {
+            return execution.run(&hub.root, &self.actor, guard);
+        }
+        let actor = self.actor.as_deref().map(str::to_owned);
+        let perform = Perform {
+            path: path.clone(),
+            arguments: execution.arguments()?,
+            actor,
+            can_repeat: facts.can_repeat,
+        };
+        let answer = match execution.collection() {
+            Some(name) if path == CreateCollection::FACTS.path() => self.create(name, &perform)?,
+            Some(name) => hub.in_group_of(name, |group| hub.call(group, &perform))?,
+            None if path == Expire::FACTS.path() => hub.expire(&perform)?,
+            None if path == Verify::FACTS.path() => hub.verify(&perform, execution.control())?,
+            None if path == Erasures::FACTS.path() => hub.erasures(&perform)?,
+            None if path == StatsOfDatabase::FACTS.path() => hub.stats(&perform)?,
+            None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform, guard)?,
+            None if path == ExportSubject::FACTS.path() => hub.export_subject(&perform, guard)?,
+            // Keys, tokens, roles and tenants belong to group 0. The server sends these requests to its leader.
+            None => {
+                execution.run(&hub.root, &self.actor, guard)?;
+                // Each node checks tokens itself.
+                return if facts.writes { hub.await_all_nodes() } else { Ok(()) };
+            }
+        };
+        execution.answered(&answer)?;
+        guard.into_iter().for_each(|guard| execution.hide(guard));
+        Ok(())
+    }
+}
+
+fn misdirected<T>(name: &str) -> Result<T> {
+    Err(Error::new(
+        Code::Internal,
+        format!("a request for collection {name:?} was not sent to its group"),
+    ))
+}
+
+/// Implements calls on one collection that only the engine of its group answers.
+macro_rules! of_groups {
+    ($(fn $call:ident($($argument:ty),*) -> $answer:ty;)*) => {$(
+        fn $call(&self, name: &str, $(_: $argument),*) -> Result<$answer> {
+            misdirected(name)
+        }
+    )*};
+}
+
+impl Engine for Spread {
+    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+        self.execute(execution, None)
+    }
+
+    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+        self.hub.collections(prefix, last)
+    }
+
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+        Ok(Box::new(Coordinator::begin(&self.hub, options, &self.actor)?))
+    }
+
+    fn run(
+        &self,
+        list: &OperationList,
+        options: TransactionOptions,
+        request: Option<&RequestId>,
+    ) -> Result<OperationResults> {
+        self.hub.run(list, options, request, &self.actor)
+    }
+
+    fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
+        self.hub.outcome(request)
+    }
+
+    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
+        self.hub.changes_of(prefix, cursor)
+    }
+
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
+        self.hub.watch_of(prefix, cursor)
+    }
+
+    fn backup(&self, dir: &Path) -> Result<BackupReport> {
+        self.hub.root.backup(dir)
+    }
+
+    fn close(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
+        self.hub.get(name, key, revision)
+    }
+
+    of_groups! {
+        fn insert(Keyed, Option<&RequestId>) -> Record;
+        fn put(&str, Document, Option<u64>, Option<&RequestId>) -> Record;
+        fn insert_many(&mut dyn Iterator<Item = Incoming>, InsertMany, Committed<'_>) -> BulkResult;
+        fn get_as_of(&str, LogBound) -> Option<Record>;
+        fn get_many(&[&str]) -> Vec<Option<Record>>;
+        fn history(&str) -> Vec<Record>;
+        fn scan(&KeyRange, Option<u64>, LogBound) -> Records;
+        fn find(&FindQuery) -> Records;
+        fn page(&FindQuery, u64, Option<&str>) -> Page;
+        fn explain(&FindQuery) -> Explain;
+        fn count(Option<&FindQuery>) -> u64;
+        fn changes(Span) -> Records;
+        fn watch(LogBound, Option<&Object>) -> Box<dyn Follow>;
+        fn get_verified(&str, &Trust) -> Record;
+        fn scan_verified(Option<u64>, Option<u64>, &Arc<Trust>) -> Records;
+    }
+
+    fn embedded(&self) -> Option<&Arc<Database>> {
+        Some(&self.hub.root)
+    }
+
+    fn acting_for(&self, actor: Actor) -> Option<Box<dyn Guardable>> {
+        Some(Box::new(Spread { hub: self.hub.clone(), actor }))
+    }
+}

@@ -1,0 +1,231 @@
+//! Feeds over the collections of several groups. They have the same order and the same cursors as in one group: by commit time,
+//! then by collection and sequence number.
+//!
+//! The clocks of the groups differ, so a group could still commit a record with a time that the feed has passed. To prevent this, the
+//! feed works in rounds. It takes the newest commit time of all its groups, and each group that is behind logs an empty entry with this
+//! time. All later commits of the group get later times, under every leader. So the events up to this time are complete.
+//!
+//! A collection keeps its times when it moves, so a cursor stays valid.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::embedded::{follow, places};
+use crate::api::engine::{self, Follow};
+use crate::api::mark::Mark;
+use crate::api::place::{Event, LogBound, Place};
+use crate::api::record::Record;
+use crate::api::watch::Stopper;
+use crate::collection::name::is_reserved;
+use crate::document::Timestamp;
+use crate::error::{Code, Result};
+use crate::groups::messages::calls::{At, Call, PART_BYTES, messages};
+use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
+use crate::shard::placement::carried::advance_to;
+use crate::shard::placement::directory::Directory;
+
+/// Pause of a feed that has no new events.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+messages! {
+    /// Returns the time of the newest entry. If it `is_whole`, this includes all parts of acknowledged transactions.
+    struct LastTime { is_whole: bool, }
+    /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and whether there are
+    /// more.
+    struct Events { prefix: String, after: Mark, until_us: i64, }
+    /// Returns the mark of a cursor if it belongs to a collection of this group.
+    struct CheckCursor { cursor: String, }
+}
+
+impl Call for LastTime {
+    type Reply = i64;
+
+    fn answer(&self, at: &At<'_>) -> Result<i64> {
+        at.newest(|| match self.is_whole {
+            true => Ok(at.shard().readers().after_all_prepared()?.last_time_us),
+            false => Ok(at.shard().current().last_time_us),
+        })
+    }
+}
+
+impl Call for Events {
+    type Reply = (Vec<(Mark, Record)>, bool);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        // A deposed leader has all commits up to this time, but not the collections that have arrived since.
+        at.newest(|| self.read(at))
+    }
+}
+
+impl Events {
+    fn read(&self, at: &At<'_>) -> Result<(Vec<(Mark, Record)>, bool)> {
+        advance_to(at.shard(), self.until_us)?;
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in follow::events_after(&at.shard().snapshot(), &self.prefix, self.after)? {
+            let (mark, record) = event?;
+            if mark.time_us > self.until_us {
+                break;
+            }
+            if bytes >= PART_BYTES {
+                return Ok((events, true));
+            }
+            bytes += 128 + record.key.len() + record.document.len_bytes();
+            events.push((mark, record));
+        }
+        Ok((events, false))
+    }
+}
+
+impl Call for CheckCursor {
+    type Reply = Mark;
+
+    fn answer(&self, at: &At<'_>) -> Result<Mark> {
+        at.newest(|| places::mark_of(at.database(), &at.shard().snapshot(), &self.cursor))
+    }
+}
+
+/// The groups that have collections with this prefix. New collections begin in group 0.
+pub fn groups_of(directory: &Directory, prefix: &str) -> Vec<u32> {
+    if is_reserved(prefix) {
+        return directory.founded();
+    }
+    let places = directory.places.range(prefix.to_owned()..);
+    let places = places.take_while(|(name, _)| name.starts_with(prefix));
+    Vec::from_iter(places.map(|(_, place)| place.group).chain([0]).collect::<BTreeSet<_>>())
+}
+
+impl Hub {
+    /// Returns a time between the earlier and the later commits to the collections whose names begin with `prefix`.
+    pub fn present(self: &Arc<Self>, prefix: &str) -> Result<Timestamp> {
+        self.without_switches(|directory| {
+            let groups = groups_of(directory, prefix);
+            let until_us = self.last_time(&groups, true)?;
+            self.call_all(
+                &groups,
+                &Events { prefix: prefix.to_owned(), after: Mark::at_time(until_us), until_us },
+            )?;
+            Ok(Timestamp::from_micros(until_us))
+        })
+    }
+
+    fn last_time(self: &Arc<Self>, groups: &[u32], is_whole: bool) -> Result<i64> {
+        Ok(self.call_all(groups, &LastTime { is_whole })?.into_iter().max().unwrap_or(i64::MIN))
+    }
+
+    fn mark_of(self: &Arc<Self>, cursor: &str) -> Result<Mark> {
+        if let LogBound::Place(Place::Time(time)) = LogBound::parse(cursor)? {
+            return Ok(Mark::at_time(time.micros()));
+        }
+        self.without_switches(|directory| {
+            let calls = directory
+                .founded()
+                .into_iter()
+                .map(|group| (group, CheckCursor { cursor: cursor.to_owned() }));
+            let answers = self.call_each(calls.collect(), LEADER_WITHIN);
+            // A refusal only counts if all groups have answered.
+            let rank = |answer: &Result<Mark>| {
+                answer.as_ref().err().map(|error| error.code() == Code::PreconditionFailed)
+            };
+            answers.into_iter().min_by_key(rank).expect("group 0 was asked")
+        })
+    }
+
+    /// Returns the changes up to the present, from the beginning or after `cursor`.
+    pub(in crate::groups) fn changes_of(
+        self: &Arc<Self>,
+        prefix: &str,
+        cursor: Option<&str>,
+    ) -> Result<engine::Events> {
+        let after = cursor.map_or(Ok(Mark::at_time(i64::MIN)), |cursor| self.mark_of(cursor))?;
+        let until_us =
+            self.without_switches(|directory| self.last_time(&groups_of(directory, prefix), true))?;
+        let mut feed = Some(Feed::new(self, prefix, after));
+        Ok(Box::new(std::iter::from_fn(move || {
+            let next = feed.as_mut()?.next_until(until_us).transpose();
+            feed.take_if(|_| !matches!(next, Some(Ok(_))));
+            next
+        })))
+    }
+
+    /// Follows the changes after `cursor`, or from the next commit.
+    pub(in crate::groups) fn watch_of(
+        self: &Arc<Self>,
+        prefix: &str,
+        cursor: Option<&str>,
+    ) -> Result<Box<dyn Follow>> {
+        let after = match cursor {
+            Some(cursor) => self.mark_of(cursor)?,
+            None => Mark::at_time(self.present(prefix)?.micros()),
+        };
+        Ok(Box::new(Feed::new(self, prefix, after)))
+    }
+}
+
+struct Feed {
+    hub: Arc<Hub>,
+    prefix: String,
+    /// All events up to this mark were fetched.
+    after: Mark,
+    /// Fetched events that were not returned yet.
+    ready: VecDeque<Event>,
+    /// The end of the current round.
+    until_us: i64,
+    stopper: Stopper,
+}
+
+impl Feed {
+    fn new(hub: &Arc<Hub>, prefix: &str, after: Mark) -> Self {
+        let (hub, prefix, stopper) = (hub.clone(), prefix.to_owned(), Stopper::new(|| {}));
+        Feed { hub, prefix, after, ready: VecDeque::new(), until_us: i64::MIN, stopper }
+    }
+
+    /// Returns the next event with a time up to `until_us`.
+    fn next_until(&mut self, until_us: i64) -> Result<Option<Event>> {
+        while self.ready.is_empty() && self.after < Mark::at_time(until_us) {
+            let call = Events { prefix: self.prefix.clone(), after: self.after, until_us };
+            let parts = self.hub.without_switches(|directory| {
+                self.hub.call_all(&groups_of(directory, &self.prefix), &call)
+            })?;
+            // Events after the last one of an incomplete part are fetched again.
+            let incomplete = parts.iter().filter(|(_, has_more)| *has_more);
+            let end = incomplete.filter_map(|(events, _)| Some(events.last()?.0)).min();
+            self.after = end.unwrap_or(Mark::at_time(until_us));
+            let events = parts.into_iter().flat_map(|(events, _)| events);
+            let events: BTreeMap<Mark, Record> =
+                events.filter(|(mark, _)| *mark <= self.after).collect();
+            self.ready.extend(
+                events.into_iter().map(|(mark, record)| Event { record, cursor: mark.encode() }),
+            );
+        }
+        Ok(self.ready.pop_front())
+    }
+}
+
+impl Follow for Feed {
+    fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        let end_us = self.hub.after(timeout);
+        let mut has_looked = false;
+        while !self.stopper.is_stopped() {
+            if let Some(event) = self.next_until(self.until_us)? {
+                return Ok(Some(event));
+            }
+            if has_looked {
+                let left = Duration::from_micros(end_us.saturating_sub(self.hub.now_us()));
+                if left.is_zero() {
+                    break;
+                }
+                self.hub.links.pause(left.min(LOOK_AGAIN));
+            }
+            // If this directory is outdated, group 0 has a newer entry, and the round finds the other groups.
+            let last_us =
+                self.hub.last_time(&groups_of(&self.hub.directory(), &self.prefix), false)?;
+            (self.until_us, has_looked) = (self.until_us.max(last_us), true);
+        }
+        Ok(None)
+    }
+
+    fn stopper(&self) -> Stopper {
+        self.stopper.clone()
+    }
+}

@@ -1,0 +1,315 @@
+//! Operations on the whole database: each group answers for its own collections, and the answers are combined.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::feed::groups_of;
+use crate::access::Guard;
+use crate::api::Db;
+use crate::api::embedded::Embedded;
+use crate::api::engine::{CollectionInfos, Engine};
+use crate::api::info::CollectionInfo;
+use crate::api::operation::database::Verify;
+use crate::api::operation::erasure::ErasureText;
+use crate::api::operation::subjects::{EraseSubject, ExportSubject};
+use crate::api::operation::{self, Control, Operation};
+use crate::api::record::Record;
+use crate::database::erasure::expire::ExpiryReport;
+use crate::database::erasure::file::ErasureFile;
+use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
+use crate::database::stats::DatabaseStats;
+use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::document::Document;
+use crate::error::Result;
+use crate::groups::messages::calls::{At, Call, LONG, PART_BYTES, messages};
+use crate::groups::messages::hub::Hub;
+use crate::groups::messages::wire::{from_json, to_json};
+use crate::shard::operations::EffortStats;
+use crate::shard::sessions::TransactionStats;
+
+messages! {
+    /// Executes an operation whose rights were checked. Returns its answer as JSON.
+    struct Perform { path: String, arguments: Document, actor: Option<String>, can_repeat: bool, }
+    /// Describes the first collections after the name `last`, as JSON. Also returns whether there are more.
+    struct List { prefix: String, last: Option<String>, }
+    /// Whether a collection of the group has a log with this name, or has had one.
+    struct HasLog { log_name: String, }
+    /// Reads one revision of a record, or the newest one.
+    struct Get { collection: String, key: String, revision: Option<u64>, }
+}
+
+impl Call for Perform {
+    type Reply = String;
+    const WITHIN: Duration = LONG;
+
+    fn can_repeat(&self) -> bool {
+        self.can_repeat
+    }
+
+    fn answer(&self, at: &At<'_>) -> Result<String> {
+        let db = Db::of_database(at.database().clone())?;
+        let engine = Embedded::by(at.database().clone(), self.actor.as_deref().map(Arc::from));
+        let db = Db { engine: Arc::new(engine), ..db };
+        let perform =
+            || operation::find(&self.path)?.perform(&db, &self.arguments, &Control::default());
+        // `not_leader` would promise that a write had no effect.
+        if self.can_repeat { at.newest(perform) } else { perform() }
+    }
+}
+
+impl Call for List {
+    type Reply = (Vec<String>, bool);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        at.newest(|| {
+            let (mut infos, mut bytes) = (Vec::new(), 0);
+            for info in Embedded::new(at.database().clone())
+                .collections(&self.prefix, self.last.as_deref())?
+            {
+                if bytes >= PART_BYTES {
+                    return Ok((infos, true));
+                }
+                let json = to_json(&info?)?;
+                bytes += json.len();
+                infos.push(json);
+            }
+            Ok((infos, false))
+        })
+    }
+}
+
+impl Call for HasLog {
+    type Reply = bool;
+
+    fn answer(&self, at: &At<'_>) -> Result<bool> {
+        at.newest(|| {
+            let state = at.shard().snapshot();
+            let mut descriptors = state.collections.values().map(|view| &view.descriptor);
+            Ok(descriptors.any(|it| it.status.is_own() && it.log_name() == self.log_name))
+        })
+    }
+}
+
+impl Call for Get {
+    type Reply = Option<Record>;
+
+    fn answer(&self, at: &At<'_>) -> Result<Option<Record>> {
+        at.newest(|| {
+            Embedded::new(at.database().clone()).get(&self.collection, &self.key, self.revision)
+        })
+    }
+}
+
+impl Hub {
+    /// Reads a record.
+    pub(in crate::groups) fn get(
+        self: &Arc<Self>,
+        name: &str,
+        key: &str,
+        revision: Option<u64>,
+    ) -> Result<Option<Record>> {
+        let get = Get { collection: name.to_owned(), key: key.to_owned(), revision };
+        self.in_group_of(name, |group| self.call(group, &get))
+    }
+
+    /// Lists the collections of all groups by name.
+    pub(in crate::groups) fn collections(
+        self: &Arc<Self>,
+        prefix: &str,
+        last: Option<&str>,
+    ) -> Result<CollectionInfos> {
+        let hub = self.clone();
+        let (first, mut next) =
+            hub.list_part(List { prefix: prefix.to_owned(), last: last.map(str::to_owned) })?;
+        let mut ready = first.into_iter();
+        Ok(Box::new(std::iter::from_fn(move || {
+            if ready.len() == 0 {
+                match hub.list_part(next.take()?) {
+                    Ok((infos, rest)) => (ready, next) = (infos.into_iter(), rest),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            ready.next().map(Ok)
+        })))
+    }
+
+    /// Returns the first collections of a list, and the call for the rest.
+    fn list_part(self: &Arc<Self>, list: List) -> Result<(Vec<CollectionInfo>, Option<List>)> {
+        let parts = self.without_switches(|directory| {
+            self.call_all(&groups_of(directory, &list.prefix), &list)
+        })?;
+        let (mut infos, mut ends) = (Vec::<CollectionInfo>::new(), Vec::new());
+        for (part, has_more) in parts {
+            infos.extend(
+                part.iter().map(|json| from_json(json)).collect::<Result<Vec<CollectionInfo>>>()?,
+            );
+            ends.extend(infos.last().filter(|_| has_more).map(|last| last.name.clone()));
+        }
+        let end = ends.into_iter().min();
+        infos.retain(|info| end.as_ref().is_none_or(|end| info.name <= *end));
+        infos.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok((infos, end.map(|end| List { last: Some(end), ..list })))
+    }
+
+    /// Returns the statistics of the leader of group 0, with the sums of all groups where these have their own figures.
+    pub(in crate::groups) fn stats(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let (root, others) = parts.split_first().expect("group 0 is among them");
+        let mut whole: DatabaseStats = from_json(root)?;
+        for json in others {
+            add_stats(&mut whole, &from_json(json)?);
+        }
+        to_json(&whole)
+    }
+
+    /// Erases the records about a person in all groups.
+    pub(in crate::groups) fn erase_subject(
+        self: &Arc<Self>,
+        perform: &Perform,
+        guard: Option<&Guard>,
+    ) -> Result<String> {
+        let operation: EraseSubject = perform.arguments.deserialize()?;
+        let mut whole = SubjectReport::default();
+        for json in self.perform_in_all(perform, &operation.limited(&self.root, guard)?)? {
+            whole.add(from_json(&json)?);
+        }
+        to_json(&whole)
+    }
+
+    /// Returns a page of the records about a person in all groups.
+    pub(in crate::groups) fn export_subject(
+        self: &Arc<Self>,
+        perform: &Perform,
+        guard: Option<&Guard>,
+    ) -> Result<String> {
+        let operation: ExportSubject = perform.arguments.deserialize()?;
+        let parts = self.perform_in_all(perform, &operation.limited(&self.root, guard)?)?;
+        let parts = parts.iter().map(|json| from_json(json)).collect::<Result<_>>()?;
+        to_json(&SubjectExport::combined(parts)?)
+    }
+
+    /// Executes an operation with other arguments in all groups. The groups do not know the rights of the caller, so the
+    /// arguments must contain them.
+    fn perform_in_all(
+        self: &Arc<Self>,
+        perform: &Perform,
+        arguments: &impl Operation,
+    ) -> Result<Vec<String>> {
+        let perform =
+            Perform { arguments: Document::from_serialize(arguments)?, ..perform.clone() };
+        self.without_switches(|directory| self.call_all(&directory.founded(), &perform))
+    }
+
+    /// Counts or erases what has expired in all groups.
+    pub(in crate::groups) fn expire(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let (root, others) = parts.split_first().expect("group 0 is among them");
+        let mut whole: ExpiryReport = from_json(root)?;
+        for json in others {
+            whole.add(&from_json(json)?);
+        }
+        to_json(&whole)
+    }
+
+    /// Returns one file with the erasures of all groups.
+    pub(in crate::groups) fn erasures(self: &Arc<Self>, perform: &Perform) -> Result<String> {
+        let parts =
+            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+        let texts = parts.iter().map(|json| Ok(from_json::<ErasureText>(json)?.text));
+        let texts = texts.collect::<Result<Vec<String>>>()?;
+        let (root, others) = texts.split_first().expect("group 0 is among them");
+        to_json(&ErasureText { text: ErasureFile::join(root, others)? })
+    }
+
+    /// Verifies all groups, one after the other, or the log that a checkpoint or a receipt names.
+    pub(in crate::groups) fn verify(
+        self: &Arc<Self>,
+        perform: &Perform,
+        control: &Control<'_>,
+    ) -> Result<String> {
+        let Verify { against, expect, .. } = perform.arguments.deserialize()?;
+        let claims = VerifyOptions {
+            against,
+            expect: expect.map(|receipt| receipt.0),
+            ..VerifyOptions::default()
+        };
+        if let Some(log_name) = claims.claimed_log()? {
+            return self.without_switches(|directory| {
+                let groups = directory.founded();
+                let has_log = self.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
+                let found = groups.into_iter().zip(has_log).find(|(_, has_log)| *has_log);
+                // After a restore, a collection continues logs with other numbers.
+                let name = log_name.split('~').next().unwrap_or_default();
+                self.call(found.map_or(directory.group_of(name), |(group, _)| group), perform)
+            });
+        }
+        let (whole, is_complete) = self.try_without_switches(|directory| {
+            let (groups, mut whole) = (directory.founded(), VerifyReport::default());
+            for (done, group) in groups.iter().enumerate() {
+                if control.is_stopped() {
+                    whole
+                        .not_checked
+                        .push(format!("group {group}: the run was interrupted before it"));
+                    continue;
+                }
+                whole.add(from_json(&self.call(*group, perform)?)?);
+                (control.progress)(done as u64 + 1, groups.len() as u64);
+            }
+            Ok(whole)
+        })?;
+        let mut whole = whole?;
+        if !is_complete {
+            whole
+                .not_checked
+                .push("collections that have moved between groups during the run".to_owned());
+        }
+        whole.collections.sort_by(|a, b| a.name.cmp(&b.name));
+        to_json(&whole)
+    }
+}
+
+/// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that were
+/// closed meanwhile.
+pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
+    let (root, others) = replicas.split_first().expect("every node has group 0");
+    let mut whole = root.database().stats()?;
+    for part in others.iter().filter_map(|db| db.database().stats().ok()) {
+        add_stats(&mut whole, &part);
+    }
+    Ok(whole)
+}
+
+/// Adds the figures that each group has for itself. The other figures belong to a node, and stay those of `whole`.
+pub fn add_stats(whole: &mut DatabaseStats, part: &DatabaseStats) {
+    whole.collections += part.collections;
+    whole.applied += part.applied;
+    whole.clock_doubt_ms = whole.clock_doubt_ms.max(part.clock_doubt_ms);
+    whole.expired_records += part.expired_records;
+    whole.purged_collections += part.purged_collections;
+    whole.log_bytes += part.log_bytes;
+    whole.memtable_bytes += part.memtable_bytes;
+    whole.pending_bytes += part.pending_bytes;
+    whole.level0_tables_max = whole.level0_tables_max.max(part.level0_tables_max);
+    for (sum, EffortStats { count, total_us, bytes }) in [
+        (&mut whole.log_syncs, part.log_syncs),
+        (&mut whole.flushes, part.flushes),
+        (&mut whole.compactions, part.compactions),
+        (&mut whole.stalls, part.stalls),
+        (&mut whole.slowdowns, part.slowdowns),
+    ] {
+        sum.count += count;
+        sum.total_us += total_us;
+        sum.bytes += bytes;
+    }
+    let TransactionStats { active, committed, rolled_back, expired, deadlocks, failed } =
+        part.transactions;
+    let sum = &mut whole.transactions;
+    sum.active += active;
+    sum.committed += committed;
+    sum.rolled_back += rolled_back;
+    sum.expired += expired;
+    sum.deadlocks += deadlocks;
+    sum.failed += failed;
+}

@@ -1,0 +1,10 @@
+//! Operations on the whole database. Each group answers for its own collections, and the answers are combined.
+
+pub(super) mod backup;
+pub(super) mod engine;
+pub(super) mod feed;
+pub(super) mod gathering;
+pub(super) mod purging;
+pub(super) mod removed;
+pub(super) mod timestamps;
+pub(super) mod usage;

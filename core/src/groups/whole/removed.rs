@@ -1,0 +1,71 @@
+//! Asks all nodes whether erased documents have left their files.
+//!
+//! Nodes without a replica of the group are asked too. They may have had one, or the collection before a move.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::collection::CollectionId;
+use crate::error::Result;
+use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::hub::Hub;
+use crate::shard::placement::departed::has_no_trace_of;
+
+/// How long a node waits for its own removal before it answers.
+const REMOVED_WITHIN: Duration = Duration::from_secs(4);
+
+messages! {
+    /// Whether this node has removed all documents that `group` has erased from `collections` up to the entry `applied`.
+    struct HasRemoved { group: u32, applied: u64, collections: Vec<[u8; 16]>, }
+}
+
+impl Call for HasRemoved {
+    type Reply = bool;
+    const NEEDS_LEAD: bool = false;
+    const WITHIN: Duration = REMOVED_WITHIN.saturating_add(Duration::from_secs(2));
+
+    fn answer(&self, at: &At<'_>) -> Result<bool> {
+        let (hub, own) = (at.hub, at.hub.replica(self.group));
+        // The replica does not run, but it may have files.
+        if own.is_none() && hub.nodes_of(self.group).contains(&hub.node) {
+            return Ok(false);
+        }
+        let ids: Vec<CollectionId> = self.collections.iter().copied().map(CollectionId).collect();
+        let mut has_applied = own.is_none();
+        let look = || {
+            if let Some(own) = own.as_ref().filter(|_| !has_applied) {
+                has_applied = own.database.shard.snapshot().applied >= self.applied;
+                own.database.shard.hurry_removals();
+            }
+            let is_clean = has_applied
+                && hub.replicas().iter().all(|(group, replica)| {
+                    let shard = &replica.database.shard;
+                    // A collection that moves has a copy in a second group.
+                    (*group == self.group || ids.iter().all(|id| has_no_trace_of(shard, *id)))
+                        && shard.has_removed(&ids)
+                });
+            is_clean.then_some(())
+        };
+        Ok(hub.wait(REMOVED_WITHIN, look).is_some())
+    }
+}
+
+impl Hub {
+    /// Returns the nodes that do not confirm [`HasRemoved`], including those that do not answer.
+    pub(in crate::groups) fn unconfirmed_nodes(
+        self: &Arc<Self>,
+        group: u32,
+        applied: u64,
+        collections: &[CollectionId],
+    ) -> Result<Vec<u64>> {
+        let collections = collections.iter().map(|id| id.0).collect();
+        let call = HasRemoved { group, applied, collections };
+        let nodes = self.links.nodes()?;
+        let calls: Vec<_> = nodes.keys().map(|node| (*node, 0, call.clone())).collect();
+        let answers = nodes.into_keys().zip(self.call_each_at(&calls));
+        Ok(answers
+            .filter(|(_, answer)| !matches!(answer, Ok(true)))
+            .map(|(node, _)| node)
+            .collect())
+    }
+}

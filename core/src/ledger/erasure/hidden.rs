@@ -1,0 +1,86 @@
+//! Erased records whose documents are still in files. From the moment of the erasure, every reader gets
+//! [`Slot::Erased`](crate::ledger::format::leaf::Slot::Erased) for them, as if the files had been rewritten already.
+//!
+//! ```text
+//!   hide ──▶ readers see no document ──▶ `rewrite.rs` rewrites the segments ──▶ show
+//! ```
+//!
+//! A reader may have read a document from the old file, and ask only after `show` whether it is hidden. So every reader
+//! asks first, and then checks that no file was replaced since it began. `show` comes after the new files are visible.
+
+use crate::error::{Error, Result};
+use crate::host::sync::RwLock;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::ledger::format::leaf::StoredLeaf;
+use crate::ledger::store::Store;
+use crate::proof::Positions;
+
+/// The records of one ledger whose documents must not be returned.
+#[derive(Debug, Default)]
+pub(in crate::ledger) struct Hidden {
+    /// Whether there are any. Usually there are none, and reads need only this flag.
+    is_used: AtomicBool,
+    positions: RwLock<Positions>,
+}
+
+impl Hidden {
+    /// Whether a record is hidden.
+    pub fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    /// Whether the record at `seq` is hidden.
+    #[inline]
+    pub fn contains(&self, seq: u64) -> bool {
+        self.is_used() && self.positions.read().contains(seq)
+    }
+
+    /// Whether a record from `first_seq` up to, but not including, `end_seq` is hidden.
+    pub fn meets(&self, first_seq: u64, end_seq: u64) -> bool {
+        self.is_used() && self.positions.read().meets(first_seq, end_seq)
+    }
+
+    /// The hidden records.
+    pub fn all(&self) -> Positions {
+        self.positions.read().clone()
+    }
+
+    /// Hides more records.
+    pub fn hide(&self, positions: &Positions) {
+        let mut hidden = self.positions.write();
+        hidden.add(positions);
+        self.is_used.store(!hidden.is_empty(), Ordering::Release);
+    }
+
+    /// Ends the hiding of records whose documents are in no file any more.
+    pub fn show(&self, positions: &Positions) {
+        let mut hidden = self.positions.write();
+        hidden.remove(positions);
+        self.is_used.store(!hidden.is_empty(), Ordering::Release);
+    }
+}
+
+impl Store {
+    /// Whether the document at `seq`, which was read with a view of `epoch`, is hidden. Returns `corrupt` if files were
+    /// replaced since. The caller then reads again, as after any other error for this reason.
+    #[inline]
+    pub fn is_hidden(&self, seq: u64, epoch: u64) -> Result<bool> {
+        if self.hidden.contains(seq) {
+            return Ok(true);
+        }
+        // A new view is visible a moment before its epoch, so the caller's view can be the newer one.
+        if self.epoch() > epoch { Err(self.replaced()) } else { Ok(false) }
+    }
+
+    /// The error for data from a file that was replaced.
+    #[cold]
+    pub fn replaced(&self) -> Error {
+        Error::corrupt(self.dir(), 0, "the files were replaced while they were read")
+    }
+
+    /// A leaf as readers may see it.
+    #[inline]
+    pub fn disclosed(&self, leaf: StoredLeaf, epoch: u64) -> Result<StoredLeaf> {
+        Ok(if self.is_hidden(leaf.seq, epoch)? { leaf.erased() } else { leaf })
+    }
+}

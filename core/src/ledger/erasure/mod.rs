@@ -1,0 +1,7 @@
+//! The only changes of stored blocks: documents are hidden from readers and then removed from the segments, while their
+//! leaves stay.
+
+pub(super) mod damaged;
+pub(super) mod hidden;
+pub(super) mod purge;
+pub(super) mod rewrite;

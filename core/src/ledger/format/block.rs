@@ -1,0 +1,477 @@
+//! The format of a block on disk: its head (header fields, sizes and the directory of its frames),
+//! then leaf frames, then body frames, without gaps. [`BlockHead`] is a validated view of the
+//! head's bytes. [`BlockBuilder`] creates the bytes of a whole block.
+//!
+//! Every byte is covered by a checksum: the head by its own, each stored frame by the one in the
+//! directory. After [`BlockHead::parse`], no offset or size in the head leads to a read out of
+//! bounds.
+
+use bytes::Bytes;
+
+use super::frame::{BodyFrame, LeafFrame};
+use crate::disk::compression::Compression;
+use crate::error::{Error, Result};
+use crate::proof::{BlockHeader, Hash, LeafRef};
+
+const MAGIC: &[u8; 4] = b"BLCK";
+/// Bytes of a block head before its directory.
+pub(in crate::ledger) const HEAD_FIXED_BYTES: usize = 160;
+/// Bytes of one directory entry.
+const ENTRY_BYTES: usize = 17;
+/// Limit for the decompressed size of one frame. It is large enough for a document of the maximum
+/// size with its salt and offsets.
+pub(in crate::ledger) const FRAME_RAW_BYTES_MAX: u32 = 1 << 28;
+
+/// Limit for the decompressed size of a leaf frame: the largest frame size, one more leaf, and the
+/// offsets.
+const LEAF_FRAME_RAW_BYTES_MAX: u32 = 1 << 18;
+
+/// The content of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) enum FrameKind {
+    Leaves,
+    Bodies,
+}
+
+/// One frame of a block, from the directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) struct FrameRef {
+    /// Its index among the frames of its kind.
+    pub index: usize,
+    /// The index of its first leaf within the block.
+    pub first_leaf: u64,
+    /// The number of leaves.
+    pub count: usize,
+    /// The offset of the stored bytes from the start of the block.
+    pub offset: u64,
+    /// The length of the stored bytes.
+    pub stored_bytes: usize,
+    /// The length after decompression.
+    pub raw_bytes: usize,
+    /// CRC-32C of the stored bytes.
+    pub crc: u32,
+    /// The compression of the stored bytes.
+    pub codec: Compression,
+}
+
+impl FrameRef {
+    /// Whether leaf `leaf` of the block is in the frame.
+    pub fn holds(&self, leaf: u64) -> bool {
+        leaf >= self.first_leaf && leaf - self.first_leaf < self.count as u64
+    }
+}
+
+/// A validated block head.
+#[derive(Clone, Debug)]
+pub(in crate::ledger) struct BlockHead {
+    bytes: Bytes,
+}
+
+impl BlockHead {
+    /// The length of the head up to the end of the magic bytes.
+    pub const MAGIC_END: usize = 8;
+
+    /// Whether the bytes can be the start of a head.
+    pub fn has_magic(bytes: &[u8]) -> bool {
+        bytes.get(4..Self::MAGIC_END) == Some(MAGIC)
+    }
+
+    /// The length of a head, computed from its first [`HEAD_FIXED_BYTES`] bytes.
+    pub fn head_bytes(fixed: &[u8]) -> Result<usize, &'static str> {
+        if fixed.len() < HEAD_FIXED_BYTES || &fixed[4..8] != MAGIC {
+            return Err("no block begins here: wrong magic");
+        }
+        let frames = u64::from(u32_at(fixed, 16)) + u64::from(u32_at(fixed, 20));
+        let expected = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
+        let head_bytes = u32_at(fixed, 8);
+        if u64::from(head_bytes) != expected || head_bytes > u32_at(fixed, 12) {
+            return Err("the sizes in the block head are inconsistent");
+        }
+        Ok(head_bytes as usize)
+    }
+
+    /// The lengths that a head with one wrong byte can have, computed from its first bytes.
+    pub fn possible_lengths(fixed: &[u8]) -> impl Iterator<Item = usize> + use<> {
+        let frames = u64::from(u32_at(fixed, 16)) + u64::from(u32_at(fixed, 20));
+        let computed = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
+        let stored = u64::from(u32_at(fixed, 8));
+        let lengths = [Some(stored), Some(computed).filter(|length| *length != stored)];
+        let lengths =
+            lengths.into_iter().flatten().filter_map(|length| usize::try_from(length).ok());
+        lengths.filter(|length| *length >= HEAD_FIXED_BYTES)
+    }
+
+    /// Validates a whole head: checksum, sizes, and a directory that covers the block without gaps.
+    pub fn parse(bytes: Bytes) -> Result<Self, &'static str> {
+        if Self::head_bytes(&bytes)? != bytes.len() {
+            return Err("the block head is cut short");
+        }
+        if crc32c::crc32c(&bytes[4..]) != u32_at(&bytes, 0) {
+            return Err("the block head does not match its checksum");
+        }
+        let head = BlockHead { bytes };
+        let end = head.first_seq().checked_add(head.count()).and_then(|seq| seq.checked_add(1));
+        if end.is_none() || head.count() == 0 || head.count() > u64::from(u32::MAX) {
+            return Err("the block's sequence numbers are invalid");
+        }
+        let end = head.check_frames(FrameKind::Leaves, head.bytes.len() as u64)?;
+        let end = head.check_frames(FrameKind::Bodies, end)?;
+        if end != head.block_bytes() {
+            return Err("the block's frames do not fill it");
+        }
+        Ok(head)
+    }
+
+    /// A head from the cache, which was validated before.
+    pub fn cached(bytes: Bytes) -> Self {
+        BlockHead { bytes }
+    }
+
+    /// The bytes of the head as on disk.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    fn check_frames(&self, kind: FrameKind, start: u64) -> Result<u64, &'static str> {
+        let wrong = "the directory of the block's frames is inconsistent";
+        let mut offset = start;
+        let mut first_leaf = None;
+        for index in 0..self.frame_count(kind) {
+            let at = self.entry_at(kind, index);
+            let first = u32_at(&self.bytes, at);
+            let end = u64::from(u32_at(&self.bytes, at + 4));
+            let raw_bytes = u32_at(&self.bytes, at + 8);
+            let known = Compression::from_number(self.bytes[at + 16]).is_some();
+            let ascends = first_leaf.map_or(first == 0, |previous| first > previous)
+                && u64::from(first) < self.count();
+            if !known || !ascends || end <= offset {
+                return Err(wrong);
+            }
+            // Each leaf needs two bytes in the offset table. This check limits how much memory
+            // readers allocate for a damaged directory.
+            let count = self.frame(kind, index).count as u64;
+            let max = match kind {
+                FrameKind::Leaves => LEAF_FRAME_RAW_BYTES_MAX,
+                FrameKind::Bodies => FRAME_RAW_BYTES_MAX,
+            };
+            if raw_bytes > max || count > u64::from(raw_bytes) / 2 {
+                return Err(wrong);
+            }
+            first_leaf = Some(first);
+            offset = end;
+        }
+        first_leaf.map(|_| offset).ok_or(wrong)
+    }
+
+    /// The length of the whole block.
+    pub fn block_bytes(&self) -> u64 {
+        u64::from(u32_at(&self.bytes, 12))
+    }
+
+    /// Uncompressed size: encoded leaves and bodies, including those of the header.
+    pub fn raw_bytes(&self) -> u64 {
+        u64_at(&self.bytes, 24)
+    }
+
+    /// The block's number.
+    pub fn id(&self) -> u64 {
+        u64_at(&self.bytes, 32)
+    }
+
+    /// Sequence number of the first leaf.
+    pub fn first_seq(&self) -> u64 {
+        u64_at(&self.bytes, 40)
+    }
+
+    /// The number of leaves, without the header.
+    pub fn count(&self) -> u64 {
+        u64_at(&self.bytes, 48)
+    }
+
+    /// The sequence number after its header leaf.
+    pub fn end_seq(&self) -> u64 {
+        self.first_seq() + self.count() + 1
+    }
+
+    /// The stored hash of the header leaf.
+    pub fn hash(&self) -> Hash {
+        hash_at(&self.bytes, 128)
+    }
+
+    /// The header fields.
+    pub fn header(&self) -> BlockHeader {
+        BlockHeader {
+            id: self.id(),
+            previous_hash: hash_at(&self.bytes, 64),
+            first_seq: self.first_seq(),
+            count: self.count(),
+            merkle_root: hash_at(&self.bytes, 96),
+            timestamp: u64_at(&self.bytes, 56) as i64,
+        }
+    }
+
+    /// The number of frames of `kind`.
+    pub fn frame_count(&self, kind: FrameKind) -> usize {
+        u32_at(&self.bytes, if kind == FrameKind::Leaves { 16 } else { 20 }) as usize
+    }
+
+    fn entry_at(&self, kind: FrameKind, index: usize) -> usize {
+        let before = match kind {
+            FrameKind::Leaves => 0,
+            FrameKind::Bodies => self.frame_count(FrameKind::Leaves),
+        };
+        HEAD_FIXED_BYTES + (before + index) * ENTRY_BYTES
+    }
+
+    /// Frame `index` of `kind`.
+    pub fn frame(&self, kind: FrameKind, index: usize) -> FrameRef {
+        let at = self.entry_at(kind, index);
+        let first_leaf = u64::from(u32_at(&self.bytes, at));
+        let end_leaf = match index + 1 < self.frame_count(kind) {
+            true => u64::from(u32_at(&self.bytes, at + ENTRY_BYTES)),
+            false => self.count(),
+        };
+        let offset = match at {
+            HEAD_FIXED_BYTES => self.bytes.len() as u64,
+            _ => u64::from(u32_at(&self.bytes, at + 4 - ENTRY_BYTES)),
+        };
+        let end = u64::from(u32_at(&self.bytes, at + 4));
+        FrameRef {
+            index,
+            first_leaf,
+            count: end_leaf.saturating_sub(first_leaf) as usize,
+            offset,
+            stored_bytes: end.saturating_sub(offset) as usize,
+            raw_bytes: u32_at(&self.bytes, at + 8) as usize,
+            crc: u32_at(&self.bytes, at + 12),
+            codec: Compression::from_number(self.bytes[at + 16]).unwrap_or(Compression::None),
+        }
+    }
+
+    /// [`BlockHead::frame_of`] for a scan, which expects frame `next`.
+    pub fn frame_near(&self, kind: FrameKind, leaf: u64, next: usize) -> FrameRef {
+        let next = (next < self.frame_count(kind)).then(|| self.frame(kind, next));
+        next.filter(|frame| frame.holds(leaf)).unwrap_or_else(|| self.frame_of(kind, leaf))
+    }
+
+    /// The frame of `kind` that contains leaf `leaf` of the block.
+    pub fn frame_of(&self, kind: FrameKind, leaf: u64) -> FrameRef {
+        let (mut low, mut high) = (0, self.frame_count(kind));
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            match u64::from(u32_at(&self.bytes, self.entry_at(kind, middle))) <= leaf {
+                true => low = middle,
+                false => high = middle,
+            }
+        }
+        self.frame(kind, low)
+    }
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+}
+
+fn hash_at(bytes: &[u8], at: usize) -> Hash {
+    bytes[at..at + 32].try_into().expect("32 bytes")
+}
+
+/// A directory entry whose position in the block is not yet known.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::ledger) struct BuiltFrame {
+    pub first_leaf: u32,
+    pub stored_bytes: u32,
+    pub raw_bytes: u32,
+    pub crc: u32,
+    pub codec: Compression,
+}
+
+/// The stored frames of one kind, concatenated.
+#[derive(Debug, Default)]
+struct FrameRun {
+    stored: Vec<u8>,
+    frames: Vec<BuiltFrame>,
+}
+
+impl FrameRun {
+    fn add(&mut self, first_leaf: u32, raw: &[u8], compression: Compression) {
+        let start = self.stored.len();
+        let codec = compression.compress(raw, &mut self.stored);
+        let stored = &self.stored[start..];
+        self.frames.push(BuiltFrame {
+            first_leaf,
+            stored_bytes: stored.len() as u32,
+            raw_bytes: raw.len() as u32,
+            crc: crc32c::crc32c(stored),
+            codec,
+        });
+    }
+
+    fn clear(&mut self, keep_bytes: usize) {
+        self.stored.clear();
+        self.stored.shrink_to(keep_bytes);
+        self.frames.clear();
+    }
+}
+
+/// Builds blocks from leaves. Its buffers are reused for every block.
+#[derive(Debug, Default)]
+pub(in crate::ledger) struct BlockBuilder {
+    leaves: FrameRun,
+    bodies: FrameRun,
+    leaf_frame: LeafFrame,
+    body_frame: BodyFrame,
+    leaf_count: u32,
+    body_count: u32,
+}
+
+/// Buffer memory kept between blocks. It is sufficient for a block of the default size (4 MiB).
+const SCRATCH_BYTES_KEPT: usize = 6 << 20;
+
+impl BlockBuilder {
+    /// Adds only the next leaf, with or without its commitment. Its slot is added by `push_slot` or
+    /// with a stored frame.
+    pub fn push_leaf(
+        &mut self,
+        leaf: &LeafRef<'_>,
+        with_commitment: bool,
+        frame_bytes: usize,
+        compression: Compression,
+    ) {
+        self.leaf_frame.push(leaf, with_commitment);
+        self.leaf_count += 1;
+        // Offsets are only needed for the start of entries, and no entry starts after
+        // `frame_bytes`. Therefore 16 bits are sufficient.
+        if self.leaf_frame.raw_bytes() >= frame_bytes {
+            self.close_leaves(compression);
+        }
+    }
+
+    /// Adds only the next slot.
+    pub fn push_slot(&mut self, slot: SlotRef<'_>, frame_bytes: usize, compression: Compression) {
+        let added = 16
+            + match slot {
+                SlotRef::Live(_, body) => body.len(),
+                SlotRef::Erased(_) => 32,
+            };
+        if self.body_frame.count() > 0 && self.body_frame.raw_bytes() + added > frame_bytes {
+            self.close_bodies(compression);
+        }
+        match slot {
+            SlotRef::Live(salt, body) => self.body_frame.push_live(salt, body),
+            SlotRef::Erased(commitment) => self.body_frame.push_erased(commitment),
+        }
+        self.body_count += 1;
+    }
+
+    /// Copies a stored frame of another block unchanged.
+    pub fn push_stored(&mut self, kind: FrameKind, frame: &FrameRef, stored: &[u8]) {
+        let run = match kind {
+            FrameKind::Leaves => &mut self.leaves,
+            FrameKind::Bodies => &mut self.bodies,
+        };
+        run.stored.extend_from_slice(stored);
+        run.frames.push(BuiltFrame {
+            first_leaf: frame.first_leaf as u32,
+            stored_bytes: frame.stored_bytes as u32,
+            raw_bytes: frame.raw_bytes as u32,
+            crc: frame.crc,
+            codec: frame.codec,
+        });
+    }
+
+    /// Copies a stored body frame that follows the slots added so far.
+    pub fn push_body_frame(&mut self, frame: &FrameRef, stored: &[u8], compression: Compression) {
+        self.close_bodies(compression);
+        self.push_stored(FrameKind::Bodies, frame, stored);
+        self.body_count += frame.count as u32;
+    }
+
+    fn close_leaves(&mut self, compression: Compression) {
+        let count = self.leaf_frame.count() as u32;
+        if count > 0 {
+            self.leaves.add(self.leaf_count - count, self.leaf_frame.finish(), compression);
+            self.leaf_frame.clear();
+        }
+    }
+
+    fn close_bodies(&mut self, compression: Compression) {
+        let count = self.body_frame.count() as u32;
+        if count > 0 {
+            self.bodies.add(self.body_count - count, self.body_frame.finish(), compression);
+            self.body_frame.clear();
+        }
+    }
+
+    /// Returns the bytes of the block. Afterwards the builder is empty and can be reused.
+    pub fn finish(
+        &mut self,
+        header: &BlockHeader,
+        hash: &Hash,
+        raw_bytes: u64,
+        compression: Compression,
+    ) -> Result<Vec<u8>> {
+        self.close_leaves(compression);
+        self.close_bodies(compression);
+        let result = self.assemble(header, hash, raw_bytes);
+        self.clear();
+        result
+    }
+
+    /// Discards all collected data.
+    pub fn clear(&mut self) {
+        self.leaves.clear(SCRATCH_BYTES_KEPT);
+        self.bodies.clear(SCRATCH_BYTES_KEPT);
+        self.leaf_frame.clear();
+        self.body_frame.clear();
+        (self.leaf_count, self.body_count) = (0, 0);
+    }
+
+    fn assemble(&self, header: &BlockHeader, hash: &Hash, raw_bytes: u64) -> Result<Vec<u8>> {
+        let frames = self.leaves.frames.len() + self.bodies.frames.len();
+        let head_bytes = HEAD_FIXED_BYTES + frames * ENTRY_BYTES;
+        let block_bytes = head_bytes + self.leaves.stored.len() + self.bodies.stored.len();
+        if block_bytes > u32::MAX as usize {
+            let max = u64::from(u32::MAX);
+            return Err(Error::too_large("the size of a block in bytes", block_bytes as u64, max));
+        }
+        let mut bytes = Vec::with_capacity(block_bytes);
+        bytes.extend_from_slice(&[0; 4]);
+        bytes.extend_from_slice(MAGIC);
+        let runs = [self.leaves.frames.len(), self.bodies.frames.len()];
+        for size in [head_bytes, block_bytes, runs[0], runs[1]] {
+            bytes.extend_from_slice(&(size as u32).to_le_bytes());
+        }
+        for number in [raw_bytes, header.id, header.first_seq, header.count] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        bytes.extend_from_slice(&header.timestamp.to_le_bytes());
+        for hash in [&header.previous_hash, &header.merkle_root, hash] {
+            bytes.extend_from_slice(hash);
+        }
+        let mut end = head_bytes as u32;
+        for frame in self.leaves.frames.iter().chain(&self.bodies.frames) {
+            end += frame.stored_bytes;
+            for number in [frame.first_leaf, end, frame.raw_bytes, frame.crc] {
+                bytes.extend_from_slice(&number.to_le_bytes());
+            }
+            bytes.push(frame.codec as u8);
+        }
+        let crc = crc32c::crc32c(&bytes[4..]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        bytes.extend_from_slice(&self.leaves.stored);
+        bytes.extend_from_slice(&self.bodies.stored);
+        Ok(bytes)
+    }
+}
+
+/// A slot to write, with borrowed data.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::ledger) enum SlotRef<'a> {
+    Live(&'a [u8; 16], &'a [u8]),
+    Erased(&'a Hash),
+}

@@ -1,0 +1,271 @@
+//! The end of a finished segment: a sparse index of its blocks, and a trailer of fixed size at the
+//! end of the file. The index depends only on the blocks before it, so `verify` can recompute it.
+//!
+//! A block gets an entry only if it starts at least [`INDEX_STRIDE_BYTES`] after the last indexed
+//! one. This keeps the index small for tiny blocks, and limits how many heads a reader must skip.
+//! Entries are stored in pages, which are cached individually. A root page finds the right one.
+
+use imbl::Vector;
+
+use crate::disk::fields::{Field, fields};
+use crate::proof::Hash;
+
+/// Minimum distance between two indexed blocks.
+pub(in crate::ledger) const INDEX_STRIDE_BYTES: u64 = 16 << 10;
+/// Length of the trailer of a finished segment.
+pub(in crate::ledger) const TRAILER_BYTES: usize = 96;
+const TRAILER_MAGIC: &[u8; 8] = b"BDBLKIDX";
+const FLAG_PURGED: u32 = 1;
+const ENTRY_BYTES: usize = 24;
+const ROOT_ENTRY_BYTES: usize = 16;
+const CRC_BYTES: usize = 4;
+/// Entries in a full index page of about 3 KiB.
+const PAGE_ENTRIES: u64 = 128;
+
+/// The position of an indexed block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) struct IndexEntry {
+    pub first_seq: u64,
+    pub block: u64,
+    pub offset: u64,
+}
+fields!(IndexEntry { first_seq, block, offset });
+
+/// The sparse index of one segment. Clones share their data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::ledger) struct SparseIndex {
+    entries: Vector<IndexEntry>,
+}
+
+/// The target of a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) enum Wanted {
+    /// The block that contains a sequence number.
+    Seq(u64),
+    /// The block with an id.
+    Block(u64),
+}
+
+impl Wanted {
+    /// Whether an item that starts at this sequence number and block is at or before the target.
+    pub fn reached(self, first_seq: u64, block: u64) -> bool {
+        match self {
+            Wanted::Seq(seq) => first_seq <= seq,
+            Wanted::Block(id) => block <= id,
+        }
+    }
+}
+
+impl SparseIndex {
+    /// Adds a block, if it needs an entry. Blocks must be added in order.
+    pub fn note(&mut self, entry: IndexEntry) {
+        let last = self.entries.last().map(|last| last.offset);
+        if last.is_none_or(|last| entry.offset - last >= INDEX_STRIDE_BYTES) {
+            self.entries.push_back(entry);
+        }
+    }
+
+    /// Adds a block after a damaged one, which cannot be found from the block before.
+    pub fn note_after_damage(&mut self, entry: IndexEntry) {
+        self.entries.push_back(entry);
+    }
+
+    /// The first block.
+    pub fn first(&self) -> Option<IndexEntry> {
+        self.entries.front().copied()
+    }
+
+    /// The last indexed block at or before the target.
+    pub fn find(&self, wanted: Wanted) -> Option<IndexEntry> {
+        let (mut low, mut high) = (0, self.entries.len());
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let entry = self.entries.get(middle)?;
+            match wanted.reached(entry.first_seq, entry.block) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        self.entries.get(low.checked_sub(1)?).copied()
+    }
+
+    /// The trailer of a segment with these blocks. `footer_offset`, `next_block`, `end_seq` and `head` describe their
+    /// end. Returns `None` if there is no block.
+    pub fn trailer(
+        &self,
+        footer_offset: u64,
+        next_block: u64,
+        end_seq: u64,
+        head: Hash,
+    ) -> Option<Trailer> {
+        let IndexEntry { first_seq, block: first_block, .. } = self.first()?;
+        let (entries, blocks, purged) = (self.len(), next_block - first_block, false);
+        Some(Trailer {
+            footer_offset,
+            entries,
+            first_block,
+            blocks,
+            first_seq,
+            end_seq,
+            head,
+            purged,
+        })
+    }
+
+    /// Encodes the index pages, the root page and the trailer.
+    pub fn footer(&self, trailer: &Trailer) -> Vec<u8> {
+        let mut out = Vec::with_capacity(trailer.footer_bytes() as usize);
+        let mut root = Vec::new();
+        let mut page = Vec::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            if page.is_empty() {
+                (entry.first_seq, entry.block).put(&mut root);
+            }
+            entry.put(&mut page);
+            if (index as u64 + 1).is_multiple_of(PAGE_ENTRIES) {
+                close(&mut page, &mut out);
+            }
+        }
+        close(&mut page, &mut out);
+        close(&mut root, &mut out);
+        out.extend_from_slice(&trailer.encode());
+        out
+    }
+
+    /// The number of indexed blocks.
+    pub fn len(&self) -> u64 {
+        self.entries.len() as u64
+    }
+}
+
+fn close(page: &mut Vec<u8>, out: &mut Vec<u8>) {
+    if !page.is_empty() {
+        out.extend_from_slice(page);
+        out.extend_from_slice(&crc32c::crc32c(page).to_le_bytes());
+        page.clear();
+    }
+}
+
+/// The last bytes of a finished segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) struct Trailer {
+    /// The end of the blocks, where the footer starts.
+    pub footer_offset: u64,
+    /// The number of indexed blocks.
+    pub entries: u64,
+    pub first_block: u64,
+    pub blocks: u64,
+    pub first_seq: u64,
+    pub end_seq: u64,
+    /// Hash of the last block.
+    pub head: Hash,
+    /// Whether the bodies of all records were erased.
+    pub purged: bool,
+}
+
+impl Trailer {
+    /// The bytes on disk.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(TRAILER_BYTES);
+        (self.footer_offset, self.entries, self.first_block, self.blocks).put(&mut bytes);
+        (self.first_seq, self.end_seq, self.head).put(&mut bytes);
+        let flags: u32 = if self.purged { FLAG_PURGED } else { 0 };
+        (flags, *TRAILER_MAGIC).put(&mut bytes);
+        crc32c::crc32c(&bytes).put(&mut bytes);
+        bytes
+    }
+
+    /// Decodes the trailer of a file of `file_bytes`. Returns `None` if it is invalid.
+    pub fn decode(bytes: &[u8; TRAILER_BYTES], file_bytes: u64) -> Option<Trailer> {
+        let number =
+            |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
+        let flags = u32::from_le_bytes(bytes[80..84].try_into().expect("four bytes"));
+        let trailer = Trailer {
+            footer_offset: number(0),
+            entries: number(8),
+            first_block: number(16),
+            blocks: number(24),
+            first_seq: number(32),
+            end_seq: number(40),
+            head: bytes[48..80].try_into().expect("32 bytes"),
+            purged: flags & FLAG_PURGED != 0,
+        };
+        let whole = trailer.encode() == *bytes
+            && trailer.entries > 0
+            && trailer.entries <= trailer.blocks
+            && trailer.blocks <= trailer.end_seq
+            && trailer.entries < file_bytes
+            && trailer.footer_offset.checked_add(trailer.footer_bytes()) == Some(file_bytes);
+        whole.then_some(trailer)
+    }
+
+    /// The number of index pages, without the root page.
+    pub fn pages(&self) -> u64 {
+        self.entries.div_ceil(PAGE_ENTRIES)
+    }
+
+    /// The length of the footer: from the end of the blocks to the end of the file.
+    pub fn footer_bytes(&self) -> u64 {
+        footer_bytes(self.entries)
+    }
+
+    /// Offset and length of the root page; `None` if there is a single index page.
+    pub fn root(&self) -> Option<(u64, usize)> {
+        let pages = self.pages();
+        let bytes = pages * ROOT_ENTRY_BYTES as u64 + CRC_BYTES as u64;
+        let end = self.footer_offset + self.footer_bytes() - TRAILER_BYTES as u64;
+        (pages > 1).then(|| (end - bytes, bytes as usize))
+    }
+
+    /// Offset and length of index page `page`.
+    pub fn page(&self, page: u64) -> (u64, usize) {
+        let full = PAGE_ENTRIES * ENTRY_BYTES as u64 + CRC_BYTES as u64;
+        let entries = (self.entries - page * PAGE_ENTRIES).min(PAGE_ENTRIES);
+        let bytes = entries as usize * ENTRY_BYTES + CRC_BYTES;
+        (self.footer_offset + page * full, bytes)
+    }
+}
+
+/// The length of a footer with this number of index entries.
+pub(in crate::ledger) fn footer_bytes(entries: u64) -> u64 {
+    let pages = entries.div_ceil(PAGE_ENTRIES);
+    entries * ENTRY_BYTES as u64
+        + pages * (ROOT_ENTRY_BYTES + CRC_BYTES) as u64
+        + (CRC_BYTES + TRAILER_BYTES) as u64
+}
+
+/// Searches a root page for the index page that contains the target.
+pub(in crate::ledger) fn find_page(root: &[u8], wanted: Wanted) -> Option<u64> {
+    find(root, ROOT_ENTRY_BYTES, wanted).map(|index| index as u64)
+}
+
+/// Searches one index page for the last indexed block at or before the target.
+pub(in crate::ledger) fn find_entry(page: &[u8], wanted: Wanted) -> Option<IndexEntry> {
+    let at = find(page, ENTRY_BYTES, wanted)? * ENTRY_BYTES;
+    IndexEntry::take(&mut page.get(at..)?)
+}
+
+/// Searches a page of `stride`-byte entries, which ends with a checksum, for the last entry at or
+/// before the target.
+fn find(page: &[u8], stride: usize, wanted: Wanted) -> Option<usize> {
+    let (mut low, mut high) = (0, page.len().saturating_sub(CRC_BYTES) / stride);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let at = middle * stride;
+        match wanted.reached(number_at(page, at)?, number_at(page, at + 8)?) {
+            true => low = middle + 1,
+            false => high = middle,
+        }
+    }
+    low.checked_sub(1)
+}
+
+fn number_at(bytes: &[u8], at: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
+}
+
+/// Whether a page matches the checksum at its end.
+pub(in crate::ledger) fn page_is_whole(page: &[u8]) -> bool {
+    page.split_last_chunk::<CRC_BYTES>()
+        .is_some_and(|(entries, crc)| crc32c::crc32c(entries).to_le_bytes() == *crc)
+}

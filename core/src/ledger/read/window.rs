@@ -1,0 +1,227 @@
+//! Reads one file sequentially through a buffer, without the block cache. It is used for indexing,
+//! verification, purges and streaming reads, which would otherwise evict useful pieces from the
+//! cache. It never allocates more than the length of the file.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::VfsFile;
+use crate::disk::encryption::CHUNK_BYTES;
+use crate::disk::header::{FileHeader, HEADER_BYTES};
+use crate::error::{Code, Error, Result, Storage};
+use crate::ledger::format::block::{BlockHead, FrameRef, HEAD_FIXED_BYTES};
+use crate::ledger::mend::Patch;
+
+/// Bytes per read when streaming.
+pub(in crate::ledger) const STREAM_BYTES: usize = 256 << 10;
+/// Bytes per read when only block heads are read. This covers most heads of small blocks and wastes
+/// little if blocks are large.
+pub(in crate::ledger) const HOP_BYTES: usize = 16 << 10;
+
+/// Files up to this size are read completely.
+const SMALL_FILE_BYTES: usize = 16 << 10;
+
+/// The largest possible expansion of LZ4. It limits how much memory a damaged directory can make a
+/// reader allocate.
+const EXPANSION_MAX: usize = 256;
+
+/// A buffered view of an open file that advances through it.
+#[derive(Debug)]
+pub(in crate::ledger) struct Window {
+    file: Arc<dyn VfsFile>,
+    path: PathBuf,
+    file_bytes: u64,
+    start: u64,
+    buffer: Vec<u8>,
+    read_bytes: usize,
+    /// A byte that is changed whenever it is read.
+    patch: Option<Patch>,
+}
+
+impl Window {
+    /// A window that reads `read_bytes` at a time.
+    pub fn new(file: Arc<dyn VfsFile>, path: PathBuf, read_bytes: usize) -> Result<Self> {
+        let file_bytes = file.size().during("size", &path)?;
+        Ok(Window { file, path, file_bytes, start: 0, buffer: Vec::new(), read_bytes, patch: None })
+    }
+
+    /// This window with a changed byte. The file stays as it is.
+    pub fn patched(self, patch: Patch) -> Self {
+        Window { buffer: Vec::new(), patch: Some(patch), ..self }
+    }
+
+    /// Checks that the file starts with `header`. Returns the incompatible features that the file
+    /// uses. All must be in `known`.
+    pub fn check_header(&mut self, header: &FileHeader, known: u32) -> Result<u32> {
+        if self.is_small() && self.file_bytes >= HEADER_BYTES as u64 {
+            let path = self.path.clone();
+            if let Some(bytes) = self.get(0, HEADER_BYTES)?.and_then(|bytes| bytes.try_into().ok())
+            {
+                return header.check_with(known, bytes, &path);
+            }
+        }
+        header.read_with(known, self.file.as_ref(), &self.path)
+    }
+
+    fn is_small(&self) -> bool {
+        self.file_bytes <= SMALL_FILE_BYTES.min(self.read_bytes) as u64
+    }
+
+    /// This window and a second one on the same file.
+    pub fn twice(self) -> [Window; 2] {
+        let twin =
+            Window { buffer: Vec::new(), path: self.path.clone(), file: self.file.clone(), ..self };
+        [twin, self]
+    }
+
+    /// The file's path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The length of the file when the window was created.
+    pub fn file_bytes(&self) -> u64 {
+        self.file_bytes
+    }
+
+    /// `size` bytes at `offset`; `None` if the file is shorter.
+    pub fn get(&mut self, offset: u64, size: usize) -> Result<Option<&[u8]>> {
+        let Some(end) = offset.checked_add(size as u64).filter(|end| *end <= self.file_bytes)
+        else {
+            return Ok(None);
+        };
+        let held_end = self.start + self.buffer.len() as u64;
+        if offset < self.start || end > held_end {
+            // Small files are read completely, because opening a database reads thousands of them.
+            let from = if self.is_small() { 0 } else { offset };
+            let left = usize::try_from(self.file_bytes - from).unwrap_or(usize::MAX);
+            self.buffer.resize(size.max(self.read_bytes).min(left), 0);
+            self.start = from;
+            let mut read = self.file.read_exact_at(&mut self.buffer, from);
+            if read.is_err() && self.buffer.len() > size {
+                // An encrypted file reports damage that follows the wanted bytes as an error.
+                self.buffer.truncate(size);
+                self.start = offset;
+                read = self.file.read_exact_at(&mut self.buffer, offset);
+            }
+            if let Err(error) = read {
+                self.buffer.clear();
+                return match error.kind() {
+                    std::io::ErrorKind::UnexpectedEof => Ok(None),
+                    _ => Err(Error::storage("read", &self.path, error)),
+                };
+            }
+            if let Some(patch) = self.patch
+                && let Some(at) = patch.offset.checked_sub(self.start)
+                && let Some(byte) = self.buffer.get_mut(at as usize)
+            {
+                *byte ^= patch.xor;
+            }
+        }
+        let at = (offset - self.start) as usize;
+        Ok(Some(&self.buffer[at..at + size]))
+    }
+
+    /// Like [`Window::get`], but `None` also if the bytes are damaged in an encrypted file, which reports this as an error.
+    pub fn readable(&mut self, offset: u64, size: usize) -> Result<Option<&[u8]>> {
+        match self.get(offset, size) {
+            Err(error) if error.code() == Code::Corrupt => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Reads the block head at `offset`. The block must end at or before `limit`.
+    pub fn head(&mut self, offset: u64, limit: u64) -> Result<BlockHead> {
+        let path = self.path.clone();
+        let wrong = |what: &str| Error::corrupt(&path, offset, what);
+        let fixed = self.get(offset, HEAD_FIXED_BYTES)?;
+        let fixed = fixed.ok_or_else(|| wrong("the file ends inside a block head"))?;
+        let head_bytes = BlockHead::head_bytes(fixed).map_err(wrong)?;
+        let bytes = self.get(offset, head_bytes)?;
+        let bytes = bytes.ok_or_else(|| wrong("the file ends inside a block head"))?;
+        let head = BlockHead::parse(Bytes::copy_from_slice(bytes)).map_err(wrong)?;
+        match offset.checked_add(head.block_bytes()) {
+            Some(end) if end <= limit => Ok(head),
+            _ => Err(wrong("the block reaches beyond the end of the ledger")),
+        }
+    }
+
+    /// The first valid block head at or after `offset`, for use after a damaged one. Its block must end at or before
+    /// `limit`, and its number must be greater than `after`.
+    pub fn find_head(
+        &mut self,
+        mut offset: u64,
+        limit: u64,
+        after: Option<u64>,
+    ) -> Result<Option<(u64, BlockHead)>> {
+        while offset < limit {
+            let mut size = (limit - offset).min(STREAM_BYTES as u64) as usize;
+            if let Err(error) = self.get(offset, size) {
+                // A chunk of an encrypted file is damaged. Search before it, and then behind it.
+                let place = error.place().filter(|_| error.code() == Code::Corrupt);
+                let Some(damaged) = place.and_then(|(_, damaged)| damaged) else {
+                    return Err(error);
+                };
+                if damaged < offset + BlockHead::MAGIC_END as u64 {
+                    offset = (damaged + CHUNK_BYTES as u64).max(offset + 1);
+                    continue;
+                }
+                size = size.min((damaged - offset) as usize);
+            }
+            let Some(bytes) = self.get(offset, size)? else { return Ok(None) };
+            let found: Vec<u64> = bytes
+                .windows(BlockHead::MAGIC_END)
+                .enumerate()
+                .filter(|(_, bytes)| BlockHead::has_magic(bytes))
+                .map(|(at, _)| offset + at as u64)
+                .collect();
+            for candidate in found {
+                if let Ok(head) = self.head(candidate, limit)
+                    && after.is_none_or(|after| head.id() > after)
+                {
+                    return Ok(Some((candidate, head)));
+                }
+            }
+            // The pieces overlap, so that no magic bytes are split between two of them.
+            offset += (size - (BlockHead::MAGIC_END - 1).min(size - 1)) as u64;
+        }
+        Ok(None)
+    }
+
+    /// The stored bytes of a frame of the block at `block_offset`, after checking them.
+    pub fn stored(&mut self, block_offset: u64, frame: &FrameRef) -> Result<&[u8]> {
+        let offset = block_offset + frame.offset;
+        let path = self.path.clone();
+        let stored = self.get(offset, frame.stored_bytes)?;
+        let stored =
+            stored.ok_or_else(|| Error::corrupt(&path, offset, "the file ends inside a frame"))?;
+        check_frame(stored, frame, &path, offset)?;
+        Ok(stored)
+    }
+
+    /// The raw bytes of a frame of the block at `block_offset`.
+    pub fn frame(&mut self, block_offset: u64, frame: &FrameRef) -> Result<Bytes> {
+        let path = self.path.clone();
+        let stored = self.stored(block_offset, frame)?;
+        let offset = block_offset + frame.offset;
+        Ok(frame.codec.decompress(stored, frame.raw_bytes, &path, offset)?.into())
+    }
+}
+
+/// Checks stored bytes against the frame directory.
+pub(in crate::ledger) fn check_frame(
+    stored: &[u8],
+    frame: &FrameRef,
+    path: &Path,
+    offset: u64,
+) -> Result<()> {
+    if crc32c::crc32c(stored) != frame.crc {
+        return Err(Error::corrupt(path, offset, "the frame does not match its checksum"));
+    }
+    if frame.raw_bytes / EXPANSION_MAX > stored.len() {
+        return Err(Error::corrupt(path, offset, "the frame cannot expand to its stated length"));
+    }
+    Ok(())
+}

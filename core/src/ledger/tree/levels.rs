@@ -1,0 +1,168 @@
+//! The levels of its Merkle tree that a ledger stores. New ledgers store all levels above the leaves:
+//! `leaf_hashes.rs` computes the hashes of leaves from the blocks. Ledgers of earlier versions also
+//! store the leaf level, and the first of them no half levels.
+//!
+//! A ledger keeps the levels with which it began, so that the version that created it can still read
+//! it. The file headers name them. All segments of a ledger must agree.
+
+use std::path::PathBuf;
+
+use super::tiles::{hash_offset, hashes_at};
+use crate::disk::VfsFile;
+use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
+use crate::error::{Error, Result};
+use crate::host::sync::atomic::{AtomicU8, Ordering};
+use crate::ledger::read::window::Window;
+use crate::ledger::store::Store;
+
+/// Feature flag of segments. With it, the ledger stores no leaf level, and leaf frames contain some
+/// commitments. Versions that do not know it refuse the ledger.
+const FEATURE_NO_LEAF_LEVEL: u32 = 1;
+/// Feature flag of segments that an erasure has written again. A restart point from before it names an offset in the old
+/// file. Versions that do not know this flag refuse the ledger.
+const FEATURE_REWRITTEN: u32 = 2;
+/// Feature flag of tile files. With it, the ledger also stores the levels between those of
+/// tlog-tiles; without them, proofs must hash whole tiles.
+const FEATURE_HALF_LEVELS: u32 = 1;
+/// All feature flags of segments.
+const SEGMENT_FEATURES: u32 = FEATURE_NO_LEAF_LEVEL | FEATURE_REWRITTEN;
+/// Offset of the features in a file header.
+const FEATURES_OFFSET: u64 = 20;
+
+/// Whether a ledger stores certain levels. This is unknown until a file header was read.
+#[derive(Debug)]
+pub(in crate::ledger) struct Stored(AtomicU8);
+
+impl Stored {
+    pub fn unknown() -> Stored {
+        Stored(AtomicU8::new(0))
+    }
+
+    fn get(&self) -> Option<bool> {
+        match self.0.load(Ordering::Relaxed) {
+            0 => None,
+            known => Some(known == 2),
+        }
+    }
+
+    pub fn set(&self, there: bool) {
+        self.0.store(1 + u8::from(there), Ordering::Relaxed);
+    }
+}
+
+impl Store {
+    /// Whether the ledger stores the hashes of its leaves. A new ledger does not.
+    pub fn has_leaf_level(&self) -> Result<bool> {
+        if let Some(known) = self.leaf_level.get() {
+            return Ok(known);
+        }
+        let number = self.current().end.segment;
+        if number == 0 {
+            return Ok(false);
+        }
+        self.window(number, HEADER_BYTES)?;
+        // `window` has noted what the file header states.
+        Ok(self.leaf_level.get() == Some(true))
+    }
+
+    /// Whether the ledger stores every level above the leaves, and not only those of tlog-tiles.
+    pub fn has_half_levels(&self) -> Result<bool> {
+        if !self.has_leaf_level()? {
+            return Ok(true);
+        }
+        if let Some(known) = self.half_levels.get() {
+            return Ok(known);
+        }
+        if self.current().end.end_seq == 0 {
+            return Ok(true);
+        }
+        let found = self.check_tile_header(0, &*self.existing(&self.tile_path(0))?)?;
+        self.half_levels.set(found);
+        Ok(found)
+    }
+
+    /// Whether the ledger stores the hashes of `level`.
+    pub fn has_level(&self, level: u8) -> Result<bool> {
+        match level {
+            0 => self.has_leaf_level(),
+            _ => Ok(level.is_multiple_of(2) || self.has_half_levels()?),
+        }
+    }
+
+    /// The exact length of the file of `level` in a log of `size` leaves; `None` if there is no
+    /// such file.
+    pub fn tile_bytes(&self, level: u8, size: u64) -> Result<Option<u64>> {
+        let hashes = hashes_at(level, size);
+        Ok((hashes > 0 && self.has_level(level)?).then(|| hash_offset(hashes)))
+    }
+
+    /// The file that an error names if the tree of the first `size` leaves is wrong: the lowest
+    /// stored level, or the folder of the collection if the ledger has no tile file yet.
+    pub fn lowest_tiles(&self, size: u64) -> Result<PathBuf> {
+        let lowest = u8::from(!self.has_leaf_level()?);
+        Ok(match self.tile_bytes(lowest, size)? {
+            Some(_) => self.tile_path(lowest),
+            None => self.dir().to_owned(),
+        })
+    }
+
+    fn segment_header(&self, number: u32) -> FileHeader {
+        FileHeader { kind: FileKind::LedgerSegment, owner: self.collection(), number }
+    }
+
+    /// The file header of a new segment.
+    pub fn new_segment_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
+        let has_leaf_level = self.has_leaf_level()?;
+        self.leaf_level.set(has_leaf_level);
+        let features = if has_leaf_level { 0 } else { FEATURE_NO_LEAF_LEVEL };
+        Ok(self.segment_header(number).encode_with(features))
+    }
+
+    /// The file header of a segment that an erasure writes again.
+    pub fn rewritten_segment_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
+        let features = if self.has_leaf_level()? { 0 } else { FEATURE_NO_LEAF_LEVEL };
+        Ok(self.segment_header(number).encode_with(features | FEATURE_REWRITTEN))
+    }
+
+    /// The headers that the file of segment `number` can have.
+    pub fn possible_headers(&self, number: u32) -> [[u8; HEADER_BYTES]; 4] {
+        [0, 1, 2, 3].map(|features| self.segment_header(number).encode_with(features))
+    }
+
+    /// Whether an erasure has written segment `number` again.
+    pub fn is_rewritten(&self, number: u32, window: &mut Window) -> Result<bool> {
+        let features = window.check_header(&self.segment_header(number), SEGMENT_FEATURES)?;
+        Ok(features & FEATURE_REWRITTEN != 0)
+    }
+
+    /// Checks the file header of segment `number`, and notes which levels it states. Returns
+    /// `corrupt` also if another segment of the ledger states other levels.
+    pub fn check_segment(&self, number: u32, window: &mut Window) -> Result<()> {
+        let header = self.segment_header(number);
+        let features = window.check_header(&header, SEGMENT_FEATURES)?;
+        let has_leaf_level = features & FEATURE_NO_LEAF_LEVEL == 0;
+        if self.leaf_level.get().is_some_and(|known| known != has_leaf_level) {
+            let what = "the segment is of another copy of this ledger: its features differ from \
+                        those of the other segments";
+            return Err(Error::corrupt(window.path(), FEATURES_OFFSET, what));
+        }
+        self.leaf_level.set(has_leaf_level);
+        Ok(())
+    }
+
+    fn tile_header(&self, level: u8) -> FileHeader {
+        let number = u32::from(level / 2) | u32::from(level % 2) << 8;
+        FileHeader { kind: FileKind::Tiles, owner: self.collection(), number }
+    }
+
+    /// The file header of `level`. `half_levels` states whether the ledger stores half levels.
+    pub fn new_tile_header(&self, level: u8, half_levels: bool) -> [u8; HEADER_BYTES] {
+        self.tile_header(level).encode_with(if half_levels { FEATURE_HALF_LEVELS } else { 0 })
+    }
+
+    /// Checks the file header of `level`. Returns whether the ledger stores half levels.
+    pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile) -> Result<bool> {
+        let (header, path) = (self.tile_header(level), self.tile_path(level));
+        Ok(header.read_with(FEATURE_HALF_LEVELS, file, &path)? & FEATURE_HALF_LEVELS != 0)
+    }
+}

@@ -1,0 +1,311 @@
+//! Merkle tiles on disk and in memory. Each stored level is one flat file. Hash i of level L is the
+//! root of the perfect subtree over the leaves [i * 16^L, (i + 1) * 16^L). Every second level is
+//! one of C2SP tlog-tiles, whose tiles have 256 hashes. Only complete hashes are stored, so every
+//! published tile above the leaves, full or partial, is a slice of a file. Tiles are derived from the
+//! ledger and have no checksums. `levels.rs` knows which levels a ledger stores.
+//!
+//! Proofs read half tiles through the block cache. A half tile contains sixteen neighbours of a
+//! level and the three tree levels above them. One lookup therefore serves four nodes of a path, and a
+//! cache miss computes at most fourteen hashes. For the lowest half tile it also hashes up to sixteen
+//! leaves.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::header::HEADER_BYTES;
+use crate::error::{Error, Result, Storage};
+use crate::ledger::store::Store;
+use crate::proof::batch::parents;
+use crate::proof::source::fold_peaks;
+use crate::proof::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
+use crate::proof::{Frontier, Hash, HashSource};
+
+/// The number of stored levels for a 64-bit size.
+pub(in crate::ledger) const LEVELS_MAX: u8 = (u64::BITS / HALF_HEIGHT as u32) as u8;
+const HASH_BYTES: usize = 32;
+
+/// The number of tree levels between two stored levels, and in a half tile.
+const HALF_HEIGHT: u8 = TILE_HEIGHT / 2;
+/// The number of hashes in the lowest level of a half tile. The hashes of the first level above the
+/// leaves are the roots of so many leaves.
+pub(in crate::ledger) const HALF_WIDTH: u64 = 1 << HALF_HEIGHT;
+/// Cache key prefix for roots at the edge of a tree. It is free, because no log is large enough for
+/// half tiles of the highest level.
+const EDGES: u64 = (LEVELS_MAX as u64 - 1) << 60;
+
+/// The number of complete hashes of `level` in a log of `size` leaves.
+pub(in crate::ledger) fn hashes_at(level: u8, size: u64) -> u64 {
+    size.checked_shr(u32::from(level) * u32::from(HALF_HEIGHT)).unwrap_or(0)
+}
+
+/// Offset of hash `index` in the file of its level.
+pub(in crate::ledger) fn hash_offset(index: u64) -> u64 {
+    HEADER_BYTES as u64 + index * HASH_BYTES as u64
+}
+
+/// The file name of `level`. Every second file has the suffix `half`.
+fn tile_name(level: u8) -> String {
+    format!("{}{}.dat", level / 2, if level.is_multiple_of(2) { "" } else { ".half" })
+}
+
+/// The level whose file has this name.
+pub(in crate::ledger) fn named_level(name: &str) -> Option<u8> {
+    (0..LEVELS_MAX).find(|level| tile_name(*level) == name)
+}
+
+/// The hashes of the level above `hashes`. Each is the root of [`HALF_WIDTH`] of them.
+fn level_above(hashes: Vec<Hash>) -> Vec<Hash> {
+    (0..HALF_HEIGHT).fold(hashes, |hashes, _| parents(&hashes))
+}
+
+/// Stored hashes by level.
+pub(in crate::ledger) type Levels = [Vec<Hash>; LEVELS_MAX as usize];
+
+/// Adds leaf hashes to the frontier, and every completed hash of the levels above to `levels`. The
+/// lowest level is left to the caller, because few ledgers store it.
+pub(in crate::ledger) fn extend(frontier: &mut Frontier, leaves: &[Hash], levels: &mut Levels) {
+    frontier.extend_with(leaves, |height, _, hashes| {
+        if height % HALF_HEIGHT == 0 {
+            levels[usize::from(height / HALF_HEIGHT)].extend_from_slice(hashes);
+        }
+    });
+}
+
+/// Like [`extend`], for [`HALF_WIDTH`] leaves of which only the root is known. The size of the
+/// frontier must be a multiple of this number.
+pub(in crate::ledger) fn extend_by_root(
+    frontier: &mut Frontier,
+    root: Hash,
+    levels: &mut Levels,
+) -> Result<()> {
+    // The roots of all groups of leaves are the leaves of a smaller tree with the same peaks.
+    let groups = frontier.size() / HALF_WIDTH;
+    let mut upper = Frontier::from_peaks(groups, frontier.peaks().to_vec())?;
+    levels[1].push(root);
+    upper.push_with(root, |height, _, hash| {
+        if height.is_multiple_of(HALF_HEIGHT) {
+            levels[usize::from(height / HALF_HEIGHT) + 1].push(*hash);
+        }
+    });
+    *frontier = Frontier::from_peaks(upper.size() * HALF_WIDTH, upper.peaks().to_vec())?;
+    Ok(())
+}
+
+/// The hashes of a ledger's tree, from which proofs are made.
+#[derive(Clone, Debug)]
+pub struct LedgerTiles {
+    pub(in crate::ledger) store: Arc<Store>,
+    pub(in crate::ledger) size: u64,
+}
+
+impl LedgerTiles {
+    /// The number of leaves in the tree. A node is available if all its leaves are below this size.
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// `count` hashes of tile level `level`, starting at `first`, 32 bytes each, as served by a
+    /// tlog-tiles server. Returns `not_found` if they are not complete yet.
+    pub fn tile(&self, level: u8, first: u64, count: u64) -> Result<Vec<u8>> {
+        let available = tile_level_hashes(self.size, level);
+        if count > TILE_WIDTH || first.checked_add(count).is_none_or(|end| end > available) {
+            let detail = format!("tile level {level} has {available} hashes");
+            return Err(Error::new(crate::error::Code::NotFound, detail));
+        }
+        Ok(self.store.tile_hashes(2 * level, first, count)?.into_flattened())
+    }
+
+    /// Compares hashes of tile level `level`, starting at `first`, with those of the ledger. The caller
+    /// has computed them from the documents. If the ledger does not store the leaf level, this compares
+    /// the hashes of the next level above, and those of the last leaves with their stored commitments.
+    /// Returns `corrupt` for the first hash that differs.
+    pub fn check_tile(&self, level: u8, first: u64, hashes: &[Hash]) -> Result<()> {
+        let level = 2 * level;
+        match self.store.has_level(level)? {
+            true => self.store.check_hashes(level, first, hashes),
+            false => {
+                let above = level_above(hashes.to_vec());
+                self.store.check_hashes(level + 1, first / HALF_WIDTH, &above)?;
+                let compared = above.len() * HALF_WIDTH as usize;
+                self.store.check_leaf_hashes(first + compared as u64, &hashes[compared..])
+            }
+        }
+    }
+}
+
+impl LedgerTiles {
+    /// The frontier of the tree of the first `size` leaves.
+    pub fn frontier(&self, size: u64) -> Result<Frontier> {
+        self.store.frontier(size)
+    }
+}
+
+impl HashSource for LedgerTiles {
+    fn node(&self, level: u8, index: u64) -> Result<Hash> {
+        self.store.node(self.size, level, index)
+    }
+}
+
+/// The hashes of a tree for one proof, or for several nearby ones. For each level it keeps the last
+/// half tile, because the nodes of a path share half tiles.
+#[derive(Debug)]
+pub struct TilePath<'a> {
+    tiles: &'a LedgerTiles,
+    held: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
+}
+
+impl LedgerTiles {
+    /// A source for one proof.
+    pub fn path(&self) -> TilePath<'_> {
+        TilePath { tiles: self, held: RefCell::default() }
+    }
+}
+
+impl HashSource for TilePath<'_> {
+    fn node(&self, level: u8, index: u64) -> Result<Hash> {
+        let place = Place::of(self.tiles.size, level, index)?;
+        let mut held = self.held.borrow_mut();
+        let held = &mut held[usize::from(place.level)];
+        match held {
+            Some((tile, nodes)) if *tile == place.tile => Ok(place.hash(nodes)),
+            _ => {
+                let nodes = self.tiles.store.half_tile(&place)?;
+                let hash = place.hash(&nodes);
+                *held = Some((place.tile, nodes));
+                Ok(hash)
+            }
+        }
+    }
+
+    fn edge(&self, start: u64, end: u64) -> Result<Hash> {
+        // All edges of one size end at the same leaf. The height of the first subtree distinguishes
+        // them.
+        let place = EDGES | end << 6 | u64::from((end - start).ilog2());
+        let store = &self.tiles.store;
+        let root = store.cached(store.tiles_file_id(), place, || {
+            fold_peaks(self, start, end).map(|root| Bytes::copy_from_slice(&root))
+        })?;
+        Ok(hash_at(&root, 0))
+    }
+}
+
+/// The position of a node: its half tile, and its index there.
+struct Place {
+    /// The lowest stored level of the half tile.
+    level: u8,
+    tile: u64,
+    /// The number of complete hashes in the lowest level.
+    width: u64,
+    node: u64,
+}
+
+impl Place {
+    /// The position of the root of the 2^`height` leaves that start at `index` << `height`, in a
+    /// log of `size` leaves.
+    fn of(size: u64, height: u8, index: u64) -> Result<Place> {
+        if index >= size.checked_shr(height.into()).unwrap_or(0) {
+            return Err(Error::invalid(format!("a log of {size} leaves has no such node")));
+        }
+        let (level, above) = (height / HALF_HEIGHT, height % HALF_HEIGHT);
+        let first = index << above;
+        let tile = first / HALF_WIDTH;
+        let width = (hashes_at(level, size) - tile * HALF_WIDTH).min(HALF_WIDTH);
+        let below: u64 = (0..above).map(|height| width >> height).sum();
+        Ok(Place { level, tile, width, node: below + ((first % HALF_WIDTH) >> above) })
+    }
+
+    fn hash(&self, nodes: &[u8]) -> Hash {
+        hash_at(nodes, self.node as usize * HASH_BYTES)
+    }
+}
+
+fn hash_at(bytes: &[u8], at: usize) -> Hash {
+    bytes[at..at + HASH_BYTES].try_into().expect("32 bytes")
+}
+
+impl Store {
+    /// Path of the file of `level`.
+    pub(in crate::ledger) fn tile_path(&self, level: u8) -> PathBuf {
+        self.tiles_dir().join(tile_name(level))
+    }
+
+    /// The root of the 2^`height` leaves that start at `index` << `height`, in a log of `size`
+    /// leaves.
+    fn node(&self, size: u64, height: u8, index: u64) -> Result<Hash> {
+        let place = Place::of(size, height, index)?;
+        Ok(place.hash(&self.half_tile(&place)?))
+    }
+
+    /// The frontier of the tree of the first `size` leaves.
+    pub(in crate::ledger) fn frontier(&self, size: u64) -> Result<Frontier> {
+        let heights = (0..64u8).rev().filter(|height| size >> height & 1 == 1);
+        let peaks = heights.map(|height| self.node(size, height, (size >> height) - 1));
+        Frontier::from_peaks(size, peaks.collect::<Result<_>>()?)
+    }
+
+    /// `count` hashes of `level`, starting at `first`, without the cache.
+    fn tile_hashes(&self, level: u8, first: u64, count: u64) -> Result<Vec<Hash>> {
+        if self.has_level(level)? {
+            return self.read_tile_hashes(level, first, count);
+        }
+        if level == 0 {
+            return self.leaf_hashes(first, count);
+        }
+        // A ledger without half levels. The level below is one of tlog-tiles.
+        let below = self.read_tile_hashes(level - 1, first * HALF_WIDTH, count * HALF_WIDTH)?;
+        Ok(level_above(below))
+    }
+
+    /// Compares `hashes` with those of a stored level, starting at `first`.
+    fn check_hashes(&self, level: u8, first: u64, hashes: &[Hash]) -> Result<()> {
+        let stored = self.read_tile_hashes(level, first, hashes.len() as u64)?;
+        let Some(at) = stored.iter().zip(hashes).position(|(stored, hash)| stored != hash) else {
+            return Ok(());
+        };
+        let index = first + at as u64;
+        let what = match level {
+            0 => format!("this is not the hash of leaf {index}"),
+            1 => format!("this is not the root of the leaves from {} on", index * HALF_WIDTH),
+            _ => "this is not the hash of the tile below".to_owned(),
+        };
+        Err(Error::corrupt(&self.tile_path(level), hash_offset(index), what))
+    }
+
+    /// Reads `count` hashes of a stored level from its file, starting at `first`.
+    pub(in crate::ledger) fn read_tile_hashes(
+        &self,
+        level: u8,
+        first: u64,
+        count: u64,
+    ) -> Result<Vec<Hash>> {
+        let mut hashes = vec![[0; HASH_BYTES]; count as usize];
+        if count == 0 {
+            return Ok(hashes);
+        }
+        let path = self.tile_path(level);
+        let file = self.existing(&path)?;
+        let offset = hash_offset(first);
+        let read = file.read_exact_at(hashes.as_flattened_mut(), offset);
+        read.reading(&path, offset, "the tile file ends too early")?;
+        Ok(hashes)
+    }
+
+    /// The nodes of the half tile at `place`, lowest level first.
+    fn half_tile(&self, place: &Place) -> Result<Bytes> {
+        let Place { level, tile, width, .. } = *place;
+        let key = u64::from(level) << 60 | tile << 5 | width;
+        self.cached(self.tiles_file_id(), key, || {
+            let mut hashes = self.tile_hashes(level, tile * HALF_WIDTH, width)?;
+            let mut nodes = Vec::with_capacity(2 * HALF_WIDTH as usize * HASH_BYTES);
+            nodes.extend_from_slice(hashes.as_flattened());
+            for _ in 1..HALF_HEIGHT {
+                hashes = parents(&hashes);
+                nodes.extend_from_slice(hashes.as_flattened());
+            }
+            Ok(nodes.into())
+        })
+    }
+}

@@ -1,0 +1,225 @@
+//! Copies whole blocks from one ledger to another, for backup and restore. Each block is hashed and
+//! checked against its header before it is appended, so damaged blocks are not copied.
+//! [`Ledger::root_read_back`] reads and hashes the written blocks again.
+//!
+//! Blocks do not depend on their position in a file, so the copy has different segments and tiles.
+//! If only one of the ledgers stores leaf hashes (`tree/levels.rs`), the copied blocks get the leaf frames
+//! that the target would have written. During the copy, the source may grow, and a purge may erase
+//! its bodies: an erased block has the same hashes. Documents of hidden records are not copied.
+
+use super::seal::{SealedBlock, load_frontier};
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::ledger::Ledger;
+use crate::ledger::format::block::{BlockBuilder, BlockHead};
+use crate::ledger::format::footer::Wanted;
+use crate::ledger::format::leaf::StoredLeaf;
+use crate::ledger::inspect::inspect;
+use crate::ledger::position::LedgerPosition;
+use crate::ledger::read::iter::LedgerIter;
+use crate::ledger::read::window::{STREAM_BYTES, Window};
+use crate::ledger::store::Store;
+use crate::ledger::tree::hashing::{LEAVES_READ_AT_ONCE, commitments, hash_leaves};
+use crate::ledger::tree::leaf_hashes::has_own_commitment;
+use crate::ledger::tree::tiles::{Levels, extend};
+use crate::ledger::view::View;
+use crate::proof::{Frontier, Hash};
+
+/// The file that was read last, with its cache id. The id is needed because a purge replaces a file
+/// under the same name.
+type Held = Option<(u64, Window)>;
+
+impl Ledger {
+    /// Appends the blocks of `source` that follow this ledger's end, up to `end_seq`, which must be
+    /// the end of an existing block of `source`. Does not sync. Returns the length of the copied
+    /// blocks.
+    ///
+    /// Errors: `integrity_violation` if `source` does not contain the blocks that are already here;
+    /// `corrupt` if one of its blocks is damaged.
+    pub fn copy_blocks(&self, source: &Ledger, end_seq: u64) -> Result<u64> {
+        let (target, source) = (&self.store, &source.store);
+        let end = self.position();
+        check_follows(source, &end)?;
+        if end.end_seq >= end_seq {
+            return Ok(0);
+        }
+        let mut edge = load_frontier(target, &end)?;
+        let has_leaf_level = target.has_leaf_level()?;
+        let (mut held, mut bytes) = (None, 0);
+        while edge.size() < end_seq {
+            supervision::check_rights()?;
+            let id = self.position().blocks;
+            let block = source.whole_block(id, has_leaf_level, &mut edge, &mut held)?;
+            target.append(&block)?;
+            bytes += block.stored_bytes() as u64;
+        }
+        Ok(bytes)
+    }
+
+    /// The hash of the block that ends with `end_seq`. The chain of headers from this block to the
+    /// last one is verified; tiles are not used. Returns `corrupt` if the chain is broken.
+    pub fn chained_head(&self, end_seq: u64) -> Result<Hash> {
+        let (end, collection) = (self.position(), self.collection());
+        let broken = |id| {
+            let what = format!("block {id} does not follow the one before");
+            Error::corrupt(self.store.dir(), 0, what)
+        };
+        let (first, head) = self.header_of_seq(end_seq - 1)?.ok_or_else(|| broken(end.blocks))?;
+        let mut last = head;
+        for id in first.id + 1..end.blocks {
+            let (header, hash) = self.header(id)?.ok_or_else(|| broken(id))?;
+            let own = header.hash(collection, header.first_seq + header.count);
+            if header.previous_hash != last || hash != own {
+                return Err(broken(id));
+            }
+            last = hash;
+        }
+        if last == end.head { Ok(head) } else { Err(broken(end.blocks)) }
+    }
+
+    /// The root of all leaves, computed from the tiles and compared with the last header.
+    pub fn root(&self) -> Result<Hash> {
+        Ok(load_frontier(&self.store, &self.position())?.root())
+    }
+
+    /// The root of all leaves. Leaves from `from_seq` on are read and hashed again.
+    pub fn root_read_back(&self, from_seq: u64) -> Result<Hash> {
+        let mut edge = self.store.frontier(from_seq)?;
+        let mut leaves = LedgerIter::new(self.store.clone(), from_seq, true).for_hashing();
+        loop {
+            supervision::check_rights()?;
+            let batch = leaves.next_batch(LEAVES_READ_AT_ONCE)?;
+            if batch.is_empty() {
+                return Ok(edge.root());
+            }
+            edge.extend(&hash_leaves(self.collection(), &batch)?);
+        }
+    }
+}
+
+/// Returns `integrity_violation` if the source does not contain the blocks that end at `end`.
+fn check_follows(source: &Store, end: &LedgerPosition) -> Result<()> {
+    let Some(last) = end.blocks.checked_sub(1) else { return Ok(()) };
+    let found = source.block(Wanted::Block(last))?;
+    if found.is_some_and(|head| head.hash() == end.head) {
+        return Ok(());
+    }
+    let found = source.current().end.blocks;
+    Err(Error::new(
+        Code::IntegrityViolation,
+        match found > last {
+            true => format!("block {last} differs there: history was rewritten since"),
+            false => {
+                format!("it has {} blocks there, and {found} here: it was rolled back", last + 1)
+            }
+        },
+    ))
+}
+
+impl Store {
+    /// Reads block `id` and prepares it for a ledger that stores its leaf level or not. Advances `edge`
+    /// to the end of the block.
+    fn whole_block(
+        &self,
+        id: u64,
+        has_leaf_level: bool,
+        edge: &mut Frontier,
+        held: &mut Held,
+    ) -> Result<SealedBlock> {
+        loop {
+            let view = self.loaded()?;
+            match self.read_block(&view, id, has_leaf_level, edge, held) {
+                Err(error)
+                    if error.code() == Code::Corrupt && self.is_replaced_since(view.epoch) =>
+                {
+                    *held = None;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn read_block(
+        &self,
+        view: &View,
+        id: u64,
+        has_leaf_level: bool,
+        edge: &mut Frontier,
+        held: &mut Held,
+    ) -> Result<SealedBlock> {
+        let (head, place) = self.find(view, Wanted::Block(id))?;
+        let offset = place.offset;
+        if held.as_ref().is_none_or(|(file_id, _)| *file_id != place.file_id) {
+            *held = Some((place.file_id, self.window(place.number, STREAM_BYTES)?));
+        }
+        let (_, window) = held.as_mut().expect("filled above");
+        let found = inspect(window, offset, &head, self.collection());
+        if let Some(fault) = found.faults.first() {
+            return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
+        }
+        let wrong = |what: &str| Error::corrupt(window.path(), offset, what);
+        let (header, hash) = (head.header(), head.hash());
+        let hashes = found.whole_hashes();
+        let mut hashes = hashes.ok_or_else(|| wrong("leaves of the block are lost"))?;
+        let mut tiles = Levels::default();
+        let mut grown = edge.clone();
+        extend(&mut grown, &hashes, &mut tiles);
+        if grown.root() != header.merkle_root || grown.size() != header.first_seq + header.count {
+            return Err(wrong("the root of the block's leaves differs from its header"));
+        }
+        if hash != header.hash(self.collection(), grown.size()) {
+            return Err(wrong("the block's hash differs from that of its header"));
+        }
+        extend(&mut grown, &[hash], &mut tiles);
+        if has_leaf_level {
+            hashes.push(hash);
+            tiles[0] = hashes;
+        }
+        let end_seq = header.first_seq + header.count;
+        let is_hidden = |seq| self.hidden.contains(seq);
+        let bytes = match has_leaf_level == self.has_leaf_level()? {
+            true if self.hidden.meets(header.first_seq, end_seq) => {
+                let mut builder = BlockBuilder::default();
+                self.erased_block(window, offset, &head, &found.leaves, &is_hidden, &mut builder)?
+            }
+            true => {
+                let path = self.segment_path(place.number);
+                let cut_short = || Error::corrupt(&path, offset, "the file ends inside a block");
+                let bytes = window.get(offset, head.block_bytes() as usize)?;
+                bytes.ok_or_else(cut_short)?.to_vec()
+            }
+            false => self.converted(window, offset, &head, &found.leaves, has_leaf_level)?,
+        };
+        if self.epoch() > view.epoch {
+            // The block may be from the old file, and contain documents that are not hidden any more.
+            return Err(self.replaced());
+        }
+        *edge = grown;
+        let (first_seq, count, tally) = (header.first_seq, header.count, found.tally);
+        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles, tally })
+    }
+
+    /// The block at `offset` with new leaf frames, for a ledger that stores its leaf level or not.
+    /// `leaves` are those of the block, with their bodies.
+    fn converted(
+        &self,
+        window: &mut Window,
+        offset: u64,
+        head: &BlockHead,
+        leaves: &[StoredLeaf],
+        has_leaf_level: bool,
+    ) -> Result<Vec<u8>> {
+        let (mut builder, options) = (BlockBuilder::default(), self.options());
+        let block = head.first_seq()..head.end_seq() - 1;
+        for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
+            let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
+            let with_commitment =
+                !has_leaf_level && has_own_commitment(leaf.seq, &block, leaf.body_len);
+            let leaf = leaf.leaf_ref(self.collection(), commitment);
+            builder.push_leaf(&leaf, with_commitment, options.frame_bytes, options.compression);
+        }
+        let is_hidden = |seq| self.hidden.contains(seq);
+        self.push_slots(window, offset, head, leaves, &is_hidden, &mut builder)?;
+        builder.finish(&head.header(), &head.hash(), head.raw_bytes(), options.compression)
+    }
+}

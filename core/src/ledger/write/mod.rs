@@ -1,0 +1,8 @@
+//! How blocks get into a ledger: sealed from leaves in memory, copied from another ledger, or received from another
+//! machine. Opening removes what is not durable.
+
+pub(super) mod append;
+pub(super) mod copy;
+pub(super) mod received;
+pub(super) mod recover;
+pub(super) mod seal;

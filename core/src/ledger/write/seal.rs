@@ -1,0 +1,216 @@
+//! Sealing: computes the bytes of a block, its header and its tile hashes from leaves in memory. It
+//! writes nothing. Blocks are sealed in order, and any number of them may wait to be appended. The
+//! frontier of the tree is kept between seals. After an open, it is computed from the tiles and the
+//! last leaves, and must match the root in the last block's header.
+
+use std::cell::Cell;
+
+use crate::error::{Code, Error, Result};
+use crate::ledger::format::block::{BlockBuilder, SlotRef};
+use crate::ledger::format::footer::Wanted;
+use crate::ledger::format::leaf::{PendingLeaf, Tally, is_encodable};
+use crate::ledger::position::LedgerPosition;
+use crate::ledger::store::Store;
+use crate::ledger::tree::hashing::LEAVES_AT_ONCE;
+use crate::ledger::tree::leaf_hashes::has_own_commitment;
+use crate::ledger::tree::tiles::{self, Levels};
+use crate::proof::batch::LeafBatch;
+use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed};
+
+/// The limit for a stored body: twice the largest document, because the engine may add data to a
+/// document.
+const BODY_BYTES_MAX: u64 = 2 * crate::limits::DOCUMENT_BYTES_MAX as u64;
+
+/// A sealed block that is not yet appended.
+#[derive(Debug)]
+pub struct SealedBlock {
+    /// The header fields.
+    pub header: BlockHeader,
+    /// Hash of the header leaf.
+    pub hash: Hash,
+    /// Sequence number of the first leaf.
+    pub first_seq: u64,
+    /// The number of leaves without the header leaf.
+    pub count: u64,
+    /// The bytes of the block as written to its segment.
+    pub(in crate::ledger) bytes: Vec<u8>,
+    /// The completed tile hashes, by level.
+    pub(in crate::ledger) tiles: Levels,
+    pub(in crate::ledger) tally: Tally,
+}
+
+impl SealedBlock {
+    /// The sequence number after the header leaf.
+    pub fn end_seq(&self) -> u64 {
+        self.first_seq + self.count + 1
+    }
+
+    /// The length of the block in its segment. Waiting blocks need this much memory.
+    pub fn stored_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// The state after the last sealed block.
+#[derive(Clone, Debug)]
+pub(in crate::ledger) struct Sealer {
+    frontier: Frontier,
+    blocks: u64,
+    head: Hash,
+    /// Whether the ledger stores leaf hashes. Otherwise leaf frames contain some commitments.
+    has_leaf_level: bool,
+}
+
+/// Buffers reused for every seal. They belong to the thread, because there are many collections but
+/// few sealing threads.
+#[derive(Debug, Default)]
+struct Scratch {
+    builder: BlockBuilder,
+    leaves: LeafBatch,
+}
+
+thread_local! {
+    static SCRATCH: Cell<Option<Box<Scratch>>> = const { Cell::new(None) };
+}
+
+impl Sealer {
+    /// Continues at `end`.
+    pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
+        let has_leaf_level = store.has_leaf_level()?;
+        let frontier = load_frontier(store, end)?;
+        Ok(Sealer { frontier, blocks: end.blocks, head: end.head, has_leaf_level })
+    }
+
+    /// The next sequence number.
+    pub fn end_seq(&self) -> u64 {
+        self.frontier.size()
+    }
+
+    /// Seals the next `count` leaves. On failure the state is unchanged.
+    pub fn seal(
+        &mut self,
+        store: &Store,
+        timestamp: i64,
+        leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
+        count: u64,
+    ) -> Result<SealedBlock> {
+        let mut scratch = SCRATCH.take().unwrap_or_default();
+        let mut next = self.clone();
+        let sealed = next.seal_with(&mut scratch, store, timestamp, leaves, count);
+        scratch.builder.clear();
+        scratch.leaves.clear();
+        SCRATCH.set(Some(scratch));
+        let sealed = sealed?;
+        *self = next;
+        Ok(sealed)
+    }
+
+    fn seal_with(
+        &mut self,
+        scratch: &mut Scratch,
+        store: &Store,
+        timestamp: i64,
+        leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
+        count: u64,
+    ) -> Result<SealedBlock> {
+        let (collection, options) = (store.collection(), store.options());
+        let first_seq = self.frontier.size();
+        let header_seq = first_seq.saturating_add(count);
+        let block = first_seq..header_seq;
+        let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
+        let mut hashes = Vec::new();
+        for (seq, leaf) in (first_seq..).zip(leaves) {
+            let is_hidden = store.hidden.contains(seq);
+            check(&leaf, seq - first_seq < count, is_hidden)?;
+            let leaf_ref = leaf.leaf_ref(collection, seq);
+            let encoded_bytes = scratch.leaves.push(&leaf_ref);
+            if scratch.leaves.len() == LEAVES_AT_ONCE {
+                scratch.leaves.hash_into(&mut hashes);
+            }
+            tally.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body.len() as u64);
+            tally.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
+            let with_commitment =
+                !self.has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
+            let (builder, frame_bytes) = (&mut scratch.builder, options.frame_bytes);
+            builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
+            let slot = match is_hidden {
+                true => SlotRef::Erased(&leaf.commitment),
+                false => SlotRef::Live(&leaf.salt, leaf.body),
+            };
+            builder.push_slot(slot, frame_bytes, options.compression);
+        }
+        scratch.leaves.hash_into(&mut hashes);
+        if count == 0 || hashes.len() as u64 != count {
+            return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
+        }
+        let mut levels = Levels::default();
+        tiles::extend(&mut self.frontier, &hashes, &mut levels);
+        let merkle_root = self.frontier.root();
+        let previous_hash = self.head;
+        let id = self.blocks;
+        let header = BlockHeader { id, previous_hash, first_seq, count, merkle_root, timestamp };
+        let hash = header.hash(collection, header_seq);
+        tiles::extend(&mut self.frontier, &[hash], &mut levels);
+        if self.has_leaf_level {
+            hashes.push(hash);
+            levels[0] = hashes;
+        }
+        (self.blocks, self.head) = (id + 1, hash);
+        add_header(&mut tally, &header, collection);
+        let bytes = scratch.builder.finish(&header, &hash, tally.raw_bytes, options.compression)?;
+        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
+    }
+}
+
+fn check(leaf: &PendingLeaf<'_>, expected: bool, is_hidden: bool) -> Result<()> {
+    if !expected {
+        return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
+    }
+    let texts = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
+    let texts = texts.map(|text| text.map(<[u8]>::len));
+    // A record that was erased in another group has lost a personal key with its body.
+    let has_key = leaf.kind != LeafKind::Record
+        || is_hidden
+        || leaf.key.is_some()
+        || split_keyed(leaf.body).is_some();
+    if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema, texts) {
+        return Err(Error::new(Code::Internal, "a leaf lacks fields of its kind or is too long"));
+    }
+    match leaf.body.len() as u64 {
+        ..=BODY_BYTES_MAX => Ok(()),
+        found => Err(Error::too_large("the size of a body in bytes", found, BODY_BYTES_MAX)),
+    }
+}
+
+/// Adds the header leaf of a block to the tally.
+pub(in crate::ledger) fn add_header(tally: &mut Tally, header: &BlockHeader, collection: [u8; 16]) {
+    let leaf = header.leaf(collection, header.first_seq + header.count);
+    tally.add(LeafKind::BlockHeader, None, header.timestamp, 0);
+    tally.raw_bytes += (leaf.len() + header.body().len()) as u64;
+}
+
+/// The frontier at `end`, from the tiles and the last leaves. They must give the root in the last
+/// block's header; the header leaf itself is then added.
+pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> Result<Frontier> {
+    let Some(before) = end.end_seq.checked_sub(1) else {
+        return Ok(Frontier::new());
+    };
+    let mut frontier = store.frontier(before)?;
+    let view = store.loaded()?;
+    let (head, place) = store.find(&view, Wanted::Seq(before))?;
+    if head.end_seq() != end.end_seq || head.hash() != end.head {
+        let path = store.segment_path(place.number);
+        return Err(Error::corrupt(
+            &path,
+            place.offset,
+            "the last block is not the one in the restart point",
+        ));
+    }
+    if frontier.root() != head.header().merkle_root {
+        let path = store.lowest_tiles(before)?;
+        let what = "the tiles do not give the root in the last block's header";
+        return Err(Error::corrupt(&path, 0, what));
+    }
+    frontier.push(head.hash());
+    Ok(frontier)
+}

@@ -1,0 +1,494 @@
+//! Building an index over existing records while the collection is in use.
+//!
+//! One step reads a range of old records from the ledger, writes their index entries as tables, and stores these tables
+//! and `built_seq` in the manifest. So a crash loses at most one step, and no entry is added twice. After the last
+//! step, a unique index is searched for duplicates. The result is logged: `ready`, or `failed` with the offending keys.
+//!
+//! New records are added to the memtable of the index when they are applied. They are checked for duplicates only
+//! against the part of the index that exists by then. The search after the last step finds duplicates that this check
+//! misses.
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::collection::index::IndexState;
+use crate::collection::query::index_key::OVERFLOW_KEY;
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::document::Document;
+use crate::error::{Code, Error, Result, Violation};
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::LeafKind;
+use crate::shard::Shard;
+use crate::shard::background::flusher::{open_tables, write_index_memtable};
+use crate::shard::background::table_workers::TableWorkers;
+use crate::shard::commit::acts::Act;
+use crate::shard::core::Core;
+use crate::shard::environment::{Durability, Environment};
+use crate::shard::index::{Index, check_comparable, record_keys};
+use crate::shard::repair::rebuild::is_derived;
+use crate::shard::state::View;
+use crate::table::MemTable;
+
+/// Number of records between two checks of the cancel flag.
+const CANCEL_RECORDS: u64 = 1024;
+/// Number of offending keys that a failed index reports.
+const VIOLATIONS_MAX: usize = 10;
+/// One step may use `1 / STEP_SHARE` of the memtable memory.
+const STEP_SHARE: u64 = 4;
+
+/// Result of a step.
+enum Step {
+    /// There are more old records to index.
+    More,
+    /// All old records are in the index.
+    Complete,
+    /// A record cannot be indexed.
+    Refused(Violation),
+}
+
+/// Queue of indexes that need another build step, and the collections of the steps in progress.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Builds {
+    pub waiting: VecDeque<(CollectionId, u32)>,
+    running: Vec<CollectionId>,
+}
+
+impl Builds {
+    fn begin(&mut self) -> Option<(CollectionId, u32)> {
+        let next = self.waiting.pop_front()?;
+        self.running.push(next.0);
+        Some(next)
+    }
+
+    fn end(&mut self, id: CollectionId) {
+        if let Some(place) = self.running.iter().position(|running| *running == id) {
+            self.running.swap_remove(place);
+        }
+    }
+
+    /// Whether an index of the collection is being built now.
+    pub fn is_running(&self, id: CollectionId) -> bool {
+        self.running.contains(&id)
+    }
+
+    /// Whether no index is waiting or being built.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_empty()
+    }
+}
+
+impl TableWorkers {
+    /// Runs one step of building an index. Returns false if there was nothing to do, or if a follower has to wait for
+    /// the leader.
+    pub fn build_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+        let Some((id, number)) = self.next_build(shard) else { return Ok(false) };
+        let built = self.build_index(shard, id, number, cancel);
+        self.builds.lock().end(id);
+        shard.env.progress.notify();
+        built
+    }
+
+    /// Returns the next index to work on. Returns `None` while too many of its tables are not merged, because more
+    /// tables would make writers wait.
+    fn next_build(&self, shard: &Shard) -> Option<(CollectionId, u32)> {
+        let mut builds = self.builds.lock();
+        let (id, _) = builds.waiting.front()?;
+        let state = shard.current();
+        let is_ahead = state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.core));
+        if is_ahead {
+            self.queue_compaction(*id);
+            return None;
+        }
+        builds.begin()
+    }
+
+    fn build_index(
+        &self,
+        shard: &Shard,
+        id: CollectionId,
+        number: u32,
+        cancel: &AtomicBool,
+    ) -> Result<bool> {
+        let state = shard.snapshot();
+        let Some(view) = state.live(id) else { return Ok(true) };
+        let Some(index) = view.core.index(number) else { return Ok(true) };
+        // Another operation on the collection may have queued the index again while a worker builds it. That worker
+        // queues the index itself for the next step.
+        let Some(turn) = index.building.try_lock() else { return Ok(true) };
+        if index.is_damaged() {
+            self.fail_damaged(shard, &view.core)?;
+            return Ok(true);
+        }
+        let step = match index.is_complete() {
+            true => Ok(Step::Complete),
+            false => self.build_step(shard, view, &index, cancel),
+        };
+        let finished = match step {
+            Ok(Step::Complete) => Some(self.finish_build(shard, id, &index, cancel)),
+            _ => None,
+        };
+        // Release the lock before the index is queued. Otherwise a worker could take the index from the queue, fail to
+        // get the lock, and leave the index without a queue entry.
+        drop(turn);
+        let again = || self.builds.lock().waiting.push_back((id, number));
+        match (step, finished) {
+            (Ok(Step::More), _) => again(),
+            (_, Some(Err(error))) | (Err(error), _) => {
+                again();
+                match error.code() {
+                    Code::Unavailable => {}
+                    Code::Corrupt => self.skip_damaged_build(shard, view, &index, &error)?,
+                    Code::NotLeader | Code::Timeout if shard.is_replica() => return Ok(false),
+                    _ => return Err(error),
+                }
+            }
+            // When a prepared transaction ends, the index is queued, but not if that happened during this step.
+            (_, Some(Ok(false))) if shard.current().two_phase.prepared_in(id).is_none() => again(),
+            (Ok(Step::Refused(violation)), _) => {
+                self.fail_index(shard, id, number, vec![violation])?
+            }
+            (Ok(Step::Complete), _) => {}
+        }
+        self.queue_compaction(id);
+        shard.env.work.notify();
+        Ok(true)
+    }
+
+    fn build_step(
+        &self,
+        shard: &Shard,
+        view: &View,
+        index: &Arc<Index>,
+        cancel: &AtomicBool,
+    ) -> Result<Step> {
+        let core = &view.core;
+        if core.ledger.position().end_seq < index.since_seq {
+            shard.seal(core.id)?;
+            shard.write_blocks()?;
+        }
+        shard.sealer.cover(shard.context(), core.id, index.since_seq)?;
+        let from_seq = index.built_seq.load(Ordering::Acquire);
+        let memtable = Arc::new(MemTable::new());
+        let bytes_max = shard.env.tuning.memtable_bytes_max() / STEP_SHARE;
+        let indexes = std::slice::from_ref(index);
+        let is_new = !was_ready(view, index);
+        let mut built_seq = index.since_seq;
+        for (count, leaf) in (1u64..).zip(core.ledger.iter(from_seq, true)) {
+            let leaf = leaf?;
+            if leaf.seq >= index.since_seq {
+                break;
+            }
+            if memtable.bytes() >= bytes_max {
+                built_seq = leaf.seq;
+                break;
+            }
+            if count.is_multiple_of(CANCEL_RECORDS) {
+                go_on_building(&shard.env, cancel)?;
+            }
+            let Some(document) = document_of(&leaf) else { continue };
+            let keys =
+                record_keys(indexes, &document, leaf.actor.as_deref()).and_then(
+                    |keys| match is_new {
+                        true => check_comparable(indexes, &document, &keys).map(|()| keys),
+                        false => Ok(keys),
+                    },
+                );
+            match keys {
+                Ok(keys) => Index::insert(&memtable, &keys[0].1, leaf.seq),
+                Err(error) => {
+                    return Ok(Step::Refused(refusal(&core.lasting_name(leaf.seq)?, &error)));
+                }
+            }
+        }
+        publish_step(shard, view, index, &memtable, built_seq)?;
+        Ok(if built_seq < index.since_seq { Step::More } else { Step::Complete })
+    }
+
+    /// Called if an index cannot be built because of damage. Tables are rebuilt first, and so is a wrong byte in the
+    /// ledger. Otherwise the index fails. All other work continues.
+    fn skip_damaged_build(
+        &self,
+        shard: &Shard,
+        view: &View,
+        index: &Index,
+        error: &Error,
+    ) -> Result<()> {
+        let core = &view.core;
+        let file = error.place().map(|(file, _)| file);
+        if file.is_some_and(|file| is_derived(core, file)) {
+            shard.heals.note_tables(&shard.env, core);
+        } else if !core.ledger.mend(error)? {
+            self.builds.lock().waiting.retain(|waiting| *waiting != (core.id, index.id));
+            let found = error.to_string();
+            let why = Violation { path: index.field_words(), rule: "corrupt".to_owned(), found };
+            self.fail_index(shard, core.id, index.id, vec![why])?;
+        }
+        Ok(())
+    }
+
+    /// Called when all records are in the index. Searches a unique index for duplicates and logs the result. Returns
+    /// false while a transaction is prepared in the collection, because its records are not visible yet and may add
+    /// duplicates.
+    fn finish_build(
+        &self,
+        shard: &Shard,
+        id: CollectionId,
+        index: &Index,
+        cancel: &AtomicBool,
+    ) -> Result<bool> {
+        let core = shard.core(id)?;
+        // Wait for all writers that were checked against the incomplete index. Later writers are checked against the
+        // complete one.
+        drop(core.gate.write());
+        let state = shard.snapshot();
+        let Some(view) = state.live(id) else { return Ok(true) };
+        if index.unique && state.two_phase.prepared_in(id).is_some() {
+            return Ok(false);
+        }
+        let doubles = match index.unique {
+            true => doubles(&shard.env, view, index, cancel)?,
+            false => Vec::new(),
+        };
+        match doubles.is_empty() {
+            true => set_index_state(shard, id, index.id, IndexState::Ready)?,
+            false => self.fail_index(shard, id, index.id, doubles)?,
+        }
+        Ok(true)
+    }
+
+    fn fail_index(
+        &self,
+        shard: &Shard,
+        id: CollectionId,
+        number: u32,
+        why: Vec<Violation>,
+    ) -> Result<()> {
+        set_index_state(shard, id, number, IndexState::Failed(why))?;
+        self.forget_index(shard, id, number)
+    }
+
+    /// Marks damaged indexes as failed. Must run before a manifest is stored that would cover the missing records.
+    pub(in crate::shard) fn fail_damaged(&self, shard: &Shard, core: &Core) -> Result<()> {
+        let indexes = core.indexes.load_full();
+        for index in indexes.iter().filter(|index| index.is_damaged()) {
+            let found = "records of this index are damaged; run verify".to_owned();
+            let why = Violation { path: index.field_words(), rule: "corrupt".to_owned(), found };
+            self.fail_index(shard, core.id, index.id, vec![why])?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the tables of one index that the leader has dropped. Returns false if there is none. No erasure reaches
+    /// such tables, so they must not stay until the next opening.
+    pub fn forget_one(&self, shard: &Shard) -> Result<bool> {
+        if !shard.is_replica() || shard.opening.is_running() {
+            return Ok(false);
+        }
+        for (id, number) in self.forgotten_indexes() {
+            let state = shard.snapshot();
+            match state.collections.get(&id).filter(|view| view.descriptor.status != Status::Moved)
+            {
+                // The entry that drops it is still being applied.
+                Some(view) if view.core.index(number).is_some() => continue,
+                Some(_) => self.forget_index(shard, id, number)?,
+                // The whole folder of the collection is deleted.
+                None => drop(self.take_forgotten(id, number)),
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Removes an index that is no longer maintained from the manifest, and deletes its tables.
+    pub fn forget_index(&self, shard: &Shard, id: CollectionId, number: u32) -> Result<()> {
+        let core = shard.core(id)?;
+        sync_acts(shard)?;
+        let mut work = core.table_work.lock();
+        if core.index(number).is_some() {
+            return Ok(());
+        }
+        let mut manifest = work.manifest.clone();
+        manifest.indexes.retain(|index| index.id != number);
+        if manifest != work.manifest {
+            core.store_manifest(&shard.env, &manifest)?;
+            work.manifest = manifest;
+        }
+        if let Some(index) = self.take_forgotten(id, number) {
+            index.tables.load().tables().for_each(|table| table.mark_obsolete());
+        }
+        Ok(())
+    }
+
+    /// Queues every index of the collection that is incomplete or not marked as ready yet.
+    pub(in crate::shard) fn queue_builds(
+        &self,
+        env: &Environment,
+        core: &Core,
+        descriptor: &Descriptor,
+    ) {
+        if env.read_only || descriptor.status != Status::Live {
+            return;
+        }
+        let mut builds = self.builds.lock();
+        for index in descriptor.indexes.iter().filter(|index| index.is_live()) {
+            let complete = core.index(index.id).is_some_and(|running| running.is_complete());
+            let entry = (core.id, index.id);
+            if (!complete || index.state == IndexState::Building)
+                && !builds.waiting.contains(&entry)
+            {
+                builds.waiting.push_back(entry);
+            }
+        }
+    }
+}
+
+/// Whether the index is built again, because its tables were lost.
+fn was_ready(view: &View, index: &Index) -> bool {
+    view.descriptor.indexes.iter().any(|wanted| wanted.id == index.id && wanted.is_ready())
+}
+
+/// Whether the record at `seq` has indexed values that earlier versions did not reach.
+fn has_new_values(view: &View, index: &Index, seq: u64) -> Result<bool> {
+    let Some(document) = document_of(&view.core.read(seq)?) else { return Ok(false) };
+    let object = document.try_to_object()?;
+    Ok(index.fields.keys(&object)?.from_elements || index.fields.has_dotted_values(&object))
+}
+
+/// Returns the document of a leaf, if it is a record that is not erased.
+fn document_of(leaf: &StoredLeaf) -> Option<Document> {
+    match (leaf.kind, &leaf.slot) {
+        (LeafKind::Record, Slot::Live { body, .. }) => Some(Document::from_trusted(body.clone())),
+        _ => None,
+    }
+}
+
+/// The reason why an index failed. The system collection stores it for ever.
+fn refusal(record: &str, error: &Error) -> Violation {
+    Violation {
+        path: error.errors().first().map(|error| error.path.clone()).unwrap_or_default(),
+        rule: error.code().as_str().to_owned(),
+        found: format!("record {record}: {}", error.detail()),
+    }
+}
+
+/// Reports progress to waiting callers. Fails if the workers have to stop.
+fn go_on_building(env: &Environment, cancel: &AtomicBool) -> Result<()> {
+    env.workers.advance();
+    match cancel.load(Ordering::Relaxed) {
+        true => Err(Error::new(Code::Unavailable, "building the index was cancelled")),
+        false => Ok(()),
+    }
+}
+
+/// Writes the entries of one step as tables and adds these tables to the manifest.
+fn publish_step(
+    shard: &Shard,
+    view: &View,
+    index: &Index,
+    memtable: &Arc<MemTable>,
+    built_seq: u64,
+) -> Result<()> {
+    let core = &view.core;
+    let metas = match memtable.is_empty() {
+        true => Vec::new(),
+        false => write_index_memtable(&shard.env, view, index, memtable)?,
+    };
+    let tables = open_tables(&shard.env, &index.files, &metas);
+    sync_acts(shard)?;
+    let mut work = core.table_work.lock();
+    if core.index(index.id).is_none() {
+        tables.iter().for_each(|table| table.mark_obsolete());
+        return Ok(());
+    }
+    let mut manifest = work.manifest.clone();
+    let entry = index.entry_in(&mut manifest);
+    entry.built_seq = built_seq;
+    entry.tables.extend(metas);
+    core.make_folder(&shard.env)?;
+    core.store_manifest(&shard.env, &manifest).inspect_err(|_| {
+        if !core.may_be_named(&shard.env, &manifest) {
+            tables.iter().for_each(|table| table.mark_obsolete());
+        }
+    })?;
+    work.manifest = manifest;
+    core.replace_tables(&index.tables, |set| Ok(set.with_built(tables)))?;
+    index.built_seq.store(built_seq, Ordering::Release);
+    Ok(())
+}
+
+/// Returns newest revisions that have the same values in a unique index.
+fn doubles(
+    env: &Environment,
+    view: &View,
+    index: &Index,
+    cancel: &AtomicBool,
+) -> Result<Vec<Violation>> {
+    let core = &view.core;
+    let revisions = view.descriptor.settings.revisions;
+    let tables = index.tables.load_full();
+    // Earlier versions accepted equal values that they did not reach. These must not make a ready index fail.
+    let is_tolerant = index.fields.is_nested() && was_ready(view, index);
+    let mut doubles = Vec::new();
+    let (mut value, mut holder_seq) = (Vec::new(), None);
+    let entries = tables.scan(Bound::Unbounded, Bound::Unbounded, view.end_seq, false);
+    for (count, entry) in (1u64..).zip(entries) {
+        let entry = entry?;
+        if count.is_multiple_of(CANCEL_RECORDS) {
+            go_on_building(env, cancel)?;
+        }
+        if Index::is_mark(&entry.key) || entry.key == OVERFLOW_KEY {
+            continue;
+        }
+        if entry.key != value {
+            value.clone_from(&entry.key);
+            holder_seq = None;
+        }
+        if core.is_erased(entry.seq) || revisions && !core.is_newest(entry.seq, view.end_seq)? {
+            continue;
+        }
+        let Some(first_seq) = holder_seq.replace(entry.seq) else { continue };
+        if is_tolerant
+            && (has_new_values(view, index, first_seq)? || has_new_values(view, index, entry.seq)?)
+        {
+            continue;
+        }
+        let (first, second) = (core.lasting_name(first_seq)?, core.lasting_name(entry.seq)?);
+        doubles.push(Violation {
+            path: index.field_words(),
+            rule: "unique".to_owned(),
+            found: format!("records {first} and {second} have the same values"),
+        });
+        if doubles.len() >= VIOLATIONS_MAX {
+            break;
+        }
+    }
+    Ok(doubles)
+}
+
+fn set_index_state(shard: &Shard, id: CollectionId, number: u32, to: IndexState) -> Result<()> {
+    let act = Act::begin(shard)?;
+    let state = shard.snapshot();
+    let Some(view) = state.live(id) else { return Ok(()) };
+    let mut descriptor = Descriptor::clone(&view.descriptor);
+    let Some(index) = descriptor.indexes.iter_mut().find(|index| index.id == number) else {
+        return Ok(());
+    };
+    // A ready index that had to be built again may turn out to contain duplicates.
+    let fails = matches!(to, IndexState::Failed(_)) && index.is_live();
+    if index.state != IndexState::Building && !fails {
+        return Ok(());
+    }
+    index.state = to;
+    act.record(&descriptor, None)
+}
+
+/// Syncs the log if writes are not synced anyway. A manifest must not depend on a logged operation that a power
+/// loss could undo.
+fn sync_acts(shard: &Shard) -> Result<()> {
+    match shard.env.durability {
+        Durability::Sync => Ok(()),
+        _ => shard.sealer.sync_log_now(shard.context()),
+    }
+}

@@ -1,0 +1,433 @@
+//! Flushing memtables to tables, and compacting tables.
+//!
+//! A flush writes and syncs the table files, then makes sure that a restart point covers the records they refer to, and
+//! only then adds them to the manifest. The module `table` chooses compactions with a pure function; this module
+//! executes them. The memtables of a collection and of its indexes are frozen together and added to the same manifest,
+//! so a single watermark tells which records are in tables.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::error::{Code, Error, Result};
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::shard::Shard;
+use crate::shard::background::table_workers::TableWorkers;
+use crate::shard::core::{Core, FlushUnit, TableWork};
+use crate::shard::environment::Environment;
+use crate::shard::index::{ARRAY_MARK, Index};
+use crate::shard::state::View;
+use crate::table::{
+    self, Job, Manifest, MemTable, Omitted, Table, TableFiles, TableMeta, TableOptions, TableSet,
+};
+
+impl TableWork {
+    /// Returns the next free table number. Gaps in the numbering are allowed; a crash or failure may leave some.
+    fn take_number(&mut self) -> u32 {
+        let number = self.manifest.next_number.max(1);
+        self.manifest.next_number = number + 1;
+        number
+    }
+}
+
+/// An index, its memtable, and the tables to which the memtable was written.
+type Written<'u> = (&'u Arc<Index>, &'u Arc<MemTable>, Vec<TableMeta>);
+
+/// Deletes the tables of a flush that no manifest names. A retry uses new table numbers, so it would not replace them
+/// but fill a full disk.
+fn discard(core: &Core, primary: &[TableMeta], indexes: &[Written<'_>]) {
+    primary.iter().for_each(|meta| core.files.remove(meta.number));
+    for (index, _, metas) in indexes {
+        metas.iter().for_each(|meta| index.files.remove(meta.number));
+    }
+}
+
+impl Core {
+    /// Returns the number for the next table of a job, and reports progress to waiting callers.
+    pub(in crate::shard) fn next_table(&self, env: &Environment) -> u32 {
+        env.workers.advance();
+        self.table_work.lock().take_number()
+    }
+
+    pub(in crate::shard) fn store_manifest(
+        &self,
+        env: &Environment,
+        manifest: &Manifest,
+    ) -> Result<()> {
+        manifest.store(&env.host.vfs, &self.dir, self.id.0)
+    }
+
+    /// Whether `manifest` may be on disk although storing it failed. This is possible because the file is renamed
+    /// before its folder is synced. The tables it names must then be kept.
+    pub(in crate::shard) fn may_be_named(&self, env: &Environment, manifest: &Manifest) -> bool {
+        match Manifest::load(&env.pool, &self.dir, self.id.0) {
+            Ok(found) => found.as_ref() == Some(manifest),
+            Err(_) => true,
+        }
+    }
+
+    pub(in crate::shard) fn make_index_folder(
+        &self,
+        env: &Environment,
+        index: &Index,
+    ) -> Result<()> {
+        if !self.index_folder_made.load(Ordering::Relaxed) {
+            self.make_folder(env)?;
+            env.make_dir(index.files.dir())?;
+            self.index_folder_made.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Closing flushes no memtables if more ledgers than this have changed, because a flush syncs all of them.
+const FLUSHED_LEDGERS_MAX: usize = 64;
+
+impl TableWorkers {
+    /// Flushes the memtables that have waited longest. Returns false if there are none.
+    pub fn flush_one(&self, shard: &Shard) -> Result<bool> {
+        let Some(id) = self.next_flush() else { return Ok(false) };
+        let state = shard.snapshot();
+        let Some(view) = state.collections.get(&id) else { return Ok(true) };
+        let unit = {
+            let mut flushing = view.core.flushing.lock();
+            if flushing.running {
+                // The worker that flushes this collection queues it again if more memtables wait.
+                return Ok(true);
+            }
+            let Some(front) = flushing.units.front().cloned() else { return Ok(true) };
+            flushing.running = true;
+            front
+        };
+        let begun_us = shard.env.host.clock.monotonic_us();
+        let result = self.flush(shard, view, &unit);
+        shard.env.efforts.flushes.end(begun_us, &*shard.env.host.clock);
+        let more = {
+            let mut flushing = view.core.flushing.lock();
+            flushing.running = false;
+            if result.is_ok() {
+                flushing.units.pop_front();
+                view.core.count_unmerged(&flushing);
+            }
+            !flushing.units.is_empty()
+        };
+        if more {
+            self.queue_flush(id);
+        }
+        result?;
+        self.queue_compaction(id);
+        shard.env.work.notify();
+        shard.env.progress.notify();
+        Ok(true)
+    }
+
+    fn flush(&self, shard: &Shard, view: &View, unit: &FlushUnit) -> Result<()> {
+        let core = &view.core;
+        self.fail_damaged(shard, core)?;
+        shard.sealer.cover(shard.context(), core.id, unit.end_seq)?;
+        let options = table_options(&shard.env, view, false);
+        let primary = write_memtable(&shard.env, view, &core.files, &unit.primary, &options)?;
+        let mut indexes: Vec<Written<'_>> = Vec::with_capacity(unit.indexes.len());
+        for (index, memtable) in &unit.indexes {
+            let metas = write_index_memtable(&shard.env, view, index, memtable);
+            let metas = metas.inspect_err(|_| discard(core, &primary, &indexes))?;
+            indexes.push((index, memtable, metas));
+        }
+        let mut work = core.table_work.lock();
+        if core.purged.load(Ordering::Acquire) {
+            discard(core, &primary, &indexes);
+            return Ok(());
+        }
+        let mut manifest = work.manifest.clone();
+        manifest.watermark_seq = unit.end_seq;
+        manifest.erasures = unit.erasures.clone();
+        manifest.tables.extend_from_slice(&primary);
+        // If an index was dropped during the flush, remove the files just written for it.
+        indexes.retain(|(index, _, metas)| {
+            let live = core.index(index.id).is_some();
+            metas.iter().filter(|_| !live).for_each(|meta| index.files.remove(meta.number));
+            live
+        });
+        for (index, _, metas) in &indexes {
+            index.entry_in(&mut manifest).tables.extend(metas.iter().cloned());
+        }
+        core.store_manifest(&shard.env, &manifest).inspect_err(|_| {
+            if !core.may_be_named(&shard.env, &manifest) {
+                discard(core, &primary, &indexes);
+            }
+        })?;
+        work.manifest = manifest;
+        let tables = open_tables(&shard.env, &core.files, &primary);
+        core.replace_tables(&core.tables, |set| Ok(set.with_flushed(&unit.primary, tables)))?;
+        for (index, memtable, metas) in &indexes {
+            let tables = open_tables(&shard.env, &index.files, metas);
+            core.replace_tables(&index.tables, |set| Ok(set.with_flushed(memtable, tables)))?;
+        }
+        drop(work);
+        shard.env.memtables.remove(unit.counted_bytes.swap(0, Ordering::Relaxed));
+        shard.env.lend_memory();
+        Ok(())
+    }
+
+    /// Runs one compaction if one is worthwhile. Returns false if there was none.
+    pub fn compact_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+        let queued = self.to_compact();
+        let state = shard.snapshot();
+        let mut candidates: Vec<&View> =
+            queued.iter().filter_map(|id| state.collections.get(id)).collect();
+        // Most tables first, because writers of that collection wait for a compaction. In another order, the load of
+        // one collection could stop the writers of all others.
+        candidates
+            .sort_by_cached_key(|view| Reverse(view.core.unmerged_tables.load(Ordering::Relaxed)));
+        let mut failure = None;
+        for view in candidates {
+            let Some((index, job)) = self.pick_compaction(&shard.env, &view.core) else { continue };
+            let begun_us = shard.env.host.clock.monotonic_us();
+            let result = compact(&shard.env, view, index.as_deref(), &job, cancel);
+            if !job.trivial_move {
+                shard.env.efforts.compactions.end(begun_us, &*shard.env.host.clock);
+            }
+            let mut work = view.core.table_work.lock();
+            for number in &job.inputs {
+                work.busy.remove(number);
+            }
+            drop(work);
+            self.queue_compaction(view.core.id);
+            shard.env.progress.notify();
+            match result {
+                // The collection was purged meanwhile, so its tables may be missing.
+                Err(_) if view.core.purged.load(Ordering::Acquire) => return Ok(true),
+                Err(error) if error.code() == Code::Unavailable => return Ok(false),
+                // The tables are rebuilt before the next compaction of this collection.
+                Err(error) if error.code() == Code::Corrupt => {
+                    shard.heals.note_tables(&shard.env, &view.core);
+                    return Ok(true);
+                }
+                // The disk may have enough space for the tables of another collection.
+                Err(error) if error.code() == Code::StorageFull => failure = Some(error),
+                result => return result.map(|()| true),
+            }
+        }
+        failure.map_or(Ok(false), Err)
+    }
+
+    /// Chooses the next compaction of a collection, among its own tables (no index) and those of its indexes. If none
+    /// is due, the collection leaves the queue.
+    fn pick_compaction(&self, env: &Environment, core: &Core) -> Option<(Option<Arc<Index>>, Job)> {
+        let mut work = core.table_work.lock();
+        if work.are_damaged {
+            self.is_compact(core.id);
+            return None;
+        }
+        let mut sets: Vec<(Option<Arc<Index>>, Arc<TableSet>)> =
+            vec![(None, core.tables.load_full())];
+        for index in core.indexes.load().iter() {
+            sets.push((Some(index.clone()), index.tables.load_full()));
+        }
+        // The set with the most tables on level 0 delays writers.
+        sets.sort_by_key(|(_, set)| Reverse(set.level(0).len()));
+        let options = &env.tuning.compaction;
+        let found = sets.into_iter().find_map(|(index, set)| {
+            Some((index, table::pick(&set.levels(), &work.busy, options)?))
+        });
+        match &found {
+            Some((_, job)) => work.busy.extend(job.inputs.iter().copied()),
+            // This must happen under the lock. A flush or compaction that ends later queues the collection again.
+            None => self.is_compact(core.id),
+        }
+        found
+    }
+
+    /// Flushes memtables that would take long to rebuild, until `deadline_us`. The next opening rebuilds the others.
+    pub fn flush_at_close(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        if shard.sealer.dirty_count() > FLUSHED_LEDGERS_MAX {
+            return Ok(());
+        }
+        let state = shard.snapshot();
+        for (id, view) in state.collections.iter() {
+            let entries =
+                view.core.tables.load().memtables().first().map_or(0, |table| table.len());
+            if entries >= shard.env.tuning.close_flush_entries_min {
+                shard.rotate(*id)?;
+            }
+        }
+        while shard.env.host.clock.monotonic_us() < deadline_us && self.flush_one(shard)? {}
+        Ok(())
+    }
+
+    /// Replaces memtables whose flush interval is over. If all memtables together use too much memory, also replaces
+    /// the largest one. Returns when to call this again, in monotonic microseconds.
+    pub fn rotate_due(&self, shard: &Shard) -> Result<Option<u64>> {
+        let now_us = shard.env.host.clock.monotonic_us();
+        let state = shard.snapshot();
+        let mut next_us: Option<u64> = None;
+        let mut due = Vec::new();
+        for (id, view) in state.collections.iter() {
+            let since_us = view.core.memtable_since_us.load(Ordering::Relaxed);
+            let interval_us = view.descriptor.settings.flush_interval_ms.saturating_mul(1000);
+            if since_us == 0 || interval_us == 0 {
+                continue;
+            }
+            match since_us.saturating_add(interval_us) {
+                deadline_us if deadline_us <= now_us => due.push(*id),
+                deadline_us => next_us = Some(next_us.map_or(deadline_us, |n| n.min(deadline_us))),
+            }
+        }
+        due.sort();
+        for id in due {
+            shard.rotate(id)?;
+        }
+        if shard.env.has_large_memtables() {
+            let largest = state.collections.iter().max_by_key(|(id, view)| {
+                (view.core.memtable_counted.load(Ordering::Relaxed), **id)
+            });
+            if let Some((id, _)) = largest {
+                shard.rotate(*id)?;
+            }
+        }
+        Ok(next_us)
+    }
+}
+
+/// Returns the options for tables of the collection, or of one of its indexes. Tables of indexes, and those with personal
+/// keys, get no entries of records that are erased by now.
+fn table_options(env: &Environment, view: &View, is_index: bool) -> TableOptions {
+    let options = TableOptions {
+        compression: view.descriptor.settings.compression,
+        table_bytes_max: env.tuning.table_bytes_max,
+        ..TableOptions::default()
+    };
+    if !is_index && !view.core.has_personal_keys {
+        return options;
+    }
+    let erasures = view.core.erasures_for_table();
+    let omitted = (!erasures.leaves.is_empty()).then_some(Omitted { erasures, mark: ARRAY_MARK });
+    TableOptions { omitted, ..options }
+}
+
+/// Returns the size of tables that an erasure rewrites. They are a sixteenth of the usual size, unless `set` would have more
+/// than about 32 of them.
+fn erasable_bytes_max(usual_bytes: u64, set: &TableSet) -> u64 {
+    let all_bytes: u64 = set.tables().map(|table| table.meta().file_bytes).sum();
+    (all_bytes / 32).clamp(usual_bytes / 16, usual_bytes)
+}
+
+fn write_memtable(
+    env: &Environment,
+    view: &View,
+    files: &TableFiles,
+    memtable: &Arc<MemTable>,
+    options: &TableOptions,
+) -> Result<Vec<TableMeta>> {
+    let metas = table::write_tables(
+        files,
+        &mut || view.core.next_table(env),
+        0,
+        memtable.entries(),
+        options,
+        &AtomicBool::new(false),
+    )?;
+    env.efforts.flushes.wrote(metas.iter().map(|meta| meta.file_bytes).sum());
+    Ok(metas)
+}
+
+/// Writes entries of an index as level-0 tables. They are not in a manifest yet.
+pub(in crate::shard) fn write_index_memtable(
+    env: &Environment,
+    view: &View,
+    index: &Index,
+    memtable: &Arc<MemTable>,
+) -> Result<Vec<TableMeta>> {
+    view.core.make_index_folder(env, index)?;
+    write_memtable(env, view, &index.files, memtable, &table_options(env, view, true))
+}
+
+pub(in crate::shard) fn open_tables(
+    env: &Environment,
+    files: &Arc<TableFiles>,
+    metas: &[TableMeta],
+) -> Vec<Arc<Table>> {
+    metas.iter().map(|meta| Table::new(files, &env.cache, meta.clone())).collect()
+}
+
+/// Fails if a merge of `inputs` needs more space than is free. Otherwise each attempt would fill the disk for a
+/// while, and writers could not use the last free space for the log.
+fn check_space(env: &Environment, core: &Core, inputs: &[Arc<Table>]) -> Result<()> {
+    let needed: u64 = inputs.iter().map(|table| table.meta().file_bytes).sum();
+    match env.host.vfs.free_bytes(&core.dir) {
+        // Some file systems always report 0. If the disk is really full, the merge fails at its first write.
+        Ok(Some(free)) if (1..needed).contains(&free) => {
+            let detail = format!(
+                "merging tables needs {needed} bytes, and {free} are free; free some space"
+            );
+            Err(Error::new(Code::StorageFull, detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(in crate::shard) fn compact(
+    env: &Environment,
+    view: &View,
+    index: Option<&Index>,
+    job: &Job,
+    cancel: &AtomicBool,
+) -> Result<()> {
+    let core = &view.core;
+    let (files, tables) = match index {
+        None => (&core.files, &core.tables),
+        Some(index) => (&index.files, &index.tables),
+    };
+    let set = tables.load_full();
+    let inputs: Vec<Arc<Table>> =
+        set.tables().filter(|table| job.takes(table.meta().number)).cloned().collect();
+    let added = match job.trivial_move {
+        true => Vec::new(),
+        false => {
+            check_space(env, core, &inputs)?;
+            let mut options = table_options(env, view, index.is_some());
+            // More tables on level 0 would slow reads and writes.
+            if job.level_to > 0 && (index.is_some() || core.has_personal_keys) {
+                options.table_bytes_max = erasable_bytes_max(options.table_bytes_max, &set);
+            }
+            let mut take_number = || core.next_table(env);
+            table::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
+        }
+    };
+    env.efforts.compactions.wrote(added.iter().map(|meta| meta.file_bytes).sum());
+    let opened = open_tables(env, files, &added);
+    let mut work = core.table_work.lock();
+    let dropped = index.is_some_and(|index| core.index(index.id).is_none());
+    if dropped || core.purged.load(Ordering::Acquire) {
+        opened.iter().for_each(|table| table.mark_obsolete());
+        return Ok(());
+    }
+    let mut manifest = work.manifest.clone();
+    let metas = match index {
+        None => &mut manifest.tables,
+        Some(index) => &mut index.entry_in(&mut manifest).tables,
+    };
+    match job.trivial_move {
+        true => {
+            let moved = |meta: &&mut TableMeta| job.takes(meta.number);
+            metas.iter_mut().filter(moved).for_each(|meta| meta.level = job.level_to);
+        }
+        false => metas.retain(|meta| !job.takes(meta.number)),
+    }
+    metas.extend(added);
+    core.store_manifest(env, &manifest).inspect_err(|_| {
+        // The retry writes these tables again.
+        if !core.may_be_named(env, &manifest) {
+            opened.iter().for_each(|table| table.mark_obsolete());
+        }
+    })?;
+    work.manifest = manifest;
+    core.replace_tables(tables, |set| set.with_compacted(job, opened))?;
+    if !job.trivial_move {
+        inputs.iter().for_each(|table| table.mark_obsolete());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

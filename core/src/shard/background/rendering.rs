@@ -1,0 +1,135 @@
+//! Writes `metadata.toml` and `collections.toml` after changes of the system collection, about a second later. These
+//! files are only for people to read. A crash may leave an older version, which the next opening replaces.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::collection::CollectionId;
+use crate::collection::render::{collections_toml, metadata_toml};
+use crate::disk::replace::replace_file;
+use crate::error::Result;
+use crate::host::Background;
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::shard::context::Context;
+use crate::shard::environment::Environment;
+use crate::shard::state::ShardState;
+
+/// How long changes are collected before the files are written. Creating a thousand collections must not write the
+/// registry a thousand times.
+const GATHER_US: u64 = 500_000;
+
+/// Number of files that are written at once. Each needs two syncs, for which opening, closing and the other work of the
+/// sealer wait.
+const RENDERED_AT_ONCE: usize = 8;
+/// Name of the file that describes a collection.
+pub(in crate::shard) const METADATA_NAME: &str = "metadata.toml";
+
+/// Rendered files that are out of date.
+#[derive(Default)]
+pub(crate) struct Rendering {
+    /// The collections whose files are out of date.
+    stale: Mutex<BTreeSet<CollectionId>>,
+    /// Time of the first change, in monotonic microseconds. 0 if no file is out of date.
+    since_us: AtomicU64,
+}
+
+impl Rendering {
+    /// Returns the number of collections whose files are out of date.
+    pub fn stale_count(&self) -> usize {
+        self.stale.lock().len()
+    }
+}
+
+impl Rendering {
+    /// Writes the files if the first change is old enough. Otherwise returns when to call this again, in monotonic
+    /// microseconds.
+    pub fn render_due(&self, cx: Context<'_>) -> Result<Option<u64>> {
+        let since_us = self.since_us.load(Ordering::Acquire);
+        if since_us == 0 {
+            return Ok(None);
+        }
+        if cx.env.host.clock.monotonic_us() < since_us + GATHER_US {
+            return Ok(Some(since_us + GATHER_US));
+        }
+        self.render(cx, RENDERED_AT_ONCE)?;
+        if self.since_us.load(Ordering::Acquire) == 0 { Ok(None) } else { Ok(Some(since_us)) }
+    }
+
+    /// Writes the files that are out of date when the database is opened. If there are many, the sealer's thread writes
+    /// most of them later. After a complete close, they are all right.
+    pub fn render_at_opening(&self, cx: Context<'_>) -> Result<()> {
+        self.render(
+            cx,
+            match cx.env.host.background {
+                Background::Threads => RENDERED_AT_ONCE,
+                Background::Manual => usize::MAX,
+            },
+        )?;
+        if cx.env.is_untouched {
+            self.stale.lock().clear();
+        }
+        Ok(())
+    }
+
+    /// Writes the files that are out of date, until `deadline_us`. The next opening writes the others.
+    pub fn render_at_close(&self, cx: Context<'_>, deadline_us: u64) -> Result<()> {
+        while self.stale_count() > 0 && cx.env.host.clock.monotonic_us() < deadline_us {
+            self.render(cx, RENDERED_AT_ONCE)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the files of up to `max` collections that are out of date.
+    fn render(&self, cx: Context<'_>, max: usize) -> Result<()> {
+        let since_us = self.since_us.swap(0, Ordering::AcqRel);
+        let (stale, has_more) = {
+            let mut all = self.stale.lock();
+            let some: Vec<CollectionId> = all.iter().take(max).copied().collect();
+            all.retain(|id| !some.contains(id));
+            (some, !all.is_empty())
+        };
+        if stale.is_empty() {
+            return Ok(());
+        }
+        let state = cx.snapshot();
+        for view in stale.iter().filter_map(|id| state.collections.get(id)) {
+            if view.core.id != state.system {
+                view.core.make_folder(cx.env)?;
+                let text = metadata_toml(&view.descriptor);
+                rewrite(cx.env, &view.core.dir.join(METADATA_NAME), &text)?;
+            }
+        }
+        if has_more {
+            // The registry follows after the last of them.
+            self.since_us.store(since_us.max(1), Ordering::Release);
+            return Ok(());
+        }
+        let (path, text) = registry(cx.env, &state);
+        rewrite(cx.env, &path, &text)
+    }
+
+    /// Notes that the descriptor of `id` has changed.
+    pub(in crate::shard) fn note_stale(&self, env: &Environment, id: CollectionId) {
+        self.stale.lock().insert(id);
+        let now_us = env.host.clock.monotonic_us().max(1);
+        let _ = self.since_us.compare_exchange(0, now_us, Ordering::AcqRel, Ordering::Relaxed);
+        env.work.notify();
+    }
+}
+
+/// Returns path and text of `collections.toml`.
+pub fn registry(env: &Environment, state: &ShardState) -> (PathBuf, String) {
+    let user = state.collections.iter().filter(|(id, _)| **id != state.system);
+    let text = collections_toml(state.system, user.map(|(_, view)| &*view.descriptor));
+    (env.dir.join("global_metadata").join("collections.toml"), text)
+}
+
+/// Replaces a rendered file if its text has changed.
+fn rewrite(env: &Environment, path: &Path, text: &str) -> Result<()> {
+    if env.read_file(path)?.as_deref() != Some(text.as_bytes()) {
+        replace_file(&*env.host.vfs, path, text.as_bytes())?;
+        env.pool.damages().repaired(|file| file == path);
+    }
+    Ok(())
+}

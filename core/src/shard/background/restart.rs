@@ -1,0 +1,339 @@
+//! Restart points. A restart point is a small file per shard that tells recovery where to start. It names the durable
+//! end of each ledger. All entries up to `applied` are in the ledgers, so older log segments can be recycled.
+//!
+//! Making a restart point takes these steps:
+//! 1. Sync the log.
+//! 2. Sync the ledgers and signed notes that were written since the last restart point, and the folder of all
+//!    collections if it has new ones.
+//! 3. Replace the file: write and sync a temporary file, rename it, sync the folder.
+//! 4. Recycle log segments.
+//!
+//! Closing a database makes a last restart point, so that the next opening has nothing to replay. But if syncing all
+//! changed ledgers takes too long, the log is kept. The next opening finds the other blocks in the ledgers, or replays the
+//! log if a power loss has destroyed them.
+
+mod file;
+
+use std::collections::BTreeSet;
+
+use crate::collection::CollectionId;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::bugs::bug;
+use crate::host::sync::atomic::Ordering;
+use crate::shard::Shard;
+use crate::shard::background::sealer::Sealer;
+use crate::shard::commit::state::Journal;
+use crate::shard::context::Context;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::signing::note_file::sync_note;
+use crate::shard::state::ShardState;
+use crate::shard::two_phase::TwoPhase;
+
+pub use file::{Copied, PartOf, RestartPoint};
+
+impl Sealer {
+    /// Stores that the database has another group.
+    pub(crate) fn add_group(&self, env: &Environment, group: u32) -> Result<()> {
+        let mut restart = self.lock();
+        if let Err(at) = restart.groups.binary_search(&group) {
+            let mut next = restart.clone();
+            next.groups.insert(at, group);
+            next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+            *restart = next;
+        }
+        Ok(())
+    }
+
+    /// Makes a restart point and recycles log segments that are no longer needed.
+    pub fn make_restart_point(&self, cx: Context<'_>) -> Result<()> {
+        let mut restart = self.lock();
+        self.write_blocks_locked(cx, &mut restart)?;
+        self.make_restart_point_locked(cx, &mut restart)
+    }
+
+    pub(in crate::shard) fn make_restart_point_locked(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+    ) -> Result<()> {
+        self.make_restart_point_until(cx, restart, u64::MAX)
+    }
+
+    /// Makes a restart point, unless syncing the ledgers takes longer than until `deadline_us`. Then the last one remains.
+    fn make_restart_point_until(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+        deadline_us: u64,
+    ) -> Result<()> {
+        cx.env.check_healthy()?;
+        let state = cx.snapshot();
+        if bug!("recycle_log_early") {
+            self.retire_log(cx, state.applied)?;
+        }
+        let dirty = self.take_dirty();
+        let next = self.write_restart_point(cx, restart, &state, &dirty, deadline_us);
+        let next = next.inspect_err(|error| {
+            // Put the ledgers back, because the next restart point has to sync them.
+            self.note_dirty(dirty.iter().copied());
+            if !matches!(error.code(), Code::StorageFull | Code::Closed) {
+                cx.env.poison(error);
+            }
+        })?;
+        let Some(next) = next else {
+            self.note_dirty(dirty);
+            return Ok(());
+        };
+        *restart = next;
+        self.note_restart(restart);
+        self.retire_log(cx, restart.applied)?;
+        self.statistics.store(cx)?;
+        cx.env.workers.advance();
+        cx.env.progress.notify();
+        Ok(())
+    }
+
+    /// Syncs the log and the `dirty` ledgers, then stores a new restart point. Returns `None` after `deadline_us`.
+    fn write_restart_point(
+        &self,
+        cx: Context<'_>,
+        restart: &RestartPoint,
+        state: &ShardState,
+        dirty: &BTreeSet<CollectionId>,
+        deadline_us: u64,
+    ) -> Result<Option<RestartPoint>> {
+        let mut next = restart.clone();
+        self.sync_log(cx, &mut next)?;
+        if !self.sync_ledgers(cx.env, &mut next, state, dirty, deadline_us)? {
+            return Ok(None);
+        }
+        self.advance(cx, &mut next, state)?;
+        next.clean = false;
+        if next != *restart || !self.is_durable.load(Ordering::Acquire) {
+            self.store_restart_point(cx.env, &next)?;
+        }
+        Ok(Some(next))
+    }
+
+    /// Replaces the file of the restart point.
+    fn store_restart_point(&self, env: &Environment, next: &RestartPoint) -> Result<()> {
+        let vfs = &*env.host.vfs;
+        if env.has_new_folders.swap(false, Ordering::AcqRel) {
+            let folder = env.dir.join("collections");
+            vfs.sync_dir(&folder).during("sync folder", &folder)?;
+        }
+        next.store(vfs, &env.dir, env.database_id, env.shard_number)?;
+        self.is_durable.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Sets the state in `next` to that after the last entry whose records are all in the ledgers.
+    fn advance(&self, cx: Context<'_>, next: &mut RestartPoint, state: &ShardState) -> Result<()> {
+        next.applied = state.covered();
+        next.two_phase = match bug!("restart_point_ahead") {
+            true => TwoPhase::clone(&state.two_phase),
+            false => self.two_phase.lock().advance(next.applied)?.clone(),
+        };
+        let signed = state.collections.iter();
+        next.signed = signed.filter_map(|(id, view)| Some((*id, view.signed?))).collect();
+        next.member = cx.committer.lane().member_at(next.applied, state.applied);
+        next.requests = state.requests.clone();
+        let erased = state.collections.iter();
+        next.removed =
+            erased.filter_map(|(id, view)| Some((*id, view.core.removed_seq()?))).collect();
+        // Lost erasures are stored together with these numbers.
+        for id in next.lost_erasures.keys() {
+            next.removed.entry(*id).or_insert(0);
+        }
+        next.last_time_us = state.last_time_us;
+        next.clock = cx.env.clock_mark(state.last_time_us);
+        Ok(())
+    }
+
+    /// Syncs the `dirty` ledgers and their signed notes until `deadline_us`, and enters them in `next`. Returns false if
+    /// some are left.
+    fn sync_ledgers(
+        &self,
+        env: &Environment,
+        next: &mut RestartPoint,
+        state: &ShardState,
+        dirty: &BTreeSet<CollectionId>,
+        deadline_us: u64,
+    ) -> Result<bool> {
+        for id in dirty {
+            env.check_not_stopping()?;
+            if env.host.clock.monotonic_us() >= deadline_us {
+                return Ok(false);
+            }
+            let Some(view) = state.collections.get(id) else { continue };
+            // After a failed fsync the state of the pages is unknown, so do not retry.
+            let position = view.core.ledger.sync().inspect_err(|error| env.poison(error))?;
+            sync_note(env, &view.core).inspect_err(|error| env.poison(error))?;
+            next.collections.insert(*id, position);
+            next.signed.extend(view.signed.map(|signed| (*id, signed)));
+            env.workers.advance();
+        }
+        Ok(true)
+    }
+
+    /// Whether a restart point would free a part of the log now. It frees only entries that are older than all records
+    /// outside the ledgers.
+    pub(in crate::shard) fn restart_point_frees_log(
+        &self,
+        cx: Context<'_>,
+        restart: &RestartPoint,
+    ) -> bool {
+        let applied = cx.snapshot().covered();
+        let lane = cx.committer.lane();
+        match lane.journal {
+            Journal::Agreed(_) => applied > restart.applied,
+            Journal::Own(_) | Journal::Closed => lane.can_retire_log(applied + 1),
+        }
+    }
+
+    fn retire_log(&self, cx: Context<'_>, applied: u64) -> Result<()> {
+        let mut lane = cx.committer.lane();
+        if let Some(agreement) = lane.agreement() {
+            drop(lane);
+            cx.committer.note_log_bytes(0);
+            agreement.covered(applied);
+            return Ok(());
+        }
+        lane.retire_log(applied + 1)?;
+        if let Some(log) = lane.log() {
+            self.restart_log_bytes.store(log.total_bytes(), Ordering::Relaxed);
+            cx.committer.note_log_bytes(log.total_bytes());
+        }
+        Ok(())
+    }
+
+    /// Makes a new restart point if the last one does not cover the ledger of `id` up to `end_seq`.
+    pub(in crate::shard) fn cover(
+        &self,
+        cx: Context<'_>,
+        id: CollectionId,
+        end_seq: u64,
+    ) -> Result<()> {
+        let mut restart = self.lock();
+        self.write_blocks_locked(cx, &mut restart)?;
+        let covered = restart.collections.get(&id).map_or(0, |position| position.end_seq);
+        if covered < end_seq || !self.is_durable.load(Ordering::Acquire) {
+            self.make_restart_point_locked(cx, &mut restart)?;
+        }
+        let covered = restart.collections.get(&id).map_or(0, |position| position.end_seq);
+        match covered >= end_seq {
+            true => Ok(()),
+            false => Err(Error::new(
+                Code::Internal,
+                format!("collection {id}: sealed to {covered}, but a memtable ends at {end_seq}"),
+            )),
+        }
+    }
+
+    /// Makes the ledger of a collection durable while the database is opened, and enters its end in the restart point. The
+    /// last close may not have synced it, and no manifest may cover blocks that a power loss can remove.
+    pub(in crate::shard) fn cover_at_opening(&self, env: &Environment, core: &Core) -> Result<()> {
+        if !env.has_unsynced_ledgers {
+            return Ok(());
+        }
+        // The caller may hold the committer's lane. No other thread uses the shard yet.
+        let mut restart = self.lock();
+        let durable = restart.collections.get(&core.id).copied().unwrap_or_default();
+        if core.ledger.position().end_seq <= durable.end_seq {
+            return Ok(());
+        }
+        core.ledger.note_unsynced(&durable)?;
+        let mut next = restart.clone();
+        next.collections.insert(core.id, core.ledger.sync()?);
+        self.store_restart_point(env, &next)?;
+        *restart = next;
+        Ok(())
+    }
+
+    /// Whether the log has grown enough for the next restart point.
+    pub fn restart_point_is_due(&self, cx: Context<'_>) -> bool {
+        // The last commit has noted the size. Asking the log itself would wait for the next commit, which locks the
+        // lane while it syncs.
+        let noted_bytes = cx.committer.log_bytes();
+        if noted_bytes > 0 && !cx.is_replica() {
+            return self.log_has_grown(cx.env, noted_bytes);
+        }
+        let lane = cx.committer.lane();
+        if matches!(lane.journal, Journal::Agreed(_)) {
+            // Count only what was applied since the last restart point. The replicated log may be longer, because other
+            // nodes may still need its entries.
+            return cx.committer.log_bytes() > cx.env.tuning.log_bytes_max / 8;
+        }
+        lane.log().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
+    }
+
+    /// Whether the log is almost at its limit and a restart point would free some of it. Writers then wait for the
+    /// restart point.
+    pub(in crate::shard) fn log_is_full(&self, cx: Context<'_>) -> bool {
+        let bytes_max = cx.env.tuning.log_bytes_max;
+        cx.committer.log_bytes() > bytes_max / 4 * 3 && self.restart_point_is_due(cx)
+    }
+
+    fn log_has_grown(&self, env: &Environment, bytes: u64) -> bool {
+        let bytes_max = env.tuning.log_bytes_max;
+        let before = self.restart_log_bytes.load(Ordering::Relaxed);
+        bytes > bytes_max / 2 && bytes > before + bytes_max / 8
+    }
+
+    /// Makes a restart point if one is due. The leader first ends all blocks, so that the restart point covers all
+    /// entries.
+    pub fn make_due_restart_point(&self, shard: &Shard) -> Result<()> {
+        if !self.restart_point_is_due(shard.context()) {
+            return Ok(());
+        }
+        if shard.leads() {
+            shard.seal_all()?;
+        }
+        self.make_restart_point(shard.context())
+    }
+
+    /// Closes a replica and writes its last restart point. The node must have left its group before; the other replicas
+    /// continue without it. If the ledgers cannot be synced before `deadline_us`, the earlier restart point remains, and the
+    /// next start applies the group's log from there.
+    pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        shard.close_epoch();
+        shard.committer.lane().journal = Journal::Closed;
+        let (cx, mut restart) = (shard.context(), self.lock());
+        self.write_blocks_locked(cx, &mut restart)?;
+        self.make_restart_point_until(cx, &mut restart, deadline_us)
+    }
+
+    /// Closes the log and writes the last restart point. If all ledgers can be synced before `deadline_us`, the next opening
+    /// has nothing to replay, and a closed database keeps only a short log.
+    pub fn close_log(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        let mut restart = self.lock();
+        self.write_blocks_locked(shard.context(), &mut restart)?;
+        shard.env.check_healthy()?;
+        let (state, dirty) = (shard.snapshot(), self.take_dirty());
+        let mut next = restart.clone();
+        let is_complete = self.sync_ledgers(&shard.env, &mut next, &state, &dirty, deadline_us)?;
+        if is_complete {
+            shard.committer.lane().begin_log_segment()?;
+            self.advance(shard.context(), &mut next, &state)?;
+        }
+        let (log, needed) = {
+            let mut lane = shard.committer.lane();
+            let needed = lane.needed_generation(next.applied + 1);
+            (lane.take_log(), needed)
+        };
+        let Some(mut log) = log else { return Ok(()) };
+        next.log_synced = log.end()?;
+        // The next opening relies on all files after a complete close.
+        next.clean = is_complete && shard.rendering.stale_count() == 0;
+        // Storing the restart point syncs the folder that contains both files.
+        self.statistics.store(shard.context())?;
+        self.store_restart_point(&shard.env, &next)?;
+        *restart = next;
+        log.clear(needed)
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

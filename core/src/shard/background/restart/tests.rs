@@ -1,0 +1,193 @@
+//! Tests of closing: the syncs that it needs, and what a power loss can destroy afterwards.
+
+use std::sync::Arc;
+
+use crate::disk::simulated::{CrashMode, Fault, Op, OpKind, SimDisk};
+use crate::host::simulated::SimClock;
+use crate::host::{Clock, Host};
+use crate::shard::commit::committer::Work;
+use crate::{Code, CollectionOptions, Db, Options, VerifyOptions, doc};
+
+fn options(disk: &SimDisk) -> Options {
+    Options::new().host(Host::simulated(Arc::new(disk.clone()), SimClock::new(0), 1))
+}
+
+/// The files and folders that are synced while `act` runs.
+fn syncs(disk: &SimDisk, act: impl FnOnce()) -> Vec<String> {
+    disk.record_trace(true);
+    act();
+    let trace = disk.trace();
+    disk.record_trace(false);
+    trace.iter().filter(|op| is_sync(op)).map(|op| op.path.display().to_string()).collect()
+}
+
+fn is_sync(op: &Op) -> bool {
+    matches!(op.kind, OpKind::SyncData | OpKind::SyncDir)
+}
+
+fn check(db: &Db, collections: usize, records: u64) {
+    for number in 0..collections {
+        let found = db.collection(&format!("c-{number}")).count().unwrap();
+        assert_eq!(found, records, "records of c-{number}");
+    }
+    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
+    assert!(report.is_clean(), "{:#?}", report.faults);
+}
+
+#[test]
+fn a_command_that_inserts_one_record_needs_ten_syncs() {
+    let disk = SimDisk::new();
+    let insert = || {
+        let db = options(&disk).for_one_write().open("/db").unwrap();
+        db.collection("c-0").insert(doc! { "n": 1 }).unwrap();
+        db.close().unwrap();
+    };
+    let db = options(&disk).open("/db").unwrap();
+    db.create_collection("c-0", CollectionOptions::new()).unwrap();
+    db.close().unwrap();
+    insert();
+    let synced = syncs(&disk, insert);
+    assert_eq!(synced.len(), 10, "{synced:#?}");
+    for mode in CrashMode::HONEST {
+        for seed in 0..8 {
+            let lost = disk.crash_image(mode, seed);
+            check(&options(&lost).read_only(true).open("/db").unwrap(), 1, 2);
+            let db = options(&lost).open("/db").unwrap();
+            check(&db, 1, 2);
+            db.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn closing_many_collections_on_a_slow_disk_takes_about_a_second_and_loses_nothing() {
+    const COLLECTIONS: usize = 200;
+    const SYNC_US: u64 = 10_000;
+    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), 1);
+    let db = Options::new().host(host).open("/db").unwrap();
+    for number in 0..COLLECTIONS {
+        let records = db.create_collection(&format!("c-{number}"), CollectionOptions::new());
+        records.unwrap().insert(("a", doc! { "n": 1 })).unwrap();
+    }
+    let slow = clock.clone();
+    disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
+        if is_sync(op) {
+            slow.advance_us(SYNC_US);
+        }
+    })));
+    let begun_us = clock.monotonic_us();
+    db.close().unwrap();
+    let took_us = clock.monotonic_us() - begun_us;
+    assert!((500_000..2_000_000).contains(&took_us), "{took_us} us");
+    disk.observe(None);
+
+    let images = CrashMode::HONEST.map(|mode| disk.crash_image(mode, 1));
+    for image in std::iter::once(&disk).chain(&images) {
+        let reader = options(image).read_only(true).open("/db").unwrap();
+        assert!(reader.recovery().unwrap().clean, "the log was closed");
+        check(&reader, COLLECTIONS, 1);
+        let db = options(image).open("/db").unwrap();
+        check(&db, COLLECTIONS, 1);
+        db.database().close_completely().unwrap();
+        let db = options(image).open("/db").unwrap();
+        assert_eq!(db.recovery().unwrap().entries_replayed, 0);
+        check(&db, COLLECTIONS, 1);
+    }
+}
+
+#[test]
+fn a_replica_without_time_to_sync_its_ledgers_keeps_the_earlier_restart_point() {
+    for has_time in [true, false] {
+        let disk = SimDisk::new();
+        let db = options(&disk).open("/db").unwrap();
+        let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
+        records.insert(("a", doc! {})).unwrap();
+        let shard = &db.database().shard;
+        shard.seal_all().unwrap();
+        let before = shard.restart_point().applied;
+        shard.sealer.close_replica(shard, if has_time { u64::MAX } else { 0 }).unwrap();
+        assert_eq!(shard.restart_point().applied > before, has_time);
+    }
+}
+
+#[test]
+fn long_work_is_given_up_while_the_database_is_being_closed() {
+    let disk = SimDisk::new();
+    let db = options(&disk).open("/db").unwrap();
+    let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
+    records.insert(("a", doc! {})).unwrap();
+    let shard = &db.database().shard;
+    shard.seal_all().unwrap();
+    shard.env.is_stopping.store(true, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(shard.make_restart_point().unwrap_err().code(), Code::Closed);
+    assert_eq!(shard.signing.sign_unsigned(shard, u64::MAX).unwrap_err().code(), Code::Closed);
+    shard.env.is_stopping.store(false, std::sync::atomic::Ordering::Relaxed);
+    records.insert(("b", doc! {})).unwrap();
+    db.close().unwrap();
+    let db = options(&disk).read_only(true).open("/db").unwrap();
+    check(&db, 1, 2);
+    let signed = db.collection("c-0").last_checkpoint().unwrap();
+    assert!(signed.is_some(), "closing signs what is left");
+}
+
+#[test]
+fn a_running_call_cannot_write_after_a_close_that_has_failed() {
+    let disk = SimDisk::new();
+    let db = options(&disk).open("/db").unwrap();
+    let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
+    records.insert(("a", doc! {})).unwrap();
+    let shard = db.database().shard.clone();
+    disk.fail_at(disk.ops(), Fault::NoSpace);
+    db.close().unwrap_err();
+    disk.clear_faults();
+    // Another process can open the folder now.
+    shard.commit(Work::Seal(Vec::new())).unwrap_err();
+    check(&options(&disk).open("/db").unwrap(), 1, 1);
+}
+
+#[test]
+fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_loss() {
+    const COLLECTIONS: usize = 100;
+    let disk = SimDisk::new();
+    let name = |number: usize| format!("c-{number}");
+    let db = options(&disk).open("/db").unwrap();
+    for number in 0..COLLECTIONS {
+        let records = db.create_collection(&name(number), CollectionOptions::new()).unwrap();
+        records.insert(("a", doc! { "n": 1 })).unwrap();
+    }
+    // Ledgers are synced in the order of their ids, so the quick close does not reach this one.
+    let state = db.database().shard.snapshot();
+    let core_of = |name: &str| state.by_name(name).unwrap().core.clone();
+    let last = (0..COLLECTIONS).map(name).max_by_key(|name| core_of(name).id).unwrap();
+    let dir = core_of(&last).dir.clone();
+    db.rotate(&last).unwrap();
+    db.settle().unwrap();
+    db.close().unwrap();
+
+    let clock = SimClock::new(0);
+    let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), 2);
+    let db = Options::new().host(host).open("/db").unwrap();
+    for number in 0..COLLECTIONS {
+        db.collection(&name(number)).insert(("b", doc! { "n": 2 })).unwrap();
+    }
+    disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
+        if is_sync(op) {
+            clock.advance_us(10_000);
+        }
+    })));
+    db.close().unwrap();
+    disk.observe(None);
+
+    for (file, offset) in [("MANIFEST", 80), ("blockchain_000001.dat", 164)] {
+        let damaged = disk.process_crash_image();
+        damaged.flip(dir.join(file), offset, 1);
+        let db = options(&damaged).open("/db").unwrap();
+        check(&db, COLLECTIONS, 2);
+        for mode in CrashMode::HONEST {
+            let lost = options(&damaged.crash_image(mode, 1)).open("/db").unwrap();
+            assert_eq!(lost.collection(&last).count().unwrap(), 2, "{file}, {mode:?}");
+        }
+        db.close().unwrap();
+    }
+}

@@ -1,0 +1,367 @@
+//! The sealer turns sealed records into blocks. It takes the sealed ranges in order, hashes and encodes them, and
+//! appends the blocks to their ledgers without fsync. It also seals records that have been pending for too long, and
+//! makes restart points. Only one thread at a time does this work, so a restart point never meets a block that is only
+//! partly written.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::collection::CollectionId;
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::host::sync::{Mutex, MutexGuard};
+use crate::shard::Shard;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::background::statistics::Statistics;
+use crate::shard::context::Context;
+use crate::shard::core::{Core, SealJob};
+use crate::shard::environment::{Durability, Environment};
+use crate::shard::pending;
+use crate::shard::replica::member::Member;
+use crate::shard::state::{ShardState, View};
+use crate::shard::two_phase::StepTrail;
+
+/// How often a follower checks for records that have been pending for too long.
+const FOLLOWER_LOOK_US: u64 = 1_000_000;
+/// Unsynced data after which a ledger is synced before the next restart point. A commit that comes at the same time
+/// waits until the disk has written this much.
+const EARLY_SYNC_BYTES: u64 = 4 << 20;
+
+/// State of the sealer, and its queue.
+pub(crate) struct Sealer {
+    /// The last restart point. The lock is held by the thread that writes blocks or makes a restart point.
+    restart: Mutex<RestartPoint>,
+    /// Collections with a sealed block that is not in the ledger yet. Contains one element per block.
+    sealed: Mutex<VecDeque<CollectionId>>,
+    /// Deadlines for sealing the pending records of a collection, in monotonic microseconds.
+    deadlines: Mutex<BTreeSet<(u64, CollectionId)>>,
+    /// Collections whose ledgers were written to since the last restart point.
+    dirty: Mutex<BTreeSet<CollectionId>>,
+    /// Collections whose ledgers contain much unsynced data.
+    unsynced: Mutex<BTreeSet<CollectionId>>,
+    /// Held by the worker that syncs such a ledger.
+    syncing: Mutex<()>,
+    /// Collections with blocks that no signed checkpoint contains, and since when, in monotonic microseconds.
+    pub(in crate::shard) unsigned: Mutex<BTreeMap<CollectionId, u64>>,
+    /// Two-phase commit as of the last entry whose records are in the ledgers, and the later steps.
+    pub(in crate::shard) two_phase: Mutex<StepTrail>,
+    /// Stored with each restart point.
+    pub statistics: Statistics,
+    /// Size of the log after the last restart point, in bytes.
+    pub restart_log_bytes: AtomicU64,
+    /// State of the replica in the last restart point, and the index of its entry.
+    member: Mutex<Option<(u64, Member)>>,
+    /// Whether the last restart point is known to be durable. The process that stored it may have been killed before it
+    /// synced the folder.
+    pub is_durable: AtomicBool,
+}
+
+impl Sealer {
+    /// Creates the sealer of a shard as of a restart point.
+    pub fn new(restart: RestartPoint) -> Self {
+        let two_phase = StepTrail::new(restart.two_phase.clone());
+        let member = restart.member.clone().map(|member| (restart.applied, member));
+        Sealer {
+            restart: Mutex::new(restart),
+            sealed: Mutex::default(),
+            deadlines: Mutex::default(),
+            dirty: Mutex::default(),
+            unsynced: Mutex::default(),
+            syncing: Mutex::new(()),
+            unsigned: Mutex::default(),
+            two_phase: Mutex::new(two_phase),
+            statistics: Statistics::default(),
+            restart_log_bytes: AtomicU64::new(0),
+            member: Mutex::new(member),
+            is_durable: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the state of the replica in the last restart point, and the index of its entry.
+    pub fn member(&self) -> Option<(u64, Member)> {
+        self.member.lock().clone()
+    }
+
+    /// Notes a new restart point.
+    pub fn note_restart(&self, restart: &RestartPoint) {
+        *self.member.lock() = restart.member.clone().map(|member| (restart.applied, member));
+    }
+
+    /// Locks the sealer. Returns the last restart point.
+    pub fn lock(&self) -> MutexGuard<'_, RestartPoint> {
+        self.restart.lock()
+    }
+
+    /// Queues a sealed block of a collection.
+    pub fn note_sealed(&self, id: CollectionId) {
+        self.sealed.lock().push_back(id);
+    }
+
+    /// Whether all sealed blocks are in their ledgers.
+    pub fn is_idle(&self) -> bool {
+        self.sealed.lock().is_empty()
+    }
+
+    /// Notes that a collection has pending records since `now_us`, so that they are sealed in time.
+    pub fn note_pending(
+        &self,
+        env: &Environment,
+        state: &ShardState,
+        id: CollectionId,
+        now_us: u64,
+    ) {
+        let Some(view) = state.collections.get(&id) else { return };
+        let deadline_us = view.descriptor.settings.seal_deadline_us(now_us);
+        if deadline_us.is_some_and(|deadline_us| self.deadlines.lock().insert((deadline_us, id))) {
+            env.work.notify();
+        }
+    }
+
+    /// Notes ledgers that the next restart point has to sync.
+    pub fn note_dirty(&self, ids: impl IntoIterator<Item = CollectionId>) {
+        self.dirty.lock().extend(ids);
+    }
+
+    /// Notes that a power loss can remove or damage the file of the last signed checkpoint.
+    pub fn note_unsynced_note(&self, core: &Core) {
+        core.has_unsynced_note.store(true, Ordering::Release);
+        self.note_dirty([core.id]);
+    }
+
+    /// Notes that `id` has blocks without a signed checkpoint.
+    pub fn note_unsigned(&self, env: &Environment, id: CollectionId) {
+        if env.durability != Durability::None {
+            self.unsigned.lock().entry(id).or_insert(env.host.clock.monotonic_us());
+        }
+    }
+
+    /// Returns the number of ledgers that the next restart point has to sync.
+    pub fn dirty_count(&self) -> usize {
+        self.dirty.lock().len()
+    }
+
+    /// Takes the ledgers that the next restart point has to sync.
+    pub fn take_dirty(&self) -> BTreeSet<CollectionId> {
+        std::mem::take(&mut *self.dirty.lock())
+    }
+}
+
+impl Sealer {
+    /// Writes all blocks that are sealed at the time of the call to their ledgers. Returns their number.
+    pub fn write_blocks(&self, cx: Context<'_>) -> Result<usize> {
+        self.write_blocks_locked(cx, &mut self.lock())
+    }
+
+    pub(in crate::shard) fn write_blocks_locked(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+    ) -> Result<usize> {
+        // Blocks that are sealed from now on wait for the next call. During a load, the loop would not end otherwise,
+        // and flushes and timers would wait for it.
+        let queued = self.sealed.lock().len();
+        let mut count = 0;
+        while count < queued
+            && let Some(id) = self.next_sealed()
+        {
+            let written = self.write_block(cx, restart, id).inspect_err(|error| {
+                // The ledger does not show any part of the block, so writing it can be retried, in the same order.
+                self.sealed.lock().push_front(id);
+                if error.code() != Code::StorageFull {
+                    cx.env.poison(error);
+                }
+            });
+            written?;
+            count += 1;
+            cx.env.workers.advance();
+            cx.env.progress.notify();
+            if self.log_is_full(cx) && self.restart_point_frees_log(cx, restart) {
+                // Writers wait for a restart point. Make it for the blocks written so far. If an old record is in no
+                // block yet, the writers wait until `make_due_restart_point` has ended all blocks.
+                self.make_restart_point_locked(cx, restart)?;
+            }
+        }
+        if count > 0 {
+            self.shorten_trail(cx)?;
+        }
+        Ok(count)
+    }
+
+    /// Applies the steps of two-phase commit up to the last entry whose records are in the ledgers.
+    fn shorten_trail(&self, cx: Context<'_>) -> Result<()> {
+        if self.two_phase.lock().is_empty() {
+            return Ok(());
+        }
+        let covered = cx.snapshot().covered();
+        self.two_phase.lock().advance(covered).map(drop)
+    }
+
+    fn next_sealed(&self) -> Option<CollectionId> {
+        self.sealed.lock().pop_front()
+    }
+
+    fn write_block(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+        id: CollectionId,
+    ) -> Result<()> {
+        let state = cx.current();
+        let Some(view) = state.collections.get(&id) else { return Ok(()) };
+        let core = view.core.clone();
+        drop(state);
+        let Some(job) = core.sealing.lock().front().cloned() else { return Ok(()) };
+        core.mend_end()?;
+        let parts = core.pending.block(job.first_seq, job.count);
+        let mut leaves = pending::leaves(&parts);
+        let block = core.ledger.seal(job.timestamp_us, &mut leaves, job.count)?;
+        let head = (block.header.id, block.hash);
+        let append = || {
+            check_head(&core, &job)?;
+            self.sync_log_to(cx, restart, job.log_end)?;
+            core.make_folder(cx.env)?;
+            core.ledger.append(block)
+        };
+        if bug!("free_before_ledger") {
+            core.pending.remove_below(job.first_seq + job.count);
+        }
+        // A failed append has no visible effect. The block is sealed again when it is retried.
+        append().inspect_err(|_| core.ledger.unseal())?;
+        *core.head.lock() = Some(head);
+        core.sealing.lock().pop_front();
+        self.note_dirty([id]);
+        self.note_unsigned(cx.env, id);
+        let freed = core.pending.remove_below(job.first_seq + job.count);
+        cx.env.pending.remove(freed);
+        if core.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {
+            self.unsynced.lock().insert(id);
+            cx.env.work.notify();
+        }
+        Ok(())
+    }
+
+    /// Syncs a ledger that contains much unsynced data. Returns false if there is none, or if another worker does this.
+    /// Without early syncs, a restart point would have to write up to 20 MiB at once, and all commits and the sealer
+    /// would wait meanwhile.
+    pub(in crate::shard) fn sync_ledger_early(&self, cx: Context<'_>) -> Result<bool> {
+        // If a disk needs longer for a sync than the next 4 MiB need to arrive, all workers would only sync. So one
+        // worker does this, and another one flushes and compacts.
+        let Some(_turn) = self.syncing.try_lock() else { return Ok(false) };
+        let Some(id) = self.unsynced.lock().pop_first() else { return Ok(false) };
+        let core = cx.current().collections.get(&id).map(|view| view.core.clone());
+        if let Some(core) = core {
+            // After a failed fsync the state of the pages is unknown, so no restart point may follow.
+            core.ledger.sync_early().inspect_err(|error| cx.env.poison(error))?;
+        }
+        Ok(true)
+    }
+
+    /// Syncs the log up to the frame of a seal. This must happen in every mode before the block is written to the
+    /// ledger.
+    fn sync_log_to(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+        end: crate::log::Position,
+    ) -> Result<()> {
+        if cx.env.durability == Durability::Sync || end <= restart.log_synced {
+            return Ok(());
+        }
+        self.sync_log(cx, restart)
+    }
+
+    /// Syncs everything written to the log. The lane is not locked during the sync, so that writers can continue.
+    pub(in crate::shard) fn sync_log(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+    ) -> Result<()> {
+        let handle = match cx.committer.lane().log() {
+            Some(log) if log.synced_end() == log.written_end() => {
+                restart.log_synced = restart.log_synced.max(log.synced_end());
+                return Ok(());
+            }
+            Some(log) => log.sync_handle(),
+            None => return Ok(()),
+        };
+        let begun_us = cx.env.host.clock.monotonic_us();
+        let synced = handle.sync().inspect_err(|error| cx.env.poison(error))?;
+        cx.env.efforts.log_syncs.end(begun_us, &*cx.env.host.clock);
+        if let Some(log) = cx.committer.lane().log_mut() {
+            log.note_synced(synced);
+        }
+        restart.log_synced = restart.log_synced.max(synced);
+        Ok(())
+    }
+
+    /// Syncs everything written to the log. Used in mode `interval` and before closing.
+    pub fn sync_log_now(&self, cx: Context<'_>) -> Result<()> {
+        self.sync_log(cx, &mut self.lock())
+    }
+
+    /// Seals records that have been pending for their collection's interval. Returns when to call this again, in
+    /// monotonic microseconds.
+    pub fn seal_due(&self, shard: &Shard) -> Result<Option<u64>> {
+        let now_us = shard.env.host.clock.monotonic_us();
+        let state = shard.snapshot();
+        let mut due = Vec::new();
+        // `deadline_of` locks `progress`. Do not hold the lock of the deadlines meanwhile, because the thread that
+        // applies entries takes the two locks in the opposite order.
+        for id in self.passed_deadlines(now_us) {
+            match state.collections.get(&id).and_then(deadline_of) {
+                Some(deadline_us) if deadline_us <= now_us => due.push(id),
+                // A block was sealed since, so the pending records are younger than the deadline assumed.
+                Some(deadline_us) => drop(self.deadlines.lock().insert((deadline_us, id))),
+                None => {}
+            }
+        }
+        if shard.leads() {
+            shard.seal_each(due)?;
+        } else {
+            // The leader seals these records. Check again soon, because this node may become the leader.
+            let later = due.into_iter().map(|id| (now_us + FOLLOWER_LOOK_US, id));
+            self.deadlines.lock().extend(later);
+        }
+        Ok(self.deadlines.lock().first().map(|(deadline_us, _)| *deadline_us))
+    }
+
+    fn passed_deadlines(&self, now_us: u64) -> Vec<CollectionId> {
+        let mut deadlines = self.deadlines.lock();
+        let mut passed = Vec::new();
+        while let Some((deadline_us, id)) = deadlines.first().copied()
+            && deadline_us <= now_us
+        {
+            deadlines.pop_first();
+            passed.push(id);
+        }
+        passed
+    }
+}
+
+/// Compares the block header in the seal with this node's own one. If they differ, this replica has diverged.
+fn check_head(core: &Core, job: &SealJob) -> Result<()> {
+    let Some((id, expected)) = job.head else { return Ok(()) };
+    let newest = *core.head.lock();
+    let own = match newest {
+        Some((newest, hash)) if newest == id => Some(hash),
+        _ => core.ledger.header(id)?.map(|(_, hash)| hash),
+    };
+    match own == Some(expected) {
+        true => Ok(()),
+        false => Err(Error::new(
+            Code::Corrupt,
+            format!("collection {}: block {id} differs from the header in its log", core.id),
+        )),
+    }
+}
+
+/// Returns when the pending records of a collection must be sealed. `None` if there are none, or if no interval is set.
+fn deadline_of(view: &View) -> Option<u64> {
+    let progress = *view.core.progress.lock();
+    let is_pending = progress.next_seq > progress.unsealed_first;
+    let deadline_us = view.descriptor.settings.seal_deadline_us(progress.unsealed_since_us);
+    deadline_us.filter(|_| is_pending)
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests;

@@ -1,0 +1,125 @@
+//! Administrative operations, such as creating a collection or changing its settings. They run one at a time
+//! ([`Act::begin`]). Changes of tokens, roles and tenants do not wait for the others
+//! ([`Act::begin_access`]).
+//!
+//! Each is logged as a record of the system collection. If it concerns a collection, this record is the complete
+//! descriptor, and the same entry adds a leaf to the collection itself. The operation takes effect when the entry is
+//! applied.
+
+use crate::collection::Descriptor;
+use crate::document::Document;
+use crate::error::Result;
+use crate::host::supervision;
+use crate::host::sync::{Mutex, MutexGuard};
+use crate::proof::LeafKind;
+use crate::shard::Shard;
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
+use crate::shard::environment::Environment;
+use crate::shard::replica::epoch::Permit;
+
+/// An administrative operation in progress, with the write permit under which it is evaluated.
+pub struct Act<'a> {
+    pub(in crate::shard) shard: &'a Shard,
+    _turn: MutexGuard<'a, ()>,
+    pub(in crate::shard) permit: Permit,
+    actor: Actor,
+}
+
+impl<'a> Act<'a> {
+    /// Waits until no other administrative operation runs, then begins one. Fails with `not_leader` if another node
+    /// evaluates writes.
+    pub fn begin(shard: &'a Shard) -> Result<Self> {
+        let turn = wait_for(&shard.admin);
+        Ok(Act { shard, permit: shard.permit()?, _turn: turn, actor: None })
+    }
+
+    /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for operations
+    /// on collections, because checking a schema or purging documents can take long. Their records have other keys.
+    pub fn begin_access(shard: &'a Shard) -> Result<Self> {
+        let turn = wait_for(&shard.access_admin);
+        Ok(Act { shard, permit: shard.permit()?, _turn: turn, actor: None })
+    }
+
+    /// Begins an administrative operation. Returns `None` if another one is running.
+    pub(in crate::shard) fn try_begin(shard: &'a Shard) -> Result<Option<Self>> {
+        let Some(turn) = shard.admin.try_lock() else { return Ok(None) };
+        Ok(Some(Act { shard, permit: shard.permit()?, _turn: turn, actor: None }))
+    }
+
+    /// Sets the principal that the records of this operation name.
+    pub fn by(self, actor: &Actor) -> Self {
+        Act { actor: actor.clone(), ..self }
+    }
+
+    /// The principal that the records of this operation name.
+    pub(in crate::shard) fn actor(&self) -> &Actor {
+        &self.actor
+    }
+
+    /// Logs a new revision of a record of the system collection.
+    pub fn record_system(&self, key: &str, body: &Document) -> Result<()> {
+        let mut batch = BatchBuilder::new(self.permit, None).by(self.actor.clone());
+        batch.part(self.shard.env.database_id);
+        self.add_system_record(&mut batch, key, body)?;
+        self.shard.commit(Work::Write(batch.finish())).map(drop)
+    }
+
+    /// Adds a new revision of a system record to `batch`. The part begun last must be that of the system collection.
+    pub(in crate::shard) fn add_system_record(
+        &self,
+        batch: &mut BatchBuilder,
+        key: &str,
+        body: &Document,
+    ) -> Result<()> {
+        let state = self.shard.snapshot();
+        let system = &state.collections[&state.system];
+        system.core.check_end()?;
+        let newest = system.core.newest(key.as_bytes(), system.end_seq)?;
+        let salt: [u8; 16] = self.shard.env.host.random.array();
+        batch.record(&NewRecord {
+            kind: LeafKind::Record,
+            key: Some(key.as_bytes()),
+            revision: newest.as_ref().map_or(1, |hit| hit.rank + 1),
+            prev_seq: newest.map(|hit| hit.seq),
+            schema: 0,
+            actor: None,
+            body: body.as_bytes(),
+            salt,
+        });
+        Ok(())
+    }
+
+    /// Logs one administrative operation: the new descriptor, and optionally a leaf for the collection itself.
+    pub fn record(
+        &self,
+        descriptor: &Descriptor,
+        leaf: Option<(LeafKind, &Document)>,
+    ) -> Result<()> {
+        let mut batch = BatchBuilder::new(self.permit, None).by(self.actor.clone());
+        batch.part(self.shard.env.database_id);
+        self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
+        if let Some((kind, body)) = leaf {
+            if let Some(view) = self.shard.snapshot().collections.get(&descriptor.id) {
+                view.core.check_end()?;
+            }
+            batch.part(descriptor.id);
+            add_own_leaf(&self.shard.env, &mut batch, kind, body);
+        }
+        self.shard.commit(Work::Write(batch.finish())).map(drop)
+    }
+}
+
+/// Waits for the end of another operation. It can take long, so other calls use the processor meanwhile.
+pub(in crate::shard) fn wait_for(turns: &Mutex<()>) -> MutexGuard<'_, ()> {
+    turns.try_lock().unwrap_or_else(|| {
+        supervision::rest();
+        turns.lock()
+    })
+}
+
+/// Adds an administrative leaf, which has no key, to the part begun last.
+pub fn add_own_leaf(env: &Environment, batch: &mut BatchBuilder, kind: LeafKind, body: &Document) {
+    let salt: [u8; 16] = env.host.random.array();
+    batch.record(&NewRecord::unkeyed(kind, body, salt));
+}

@@ -1,0 +1,179 @@
+//! Tests of the order within a group, and of a panic while a group is applied. Groups of several writers are built by
+//! hand, because threads would rarely form them.
+
+use std::panic::resume_unwind;
+use std::sync::{Arc, mpsc};
+use std::thread::{spawn, yield_now};
+use std::time::Duration;
+
+use super::Work;
+use crate::collection::{CollectionId, CollectionOptions};
+use crate::disk::simulated::{Fault, SimDisk};
+use crate::doc;
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::proof::LeafKind;
+use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use crate::shard::commit::requests::Mark;
+use crate::shard::replica::epoch::Permit;
+use crate::{Code, Collection, Options, Tuning};
+
+/// Longest wait for another thread of a test.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+fn proposal(permit: Permit, collection: CollectionId, key: &str) -> Proposal {
+    proposal_of(None, permit, collection, key)
+}
+
+fn proposal_of(
+    txn: Option<[u8; 16]>,
+    permit: Permit,
+    collection: CollectionId,
+    key: &str,
+) -> Proposal {
+    let mut batch = BatchBuilder::new(permit, txn);
+    batch.part(collection);
+    let body = doc! { "n": 1 };
+    let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
+    batch.record(&NewRecord { key: Some(key.as_bytes()), ..record });
+    batch.finish()
+}
+
+#[test]
+fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
+    let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+    let db = Options::new().host(host).open("/db").unwrap();
+    let records = db.create_collection("c", CollectionOptions::new()).unwrap();
+    let shard = &db.database().shard;
+    let id = shard.snapshot().by_name("c").unwrap().core.id;
+    let mark = Mark { lane: [9; 16], number: 1, digest: 1, keep_seconds: 60 };
+    let write = |txn: u8, key| {
+        Work::Write(
+            proposal_of(Some([txn; 16]), shard.permit().unwrap(), id, key).named(Some(mark)),
+        )
+    };
+    let results = shard.commit_group(vec![write(1, "a"), write(2, "b")]);
+    let refusals: Vec<_> =
+        results.into_iter().map(|result| result.err().map(|it| it.code())).collect();
+    assert_eq!(refusals, [None, Some(Code::Conflict)]);
+    assert_eq!(records.count().unwrap(), 1);
+}
+
+#[test]
+fn records_that_join_the_group_of_a_rotation_belong_to_the_next_memtable() {
+    for before in [0, 3] {
+        let disk = Arc::new(SimDisk::new());
+        let options = Options::new().host(Host::simulated(disk, SimClock::new(0), 1));
+        let db = options.open("/db").unwrap();
+        db.create_collection("c", CollectionOptions::new()).unwrap();
+        let shard = &db.database().shard;
+        let id = shard.snapshot().by_name("c").unwrap().core.id;
+        let proposal = |key: &str| proposal(shard.permit().unwrap(), id, key);
+        for number in 0..before {
+            shard.commit(Work::Write(proposal(&format!("a{number}")))).unwrap();
+        }
+        let group = vec![
+            Work::Write(proposal("b")),
+            Work::Rotate(id),
+            Work::Write(proposal("c")),
+            Work::Rotate(id),
+            Work::Rotate(id),
+            Work::Write(proposal("d")),
+        ];
+        for result in shard.commit_group(group) {
+            result.unwrap();
+        }
+        shard.settle().unwrap();
+        shard.env.check_healthy().unwrap();
+        let state = shard.snapshot();
+        let view = &state.collections[&id];
+        for key in ["b", "c", "d"] {
+            assert!(view.get(key.as_bytes(), None).unwrap().is_some(), "{key}");
+        }
+        db.close().unwrap();
+    }
+}
+
+#[test]
+fn a_segment_with_needed_entries_is_kept_after_a_full_disk() {
+    let open = |disk: Arc<SimDisk>, seed| {
+        let tuning = Tuning { log_segment_bytes: 64 << 10, ..Tuning::for_memory(64 << 20) };
+        let host = Host::simulated(disk, SimClock::new(0), seed);
+        Options::new().tuning(tuning).host(host).open("/db").unwrap()
+    };
+    let disk = Arc::new(SimDisk::new());
+    let db = open(disk.clone(), 1);
+    let records = db.create_collection("c", CollectionOptions::new()).unwrap();
+    let shard = &db.database().shard;
+    shard.settle().unwrap();
+    let insert =
+        |key: &str, bytes: usize| records.insert((key, doc! { "text": "x".repeat(bytes) }));
+
+    // This record needs a new segment, for which there is not enough space.
+    disk.fail_at(disk.ops(), Fault::NoSpace);
+    assert_eq!(insert("refused", 64 << 10).unwrap_err().code(), Code::StorageFull);
+    disk.clear_faults();
+    insert("old segment", 10).unwrap();
+    insert("new segment", 64 << 10).unwrap();
+    // Both records are in no block yet, so the log must keep them.
+    shard.make_restart_point().unwrap();
+
+    let reopened = open(Arc::new(disk.process_crash_image()), 2);
+    let found = |key: &str| reopened.collection("c").get(key).unwrap().is_some();
+    assert_eq!(["refused", "old segment", "new segment"].map(found), [false, true, true]);
+}
+
+/// Panics without a message on standard error.
+fn panic_quietly() {
+    resume_unwind(Box::new("a defect made by the test"))
+}
+
+#[test]
+fn a_panic_while_a_group_is_applied_refuses_all_writers_until_the_next_opening() {
+    let disk = Arc::new(SimDisk::new());
+    let open = |seed| {
+        let host = Host::simulated(disk.clone(), SimClock::new(0), seed);
+        Options::new().host(host).open("/db").unwrap()
+    };
+    let db = open(1);
+    let records = db.create_collection("c", CollectionOptions::new()).unwrap();
+    let insert = |key: &'static str| {
+        let records = records.clone();
+        move || records.insert((key, doc! { "n": 1 }))
+    };
+    insert("before")().unwrap();
+
+    // The committer panics as soon as another writer waits for it.
+    let shard = db.database().shard.clone();
+    let (applied, is_applied) = mpsc::channel();
+    let interrupted = shard.clone();
+    *shard.committer.before_publish.lock() = Some(Box::new(move || {
+        applied.send(()).unwrap();
+        while interrupted.committer.queue.lock().waiting.is_empty() {
+            yield_now();
+        }
+        panic_quietly();
+    }));
+    let committer = spawn(insert("half"));
+    is_applied.recv_timeout(PATIENCE).unwrap();
+    let (answer, answers) = mpsc::channel();
+    let waiting = insert("waiting");
+    spawn(move || answer.send(waiting()).unwrap());
+    let woken = answers.recv_timeout(PATIENCE).expect("the waiting writer wakes up");
+    assert!(committer.join().is_err(), "the caller that committed gets the panic");
+
+    for refused in [woken, insert("late")()] {
+        let error = refused.unwrap_err();
+        assert_eq!(error.code(), Code::StorageFailed, "{error}");
+        assert!(error.detail().contains("writes are disabled after a failure"), "{error}");
+        assert!(error.detail().contains("a commit ended by a panic"), "{error}");
+    }
+    let found = |records: &Collection| {
+        ["before", "half", "waiting", "late"].map(|key| records.get(key).unwrap().is_some())
+    };
+    assert_eq!(found(&records), [true, false, false, false], "the last published state");
+    assert!(db.close().is_err());
+    let db = open(2);
+    assert_eq!(found(&db.collection("c")), [true, true, false, false], "the state of the log");
+    db.close().unwrap();
+}

@@ -1,0 +1,13 @@
+//! The path of a write: callers queue their work, one of them numbers the entries and writes them to the log, and the
+//! entries are applied. Only applying changes the state of a shard.
+
+pub mod acts;
+pub mod apply;
+pub mod committer;
+pub mod entry;
+pub mod logged;
+pub mod requests;
+pub(super) mod stage;
+pub mod state;
+pub mod throttle;
+pub(super) mod ticket;

@@ -1,0 +1,150 @@
+//! Back-pressure. A writer waits, before it takes locks, while too much background work is pending. This limits memory,
+//! log size and number of tables, however fast records arrive.
+//!
+//! Tables that are not merged yet slow writers down gradually. Up to `level0_slow_tables` of them there is no delay.
+//! With each further table, writers pause longer per byte written. At `level0_stop_tables` they wait until there are
+//! fewer tables. Readers are never delayed.
+
+use std::time::Duration;
+
+use crate::collection::index::IndexState;
+use crate::error::Result;
+use crate::host::Background;
+use crate::host::sync::atomic::Ordering;
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::table::Pressure;
+
+/// Delays a write of `bytes` to `cores` until background work has caught up enough. Fails if one of them has a damaged
+/// ledger to which nothing can be added.
+pub fn throttle<'c>(
+    shard: &Shard,
+    cores: impl Iterator<Item = &'c Core> + Clone,
+    bytes: impl FnOnce() -> u64,
+) -> Result<()> {
+    cores.clone().try_for_each(Core::check_end)?;
+    if shard.is_replica() {
+        wait_for_unique_indexes(shard, cores.clone())?;
+    }
+    let pressure = shard.env.compaction_pressure(cores.clone());
+    if pressure == Pressure::Stop || over_budget(shard) {
+        let begun_us = shard.env.host.clock.monotonic_us();
+        let caught_up = wait_for_background(shard, cores);
+        shard.env.efforts.stalls.end(begun_us, &*shard.env.host.clock);
+        return caught_up;
+    }
+    if pressure == Pressure::Slow && shard.env.host.background == Background::Threads {
+        let tables = most_unmerged_tables(cores.clone());
+        shard.env.slow_down(cores, shard.env.tuning.compaction.pause(tables, bytes()));
+    }
+    shard.env.check_healthy()
+}
+
+/// Waits while a unique index is incomplete on this replica although it is marked as ready. This happens if another
+/// replica completed it as leader. Without the wait, duplicates of missing records would be accepted.
+fn wait_for_unique_indexes<'c>(
+    shard: &Shard,
+    cores: impl Iterator<Item = &'c Core> + Clone,
+) -> Result<()> {
+    let lacks = |core: &Core| {
+        let indexes = core.indexes.load();
+        let mut missing =
+            indexes.iter().filter(|index| index.unique && !index.is_complete()).peekable();
+        if missing.peek().is_none() {
+            return false;
+        }
+        let state = shard.current();
+        let Some(view) = state.live(core.id) else { return false };
+        missing.any(|index| {
+            let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
+            known.is_some_and(|known| known.state == IndexState::Ready)
+        })
+    };
+    if !cores.clone().any(lacks) {
+        return Ok(());
+    }
+    let look = || Ok((!cores.clone().any(lacks)).then_some(()));
+    shard.env.wait_for_workers("a unique index", look, || shard.run_background())
+}
+
+fn wait_for_background<'c>(
+    shard: &Shard,
+    cores: impl Iterator<Item = &'c Core> + Clone,
+) -> Result<()> {
+    let is_late = || shard.env.compaction_pressure(cores.clone()) == Pressure::Stop;
+    if is_late() {
+        cores.clone().for_each(|core| shard.tables.queue_compaction(core.id));
+    }
+    if let Some(resources) = &shard.env.resources
+        && shard.env.memory_is_full()
+    {
+        resources.note_shortage();
+    }
+    let look = || {
+        // Only records in blocks leave memory. Writes that had passed the throttle may have added others since the
+        // last look.
+        if over_budget(shard) && shard.sealer.is_idle() {
+            shard.seal_all()?;
+        }
+        Ok((!over_budget(shard) && !is_late()).then_some(()))
+    };
+    shard.env.wait_for_workers("room for another write", look, || shard.run_background())
+}
+
+fn over_budget(shard: &Shard) -> bool {
+    shard.sealer.log_is_full(shard.context()) || shard.env.memory_is_full()
+}
+
+impl Environment {
+    /// Pauses a writer. Returns earlier if compaction catches up.
+    fn slow_down<'c>(&self, cores: impl Iterator<Item = &'c Core> + Clone, pause: Duration) {
+        let clock = &*self.host.clock;
+        let begun_us = clock.monotonic_us();
+        let end_us = begun_us + pause.as_micros() as u64;
+        loop {
+            let seen = self.progress.seen();
+            let left_us = end_us.saturating_sub(clock.monotonic_us());
+            if left_us == 0 || self.compaction_pressure(cores.clone()) == Pressure::None {
+                break;
+            }
+            self.progress.wait(seen, Some(Duration::from_micros(left_us)));
+        }
+        self.efforts.slowdowns.end(begun_us, clock);
+    }
+
+    fn compaction_pressure<'c>(&self, cores: impl Iterator<Item = &'c Core>) -> Pressure {
+        self.tuning.compaction.pressure(most_unmerged_tables(cores))
+    }
+
+    /// Whether building an index has to wait until the tables of the collection are merged.
+    pub(in crate::shard) fn building_is_ahead(&self, core: &Core) -> bool {
+        self.compaction_pressure(std::iter::once(core)) > Pressure::None
+    }
+
+    fn memory_is_full(&self) -> bool {
+        self.pending.is_over(self.tuning.pending_bytes_max()) || self.memtables_are_over()
+    }
+
+    /// Whether writers have to wait until memtables are flushed.
+    fn memtables_are_over(&self) -> bool {
+        let bytes_max = self.tuning.memtable_bytes_max();
+        self.memtables.is_over(bytes_max + bytes_max / 4)
+    }
+
+    /// Whether the largest memtable has to be flushed although it is not full.
+    pub(in crate::shard) fn has_large_memtables(&self) -> bool {
+        if let Some(resources) = &self.resources {
+            let used_bytes = self.memtables.total_bytes();
+            resources.note_level(used_bytes > self.tuning.memtable_bytes_max());
+        }
+        self.memtables.is_large(self.tuning.memtable_bytes_max()) || self.memtables_are_over()
+    }
+}
+
+fn most_unmerged_tables<'c>(cores: impl Iterator<Item = &'c Core>) -> usize {
+    cores.map(|core| core.unmerged_tables.load(Ordering::Relaxed)).max().unwrap_or(0)
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests;

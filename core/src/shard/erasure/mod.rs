@@ -1,0 +1,10 @@
+//! Making documents disappear: the rules that protect or expire records, and the removal of erased documents and purged
+//! collections from ledgers, tables and the log.
+
+pub(crate) mod expiry;
+pub mod log;
+pub mod postponed;
+pub mod purge;
+pub mod removal;
+pub mod retention;
+pub mod unremoved;

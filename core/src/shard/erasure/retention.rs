@@ -1,0 +1,289 @@
+//! How long the records of a collection are kept. A minimum and legal holds protect records from everybody, also from
+//! administrators. After a maximum, records are erased by themselves (`expiry.rs`).
+//!
+//! The age of a record counts from its commit time to the trusted time (`host/trusted.rs`).
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::collection::descriptor::Hold;
+use crate::collection::query::Filter;
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::LeafKind;
+use crate::shard::Shard;
+use crate::shard::read::find::encoded;
+use crate::shard::state::View;
+
+const DAY_US: i64 = 86_400_000_000;
+
+const OWN_CLOCK: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
+                         right, `blockdb expire` shows what is due by it, and `blockdb expire --yes` confirms it";
+const OTHER_CLOCKS: &str = "the clock of this node shows a later time, but most nodes have not confirmed it. See \
+                            `blockdb cluster status`, and try again";
+
+/// The rules that protect the records of a collection at one moment.
+pub struct Retention<'v> {
+    view: &'v View,
+    now_us: i64,
+    /// The time of the machine's clock and what to do about it, if `now_us` can be earlier.
+    doubt: Option<(i64, &'static str)>,
+    min_us: i64,
+    holds: Vec<ActiveHold<'v>>,
+}
+
+/// A legal hold, ready to be compared with records.
+struct ActiveHold<'v> {
+    hold: &'v Hold,
+    keys: Vec<String>,
+    filter: Option<Filter>,
+    covers_all: bool,
+}
+
+impl ActiveHold<'_> {
+    fn covers(&self, leaf: &StoredLeaf, key: &[u8], body: &Bytes) -> Result<bool> {
+        if self.covers_all || self.keys.iter().any(|held| held.as_bytes() == key) {
+            return Ok(true);
+        }
+        let Some(filter) = &self.filter else { return Ok(false) };
+        filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)
+    }
+}
+
+impl View {
+    /// Returns the keys that a legal hold covers. `None` if some of them are unknown. This is possible if keys are
+    /// personal, and a record that the hold names is damaged, or a restore up to an earlier block has removed it.
+    pub fn held_keys(&self, hold: &Hold) -> Result<Option<Vec<String>>> {
+        let mut keys = hold.keys.clone();
+        for seq in &hold.seqs {
+            if *seq >= self.end_seq {
+                return Ok(None);
+            }
+            let leaf = match self.core.read(*seq) {
+                Err(error) if error.code() == Code::Corrupt => return Ok(None),
+                leaf => leaf?,
+            };
+            // After a restore, another record can have this number. It is newer than the hold.
+            let key = leaf.key.filter(|_| leaf.time_us <= hold.set_us);
+            let Some(key) = key else { return Ok(None) };
+            keys.push(String::from_utf8_lossy(&key).into_owned());
+        }
+        Ok(Some(keys))
+    }
+}
+
+impl<'v> Retention<'v> {
+    /// The rules of the collection of `view` at the time `now_us`.
+    pub fn of(view: &'v View, now_us: i64) -> Result<Self> {
+        let active = |hold: &'v Hold| {
+            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
+            let keys = view.held_keys(hold)?;
+            // If it is unknown what the hold protects, it protects everything.
+            let covers_all = hold.covers_all() || keys.is_none();
+            Ok(ActiveHold { hold, keys: keys.unwrap_or_default(), filter, covers_all })
+        };
+        let holds = view.descriptor.holds.iter().map(active).collect::<Result<_>>()?;
+        let min_us = days_us(view.descriptor.settings.retain_min_days);
+        Ok(Retention { view, now_us, doubt: None, min_us, holds })
+    }
+
+    /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
+    pub fn now(view: &'v View, shard: &Shard) -> Result<Self> {
+        let now_us = shard.trusted_times().map_or(i64::MIN, |times| times.minimum_us);
+        let advice = if shard.env.trusted.has_voters() { OTHER_CLOCKS } else { OWN_CLOCK };
+        let doubt = Some((shard.env.host.clock.wall_us(), advice));
+        Ok(Retention { doubt, ..Retention::of(view, now_us)? })
+    }
+
+    /// Whether the record at `seq` may be erased. Otherwise returns `retained`, with the rule.
+    pub fn check(&self, seq: u64) -> Result<()> {
+        match self.min_us == 0 && self.holds.is_empty() {
+            true => Ok(()),
+            false => self.check_leaf(&self.view.core.read(seq)?),
+        }
+    }
+
+    /// Whether this record may be erased. If its document is damaged, a hold may cover it, so it is kept.
+    pub(in crate::shard) fn permits(&self, leaf: &StoredLeaf) -> Result<bool> {
+        if bug!("expiry_ignores_holds") {
+            return Ok(self.check_age(leaf).is_ok());
+        }
+        match self.check_leaf(leaf) {
+            Err(error) if matches!(error.code(), Code::Retained | Code::Corrupt) => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    fn check_leaf(&self, leaf: &StoredLeaf) -> Result<()> {
+        self.check_age(leaf)?;
+        match self.hold_of(leaf)? {
+            None => Ok(()),
+            Some(hold) => Err(retained(format!(
+                "the record at seq {} is under the legal hold {:?}; release the hold first",
+                leaf.seq, hold.name
+            ))),
+        }
+    }
+
+    fn check_age(&self, leaf: &StoredLeaf) -> Result<()> {
+        let end_us = leaf.time_us.saturating_add(self.min_us);
+        if end_us <= self.now_us || self.min_us == 0 {
+            return Ok(());
+        }
+        let error = retained(format!(
+            "the record at seq {} must be kept until {}, because collection {:?} keeps records for at least {} \
+             days",
+            leaf.seq,
+            Timestamp::from_micros(end_us),
+            self.view.descriptor.name,
+            self.view.descriptor.settings.retain_min_days
+        ));
+        Err(match self.doubt {
+            Some((clock_us, advice)) if end_us <= clock_us => error.note(advice),
+            _ => error,
+        })
+    }
+
+    /// The first legal hold that covers a record.
+    fn hold_of(&self, leaf: &StoredLeaf) -> Result<Option<&'v Hold>> {
+        let (Some(key), Slot::Live { body, .. }) = (&leaf.key, &leaf.slot) else { return Ok(None) };
+        for active in &self.holds {
+            if active.covers(leaf, key, body)? {
+                return Ok(Some(active.hold));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The number of records that each legal hold protects, with all their revisions. Reads the whole collection if a hold
+    /// has a filter or covers everything.
+    pub fn count_protected(&self) -> Result<Vec<u64>> {
+        let core = &self.view.core;
+        let mut counts = vec![0; self.holds.len()];
+        if self.holds.iter().any(|active| active.covers_all || active.filter.is_some()) {
+            self.visit_records(|leaf, key, body| {
+                for (active, count) in self.holds.iter().zip(&mut counts) {
+                    *count += u64::from(active.covers(leaf, key, body)?);
+                }
+                Ok(())
+            })?;
+            return Ok(counts);
+        }
+        for (active, count) in self.holds.iter().zip(&mut counts) {
+            for key in active.keys.iter().collect::<BTreeSet<_>>() {
+                let mut next = core.newest(key.as_bytes(), self.view.end_seq)?.map(|hit| hit.seq);
+                while let Some(seq) = next {
+                    *count += u64::from(!core.is_erased(seq));
+                    next = core.read_leaf(seq)?.prev_seq;
+                }
+            }
+        }
+        Ok(counts)
+    }
+
+    /// The number of newest revisions that match `filter` and are under a legal hold.
+    pub fn count_held(&self, filter: &Filter) -> Result<u64> {
+        let mut count = 0;
+        if !self.holds.is_empty() {
+            self.visit_records(|leaf, key, body| {
+                let is_counted = self.hold_of(leaf)?.is_some()
+                    && filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)?
+                    && self.view.core.is_newest_of(key, leaf.seq, self.view.end_seq)?;
+                count += u64::from(is_counted);
+                Ok(())
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// Calls `visit` with leaf, key and document of each record that is not erased.
+    fn visit_records(
+        &self,
+        mut visit: impl FnMut(&StoredLeaf, &[u8], &Bytes) -> Result<()>,
+    ) -> Result<()> {
+        let core = &self.view.core;
+        let mut reader = core.ledger.reader();
+        for seq in (0..self.view.end_seq).filter(|seq| !core.is_erased(*seq)) {
+            let Some(leaf) = core.look_with(&mut reader, seq)? else { continue };
+            if let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
+                (leaf.kind, &leaf.key, &leaf.slot)
+            {
+                visit(&leaf, key, body)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What expires within the next `days` days.
+    pub fn due(&self, days: u64) -> Result<Due> {
+        let max_days = self.view.descriptor.settings.retain_max_days;
+        let mut due = Due::default();
+        if max_days == 0 {
+            return Ok(due);
+        }
+        let max_us = days_us(max_days);
+        let until_us = self.now_us.saturating_add(days_us(days)).saturating_sub(max_us);
+        for seq in 0..self.view.seq_at(until_us)? {
+            if self.view.core.is_erased(seq) {
+                continue;
+            }
+            let leaf = match self.view.core.read(seq) {
+                // The header of a block that is not written yet cannot be read.
+                Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
+                leaf => leaf?,
+            };
+            if leaf.kind != LeafKind::Record {
+                continue;
+            }
+            match self.hold_of(&leaf)? {
+                Some(_) => due.held += 1,
+                None => due.records += 1,
+            }
+            due.first_us.get_or_insert(leaf.time_us.saturating_add(max_us));
+        }
+        Ok(due)
+    }
+
+    /// Whether the whole collection may be dropped.
+    pub fn check_all(&self) -> Result<()> {
+        let name = &self.view.descriptor.name;
+        if let Some(active) = self.holds.first() {
+            let hold = &active.hold.name;
+            return Err(retained(format!("collection {name:?} has the legal hold {hold:?}")));
+        }
+        if self.min_us == 0 || bug!("drop_ignores_minimum") {
+            return Ok(());
+        }
+        // Times never decrease, so the newest record is kept longest.
+        let mut leaves = (0..self.view.end_seq).rev().map(|seq| self.view.core.read_leaf(seq));
+        let newest = leaves.find(|leaf| match leaf {
+            Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.core.is_erased(leaf.seq),
+            // The header of a block that is not written yet cannot be read.
+            Err(error) => error.place().is_some(),
+        });
+        newest.map_or(Ok(()), |leaf| self.check_age(&leaf?))
+    }
+}
+
+/// What the retention rules of a collection will erase by themselves.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Due {
+    /// The number of records that expire in the period.
+    pub records: u64,
+    /// The number of records that would expire too, but that a legal hold protects.
+    pub held: u64,
+    /// When the first of them expires or has expired, in microseconds since the epoch.
+    pub first_us: Option<i64>,
+}
+
+/// A number of days in microseconds.
+pub(crate) fn days_us(days: u64) -> i64 {
+    i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_US)
+}
+
+fn retained(detail: String) -> Error {
+    Error::new(Code::Retained, detail)
+}

@@ -1,0 +1,204 @@
+//! Log entries with times that were chosen elsewhere: the blocks of a collection that moves here from another group, and an
+//! entry that only advances the time of the shard.
+//!
+//! A block becomes ordinary batches and a seal. Each keeps its time, transaction, salts and principal, so applying them creates
+//! the same leaves and the same header as in the other group. All replicas get the collection from their log, and build its
+//! tables while it arrives.
+
+use bytes::Bytes;
+
+use crate::collection::CollectionId;
+use crate::disk::fields::{Field, fields};
+use crate::error::{Code, Error, Result};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
+use crate::shard::Shard;
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal, TAG_ANSWERS};
+use crate::shard::commit::requests::Requests;
+use crate::shard::commit::stage::{Stage, Staged};
+use crate::shard::commit::state::Lane;
+use crate::shard::replica::epoch::Permit;
+
+/// A leaf on its way to another group or to a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CarriedLeaf {
+    /// The leaf as it is hashed.
+    pub leaf: Bytes,
+    /// Salt and body. `None` for the header of a block, and for an erased record.
+    pub opening: Option<([u8; 16], Bytes)>,
+}
+
+fields!(CarriedLeaf { leaf, opening });
+
+impl CarriedLeaf {
+    /// Converts a leaf of the collection `id` that was read with its body.
+    pub fn of(id: CollectionId, stored: &StoredLeaf) -> Result<Self> {
+        let mut leaf = Vec::new();
+        stored.encode(id.0, &mut leaf)?;
+        let opening = match &stored.slot {
+            Slot::Live { salt, .. } => stored.body().map(|body| (*salt, body)),
+            _ => None,
+        };
+        Ok(CarriedLeaf { leaf: leaf.into(), opening })
+    }
+
+    /// Returns the fields of the leaf.
+    pub fn decode(&self) -> Result<Leaf> {
+        decode_leaf(&self.leaf).map(|leaf| leaf.to_owned())
+    }
+
+    /// Returns its size in a message.
+    pub fn bytes(&self) -> usize {
+        self.leaf.len() + self.opening.as_ref().map_or(0, |(_, body)| 16 + body.len())
+    }
+
+    /// Returns about its size in a log entry. There an erased record has zeros instead of its body.
+    pub fn logged_bytes(&self) -> Result<usize> {
+        let zeros = if self.opening.is_none() { decode_leaf(&self.leaf)?.body_len } else { 0 };
+        Ok(self.bytes() + zeros as usize)
+    }
+}
+
+/// Entries that are logged together.
+#[derive(Debug)]
+pub struct Carried {
+    permit: Permit,
+    entries: Vec<CarriedEntry>,
+    bytes: usize,
+}
+
+/// The times are in microseconds since the epoch.
+#[derive(Debug)]
+enum CarriedEntry {
+    Batch(i64, Proposal),
+    Seal(i64, CollectionId),
+    Answers(Bytes, Requests),
+}
+
+impl Carried {
+    /// Begins without entries.
+    pub(in crate::shard) fn new(permit: Permit) -> Self {
+        Carried { permit, entries: Vec::new(), bytes: 0 }
+    }
+
+    /// Returns the approximate encoded size.
+    pub(in crate::shard) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a whole block of the collection `id`. Its last leaf is the header.
+    pub(in crate::shard) fn add_block(
+        &mut self,
+        id: CollectionId,
+        block: &[CarriedLeaf],
+    ) -> Result<()> {
+        let leaves = block.iter().map(|carried| Ok((carried.decode()?, &carried.opening)));
+        let leaves = leaves.collect::<Result<Vec<_>>>()?;
+        let Some(((header, _), leaves)) = leaves.split_last() else { return Ok(()) };
+        for same in leaves.chunk_by(|(a, _), (b, _)| (a.time_us, &a.txn) == (b.time_us, &b.txn)) {
+            let (first, _) = &same[0];
+            let txn = first.txn.as_deref().map(<[u8; 16]>::try_from).transpose();
+            let mut batch = BatchBuilder::new(self.permit, txn.map_err(|_| unusual(first))?);
+            batch.part(id);
+            same.iter().try_for_each(|(leaf, opening)| add_leaf(&mut batch, leaf, opening))?;
+            self.add_batch(first.time_us, batch);
+        }
+        self.bytes += 128;
+        self.entries.push(CarriedEntry::Seal(header.time_us, id));
+        Ok(())
+    }
+
+    fn add_batch(&mut self, time_us: i64, batch: BatchBuilder) {
+        // The entry has a head in the log of the replicas.
+        self.bytes += 64 + batch.bytes();
+        self.entries.push(CarriedEntry::Batch(time_us, batch.finish()));
+    }
+
+    /// Adds the stored results of requests that another group has executed.
+    pub(in crate::shard) fn add_answers(&mut self, answers: Requests) {
+        let mut payload = vec![TAG_ANSWERS];
+        answers.put(&mut payload);
+        self.bytes += payload.len();
+        self.entries.push(CarriedEntry::Answers(payload.into(), answers));
+    }
+
+    /// Stages the entries. The inner error rejects all of them.
+    pub(in crate::shard) fn stage(
+        self,
+        shard: &Shard,
+        lane: &mut Lane,
+        stage: &mut Stage,
+    ) -> Result<Result<Committed>> {
+        if let Err(refusal) = shard.committer.epoch.check(self.permit) {
+            return Ok(Err(refusal));
+        }
+        for entry in self.entries {
+            match entry {
+                CarriedEntry::Batch(time_us, proposal) => {
+                    // The block ends where it has ended in the other group, regardless of its size.
+                    drop(shard.stage_batch(lane, stage, proposal, time_us)?);
+                }
+                CarriedEntry::Seal(time_us, id) => {
+                    shard.stage_seals_at(lane, stage, &[id], time_us)?
+                }
+                CarriedEntry::Answers(payload, answers) => {
+                    stage.append(lane, shard.env.shard_number, None, &payload)?;
+                    stage.entries.push(Staged::Answers(answers));
+                }
+            }
+        }
+        Ok(Ok(Committed::default()))
+    }
+}
+
+fn add_leaf(
+    batch: &mut BatchBuilder,
+    leaf: &Leaf,
+    opening: &Option<([u8; 16], Bytes)>,
+) -> Result<()> {
+    let record = NewRecord {
+        kind: leaf.kind,
+        key: leaf.key.as_deref(),
+        revision: leaf.revision.unwrap_or(1),
+        prev_seq: leaf.prev_seq,
+        schema: u32::try_from(leaf.schema.unwrap_or(0)).map_err(|_| unusual(leaf))?,
+        actor: leaf.actor.as_deref(),
+        body: &[],
+        salt: [0; 16],
+    };
+    match opening {
+        // The length of the body is a part of the leaf.
+        None => {
+            let body = vec![0; leaf.body_len as usize];
+            batch.erased_record(&NewRecord { body: &body, ..record }, &leaf.commitment);
+        }
+        Some((salt, body)) if leaf.kind == LeafKind::Record && leaf.key.is_none() => {
+            let (key, body) = split_keyed(body).ok_or_else(|| unusual(leaf))?;
+            batch.record_with_key_in_body(&NewRecord {
+                key: Some(key),
+                body,
+                salt: *salt,
+                ..record
+            });
+        }
+        Some((salt, body)) => batch.record(&NewRecord { body, salt: *salt, ..record }),
+    }
+    Ok(())
+}
+
+fn unusual(leaf: &Leaf) -> Error {
+    Error::new(Code::Unsupported, format!("leaf {} has a form that cannot be moved", leaf.seq))
+}
+
+/// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with this
+/// time, unless the shard has reached it.
+pub fn advance_to(shard: &Shard, time_us: i64) -> Result<()> {
+    if shard.current().last_time_us >= time_us {
+        return Ok(());
+    }
+    let permit = shard.permit()?;
+    let mut carried = Carried::new(permit);
+    carried.add_batch(time_us, BatchBuilder::new(permit, None));
+    shard.commit(Work::Carry(carried)).map(drop)
+}

@@ -1,0 +1,354 @@
+//! The directory of a cluster with several groups: which nodes have replicas of each group, and which group has each
+//! collection.
+//!
+//! It consists of records in the system collection of group 0, whose keys begin with `groups/`. Applying such a record changes
+//! the directory in the published state. So each node finds a collection without reading a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::collection::{CollectionId, SYSTEM_NAME};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::ledger::Slot;
+use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
+use crate::shard::read::KeyRange;
+use crate::shard::state::ShardState;
+
+const PREFIX: &str = "groups/";
+
+/// The id of a replica in its Raft group. The lower 32 bits are the number of its node. The upper ones count the replicas that
+/// the group had before, because a replica that has left has lost its vote, and its id must not be used again.
+pub type ReplicaId = u64;
+
+/// Returns the number of the node that has a replica.
+pub fn node_of(replica: ReplicaId) -> u64 {
+    replica & u64::from(u32::MAX)
+}
+
+/// A group other than group 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Group {
+    /// How many replicas it should have.
+    pub wanted: u32,
+    /// The replicas that should vote.
+    pub replicas: Vec<ReplicaId>,
+    /// The replicas that are removed as soon as all others vote.
+    pub leaving: Vec<ReplicaId>,
+    /// The number of ids that were assigned so far.
+    pub assigned: u32,
+    /// Whether its first replica has become a leader. Until then it has no others, and no collections.
+    pub is_founded: bool,
+    /// Whether it belongs to the cluster of which this database is a restored backup. Its number is not used again.
+    pub is_retired: bool,
+    /// The region in which it should have its leader.
+    pub lead_in: Option<String>,
+    /// Replaces the setting `cluster.election_ms` for this group.
+    pub election_ms: Option<u32>,
+}
+
+impl Group {
+    /// Adds a replica on `node`.
+    pub fn add_replica(&mut self, node: u64) {
+        let count = if crate::host::bugs::bug!("reuse_replica_id") { 0 } else { self.assigned };
+        self.replicas.push(u64::from(count) << 32 | node);
+        self.assigned += 1;
+    }
+
+    /// Marks the replica on `node` as leaving.
+    pub fn remove_replica(&mut self, node: u64) {
+        self.leaving.extend(self.replicas.extract_if(.., |id| node_of(*id) == node));
+    }
+
+    /// All replicas, including those that leave.
+    pub fn all(&self) -> impl Iterator<Item = ReplicaId> + '_ {
+        self.replicas.iter().chain(&self.leaving).copied()
+    }
+
+    /// The replica on `node`, which may be leaving.
+    pub fn replica_on(&self, node: u64) -> Option<ReplicaId> {
+        self.all().find(|id| node_of(*id) == node)
+    }
+
+    /// Whether a replica has left for good. An id that this state of the group does not know yet has not.
+    pub fn has_removed(&self, replica: ReplicaId) -> bool {
+        replica >> 32 < u64::from(self.assigned) && self.all().all(|id| id != replica)
+    }
+}
+
+/// The place of a collection that has moved at least once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Place {
+    /// The id of the collection.
+    #[serde(with = "id_as_text")]
+    pub id: CollectionId,
+    /// The number of its log among the logs with this name. The next collection with the name gets a higher one.
+    pub incarnation: u64,
+    /// Whether its keys are personal. The audit log must not contain such keys.
+    pub has_personal_keys: bool,
+    /// Its group. 0 after it was dropped, because new collections begin there.
+    pub group: u32,
+    /// Grows with each revision of this record. Groups refuse steps of a move that have a lower one than they know.
+    pub stamp: u64,
+    /// The move that is under way.
+    #[serde(default)]
+    pub moving: Option<Move>,
+    /// Why the last move was given up.
+    #[serde(default)]
+    pub failure: Option<String>,
+}
+
+impl Place {
+    /// Whether the collection stays in its group. An earlier one may still have its files.
+    pub fn is_settled(&self) -> bool {
+        self.moving.is_none_or(|it| it.phase == Phase::Cleaning)
+    }
+
+    /// Whether it is not known at the moment which of two groups has the collection.
+    pub fn is_switching(&self) -> bool {
+        self.moving.is_some_and(|it| matches!(it.phase, Phase::Switching | Phase::Cancelling))
+    }
+}
+
+/// The move of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Move {
+    /// The source.
+    pub from: u32,
+    /// The target.
+    pub to: u32,
+    /// How far it has come.
+    pub phase: Phase,
+}
+
+/// The phases of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// The target copies blocks while the source accepts writes.
+    Copying,
+    /// The source stops, and the target copies the rest and continues.
+    Switching,
+    /// The source deletes its files.
+    Cleaning,
+    /// The move was given up during the switch. Unless the target has taken over, it deletes its files, and the source continues.
+    Cancelling,
+    /// The move was given up while the target was copying. The target deletes its files. The source has never stopped.
+    Withdrawing,
+}
+
+/// What operators have asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Wishes {
+    /// Whether each new collection moves to the group with the fewest collections.
+    pub spreads_collections: bool,
+    /// Whether replicas move until the nodes have equal shares.
+    pub is_balancing: bool,
+    /// Nodes whose replicas move to other nodes.
+    pub leaving: BTreeSet<u64>,
+}
+
+/// A record of the directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listing {
+    /// The group with this number.
+    Group(u32, Group),
+    /// The collection with this name.
+    Place(String, Place),
+    /// The wishes of operators.
+    Wishes(Wishes),
+}
+
+impl Listing {
+    /// Whether a key of the system collection belongs to the directory.
+    pub fn is_key(key: &[u8]) -> bool {
+        key.starts_with(PREFIX.as_bytes())
+    }
+
+    fn encode(&self) -> Result<(String, Document)> {
+        Ok(match self {
+            Listing::Group(number, group) => {
+                (format!("{PREFIX}group/{number}"), Document::from_serialize(group)?)
+            }
+            Listing::Place(name, place) => {
+                (format!("{PREFIX}place/{name}"), Document::from_serialize(place)?)
+            }
+            Listing::Wishes(wishes) => {
+                (format!("{PREFIX}wishes"), Document::from_serialize(wishes)?)
+            }
+        })
+    }
+
+    fn decode(key: &[u8], body: &Document) -> Result<Listing> {
+        let key = String::from_utf8_lossy(key);
+        let unknown = || Error::invalid("its key is unknown");
+        let decode = || match key.strip_prefix(PREFIX).map(|rest| rest.split_once('/').ok_or(rest))
+        {
+            Some(Ok(("group", number))) => {
+                Ok(Listing::Group(number.parse().map_err(|_| unknown())?, body.deserialize()?))
+            }
+            Some(Ok(("place", name))) => Ok(Listing::Place(name.to_owned(), body.deserialize()?)),
+            Some(Err("wishes")) => body.deserialize().map(Listing::Wishes),
+            _ => Err(unknown()),
+        };
+        decode().map_err(|error| {
+            let detail = format!("record {key} of _system: {}", error.detail());
+            Error::new(Code::Unsupported, detail).note("a newer version may have written it")
+        })
+    }
+
+    /// Logs this record as a part of the operation `act`.
+    pub fn record(&self, act: &Act<'_>) -> Result<()> {
+        let (key, body) = self.encode()?;
+        act.record_system(&key, &body)
+    }
+}
+
+/// The directory as of one log entry.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    /// The groups by number, without group 0 and without retired ones.
+    pub groups: BTreeMap<u32, Arc<Group>>,
+    /// The highest number that a group ever had.
+    pub last_number: u32,
+    /// The places by the name of the collection. A collection without one is in group 0.
+    pub places: OrdMap<String, Place>,
+    /// The names of the collections that are moving.
+    pub moving: BTreeSet<String>,
+    /// The wishes of operators.
+    pub wishes: Wishes,
+    /// Changes whenever a collection begins to switch between two groups.
+    pub switches: u64,
+}
+
+impl Directory {
+    /// The group of the collection `name`, as far as this state knows.
+    pub fn group_of(&self, name: &str) -> u32 {
+        if let Some(place) = self.places.get(name) {
+            return place.group;
+        }
+        let number = name.strip_prefix(SYSTEM_NAME).and_then(|rest| rest.strip_prefix('.'));
+        let of_system = number
+            .and_then(|number| number.parse::<u32>().ok().filter(|it| it.to_string() == number));
+        of_system
+            .filter(|number| self.groups.get(number).is_some_and(|it| it.is_founded))
+            .unwrap_or(0)
+    }
+
+    /// Whether the collection `name` is or may be in another group than 0.
+    pub fn is_elsewhere(&self, name: &str) -> bool {
+        self.group_of(name) != 0 || self.places.get(name).is_some_and(Place::is_switching)
+    }
+
+    /// Whether a collection is switching between two groups.
+    pub fn is_switching(&self) -> bool {
+        self.moving.iter().any(|name| self.places[name].is_switching())
+    }
+
+    /// The numbers of all groups that can have collections, in ascending order.
+    pub fn founded(&self) -> Vec<u32> {
+        let founded = self.groups.iter().filter(|(_, group)| group.is_founded);
+        std::iter::once(0).chain(founded.map(|(number, _)| *number)).collect()
+    }
+
+    fn apply(&mut self, seq: u64, listing: Listing) {
+        match listing {
+            Listing::Group(number, group) => {
+                self.last_number = self.last_number.max(number);
+                match group.is_retired {
+                    true => self.groups.remove(&number),
+                    false => self.groups.insert(number, Arc::new(group)),
+                };
+            }
+            Listing::Place(name, place) => {
+                match place.moving {
+                    Some(_) => self.moving.insert(name.clone()),
+                    None => self.moving.remove(&name),
+                };
+                if place.is_switching() {
+                    self.switches = self.switches.max(seq);
+                }
+                self.places.insert(name, place);
+            }
+            Listing::Wishes(wishes) => self.wishes = wishes,
+        }
+    }
+}
+
+impl ShardState {
+    /// The directory, if this is group 0 of a database with further groups.
+    pub fn groups(&self) -> Option<&Arc<Directory>> {
+        self.directory.as_ref().filter(|directory| !directory.groups.is_empty())
+    }
+
+    /// Applies the record of the directory at `seq` in the system collection.
+    pub(in crate::shard) fn apply_listing(
+        &mut self,
+        seq: u64,
+        key: &[u8],
+        body: &Document,
+    ) -> Result<()> {
+        let listing = Listing::decode(key, body)?;
+        Arc::make_mut(self.directory.get_or_insert_default()).apply(seq, listing);
+        Ok(())
+    }
+}
+
+/// Reads the directory from the system collection while the database is opened.
+pub fn register(shard: &Shard) -> Result<()> {
+    let mut lane = shard.committer.lane();
+    let mut state = ShardState::clone(&lane.state);
+    let system = lane.state.collections[&state.system].clone();
+    for leaf in system.scan(&KeyRange::prefix(PREFIX.as_bytes())) {
+        let leaf = leaf?;
+        if let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) {
+            state.apply_listing(leaf.seq, &key, &Document::from_canonical(body)?)?;
+        }
+    }
+    if state.directory.is_some() {
+        shard.publish(&mut lane, state);
+    }
+    Ok(())
+}
+
+/// Records that all collections are in group 0, and that there is no other one. This is the state after a restore.
+pub(in crate::shard) fn retire_groups(act: &Act<'_>) -> Result<()> {
+    let state = act.shard.snapshot();
+    let Some(directory) = state.groups() else { return Ok(()) };
+    for (name, place) in &directory.places {
+        if place.group != 0 || place.moving.is_some() {
+            let place = Place { group: 0, moving: None, stamp: place.stamp + 1, ..place.clone() };
+            Listing::Place(name.clone(), place).record(act)?;
+        }
+    }
+    Listing::Wishes(Wishes::default()).record(act)?;
+    // The groups come last, so that the next opening continues after a crash.
+    directory.groups.keys().try_for_each(|number| {
+        let retired = Group { is_retired: true, ..Group::default() };
+        Listing::Group(*number, retired).record(act)
+    })
+}
+
+/// Stores the id of a collection in the same form as its descriptor does.
+mod id_as_text {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    use crate::collection::CollectionId;
+
+    pub fn serialize<S: Serializer>(id: &CollectionId, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(id)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<CollectionId, D::Error> {
+        let id = CollectionId::parse(&String::deserialize(from)?);
+        id.ok_or_else(|| de::Error::custom("not the id of a collection"))
+    }
+}

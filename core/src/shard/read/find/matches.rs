@@ -1,0 +1,288 @@
+//! Finding the matching records, in the order of the plan's access path. Records are read one by one, or resolved from
+//! index entries in batches. Then the conditions that the access path does not cover are checked.
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::places::{FieldRuns, Places};
+use super::revisions::Revisions;
+use super::{BATCH_MAX, Reads};
+use crate::collection::query::plan::LedgerRange;
+use crate::collection::query::{
+    Access, Encoded, Filter, IndexEntry, Plan, Provenance, TransactionId,
+};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::ledger::{LedgerReader, Slot, StoredLeaf};
+use crate::proof::LeafKind;
+use crate::shard::index::Index;
+use crate::shard::read::backward::Backward;
+use crate::shard::read::{KeyRange, Records};
+use crate::shard::state::View;
+
+type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
+
+enum Source {
+    Nothing,
+    Places(Box<Places>),
+    Keyed(Box<Records>),
+    Points(std::vec::IntoIter<String>),
+    Leaves(Leaves),
+}
+
+impl Source {
+    /// Opens the access path of `plan`. If `after` is given, reading starts at the position of this record.
+    fn new(
+        view: &View,
+        plan: &Plan,
+        index: Option<Arc<Index>>,
+        runs: Option<FieldRuns>,
+        after: Option<&StoredLeaf>,
+    ) -> Result<Self> {
+        Ok(match &plan.access {
+            Access::Nothing => Source::Nothing,
+            Access::Keys { points } if view.shows_all_revisions => {
+                Source::Leaves(Box::new(Revisions::of_keys(view, points)))
+            }
+            Access::Keys { points } => Source::Points(points.clone().into_iter()),
+            Access::KeyRange { lower, upper, reverse } => {
+                let mut range =
+                    KeyRange { lower: lower.clone(), upper: upper.clone(), reverse: *reverse };
+                if let Some(key) = after.and_then(|leaf| leaf.key.as_deref()) {
+                    match reverse {
+                        false => range.lower = Bound::Included(key.to_vec()),
+                        true => range.upper = Bound::Included(key.to_vec()),
+                    }
+                }
+                match view.shows_all_revisions {
+                    true => Source::Leaves(Box::new(Revisions::in_range(view, range))),
+                    false => Source::Keyed(Box::new(view.scan(&range))),
+                }
+            }
+            Access::Ledger { range, reverse } => {
+                Source::Leaves(leaves(view, range, *reverse, after)?)
+            }
+            Access::Index { ranges, reverse, distinct, .. } => {
+                let index = index.ok_or_else(|| missing_index(plan))?;
+                let mut places = Places::new(view, index, ranges, *reverse, *distinct, runs);
+                if let Some(leaf) = after {
+                    places.begin_at(leaf)?;
+                }
+                Source::Places(Box::new(places))
+            }
+        })
+    }
+}
+
+fn leaves(
+    view: &View,
+    range: &LedgerRange,
+    reverse: bool,
+    after: Option<&StoredLeaf>,
+) -> Result<Leaves> {
+    let (mut from_seq, mut end_seq) = view.stretch(range)?;
+    if let Some(leaf) = after {
+        match reverse {
+            // Records with equal commit times may be sorted in the opposite order, so start with all of them.
+            false => from_seq = from_seq.max(view.seq_at(leaf.time_us)?),
+            true => end_seq = end_seq.min(view.seq_at(leaf.time_us.saturating_add(1))?),
+        }
+    }
+    Ok(match reverse {
+        false => {
+            let below = move |leaf: &Result<StoredLeaf>| {
+                leaf.as_ref().map_or(true, |leaf| leaf.seq < end_seq)
+            };
+            Box::new(view.leaves(from_seq).take_while(below))
+        }
+        true => Box::new(Backward::new(view, from_seq, end_seq)),
+    })
+}
+
+fn missing_index(plan: &Plan) -> Error {
+    let name = plan.index_name.as_deref().unwrap_or_default();
+    Error::new(Code::Internal, format!("the query plan uses index {name:?}, which is not active"))
+}
+
+/// Conditions that remain to be checked.
+struct Wanted {
+    filter: Filter,
+    /// Whether an index entry is enough to evaluate the filter.
+    covered: bool,
+    /// Whether the record must be the newest revision of its key.
+    newest: bool,
+}
+
+impl Wanted {
+    /// Whether a leaf is a record that is not erased, is the newest revision of its key if required, and matches the
+    /// filter. The filter is not evaluated if `decided` is true.
+    fn accepts(&self, view: &View, leaf: &StoredLeaf, decided: bool) -> Result<bool> {
+        let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
+            (leaf.kind, &leaf.key, &leaf.slot)
+        else {
+            return Ok(false);
+        };
+        if self.newest && !view.core.is_newest_of(key, leaf.seq, view.end_seq)? {
+            return Ok(false);
+        }
+        match decided || self.filter.is_all() {
+            true => Ok(true),
+            false => {
+                let document = Document::from_trusted(body.clone());
+                self.filter.check(&encoded(leaf, &document)?)
+            }
+        }
+    }
+}
+
+/// Returns the record of a leaf in the form that filters and sort orders use.
+pub(crate) fn encoded<'a>(leaf: &'a StoredLeaf, document: &'a Document) -> Result<Encoded<'a>> {
+    let key = leaf.key.as_deref().unwrap_or_default();
+    let key = std::str::from_utf8(key).map_err(|_| {
+        let detail = format!("the key at seq {} is not UTF-8", leaf.seq);
+        Error::new(Code::Corrupt, detail)
+    })?;
+    let provenance = Provenance {
+        revision: leaf.revision.unwrap_or(1),
+        actor: leaf.actor.as_deref(),
+        transaction: leaf.txn.as_deref().map(TransactionId::Stored),
+    };
+    Ok(Encoded { key, seq: leaf.seq, time_us: leaf.time_us, provenance, document })
+}
+
+/// Iterates over the matching records in the order of the access path.
+pub(super) struct Matches {
+    view: View,
+    wanted: Wanted,
+    source: Source,
+    /// Whether this order is the requested sort order.
+    pub in_order: bool,
+    reader: LedgerReader,
+    ready: VecDeque<StoredLeaf>,
+    batch: usize,
+    batch_max: usize,
+    pub reads: Reads,
+}
+
+impl Matches {
+    /// Prepares the matches of `plan`. If they come in the requested order, reading starts at the position of the
+    /// record `after`. This record itself may be among the results.
+    pub fn new(
+        view: &View,
+        plan: &Plan,
+        index: Option<Arc<Index>>,
+        after: Option<&StoredLeaf>,
+        limit: Option<u64>,
+    ) -> Result<Self> {
+        let runs = FieldRuns::of(plan);
+        let in_order = plan.sorted || runs.is_some();
+        let batch_max = limit.map_or(BATCH_MAX, |limit| limit.clamp(1, BATCH_MAX as u64) as usize);
+        let meets_revisions = matches!(plan.access, Access::Ledger { .. } | Access::Index { .. });
+        let wanted = Wanted {
+            filter: plan.residual.clone(),
+            covered: plan.covered,
+            newest: meets_revisions && view.hides_old_revisions(),
+        };
+        Ok(Matches {
+            source: Source::new(view, plan, index, runs, after.filter(|_| in_order))?,
+            reader: view.core.ledger.reader(),
+            view: view.clone(),
+            wanted,
+            in_order,
+            ready: VecDeque::new(),
+            batch: batch_max.min(8),
+            batch_max,
+            reads: Reads::default(),
+        })
+    }
+
+    /// Returns the next matching record.
+    pub fn next(&mut self) -> Result<Option<StoredLeaf>> {
+        loop {
+            if let Some(leaf) = self.ready.pop_front() {
+                return Ok(Some(leaf));
+            }
+            self.view.check_live()?;
+            supervision::check()?;
+            let leaf = match &mut self.source {
+                Source::Nothing => None,
+                Source::Places(_) => {
+                    if !self.fill()? {
+                        return Ok(None);
+                    }
+                    continue;
+                }
+                Source::Keyed(records) => records.next().transpose()?,
+                Source::Leaves(leaves) => leaves.next().transpose()?,
+                Source::Points(points) => match points.next() {
+                    None => None,
+                    Some(key) => match self.view.get(key.as_bytes(), None)? {
+                        None => continue,
+                        found => found,
+                    },
+                },
+            };
+            let Some(leaf) = leaf else { return Ok(None) };
+            self.reads.records += 1;
+            if self.wanted.accepts(&self.view, &leaf, false)? {
+                return Ok(Some(leaf));
+            }
+        }
+    }
+
+    /// Resolves the next batch of index entries. Returns false if there were none.
+    fn fill(&mut self) -> Result<bool> {
+        let Source::Places(places) = &mut self.source else { return Ok(false) };
+        let (view, wanted, reads) = (&self.view, &self.wanted, &mut self.reads);
+        let mut seqs = Vec::with_capacity(self.batch);
+        let mut any = false;
+        while seqs.len() < self.batch {
+            let Some(place) = places.next()? else { break };
+            any = true;
+            reads.entries += 1;
+            if !wanted.covered || places.decides(&wanted.filter, &place)? {
+                seqs.push(place.seq);
+            }
+        }
+        self.batch = (self.batch * 2).min(self.batch_max);
+        let accepted = view.core.read_batch(&mut self.reader, &seqs, |leaf| {
+            reads.records += 1;
+            wanted.accepts(view, leaf, wanted.covered)
+        })?;
+        self.ready.extend(accepted);
+        Ok(any)
+    }
+
+    /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them. Only for
+    /// plans of [`query::plan_values`](crate::collection::query::plan_values) that need no records.
+    pub fn each_value(
+        &mut self,
+        visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,
+    ) -> Result<()> {
+        match &mut self.source {
+            Source::Places(places) => places.each_value(&self.wanted.filter, visit),
+            // No entry can match.
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts the matches. If index entries are enough to evaluate the filter, no records are read.
+    pub fn count(&mut self) -> Result<u64> {
+        let mut count = 0;
+        if let Source::Places(places) = &mut self.source
+            && self.wanted.covered
+            && !self.wanted.newest
+        {
+            while let Some(place) = places.next()? {
+                count += u64::from(places.decides(&self.wanted.filter, &place)?);
+            }
+            return Ok(count);
+        }
+        while self.next()?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+}

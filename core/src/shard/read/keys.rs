@@ -1,0 +1,111 @@
+//! Finding the records of a key.
+//!
+//! In a collection with personal keys, an erasure removes the key too. The tables then lose the entries of the record, and
+//! nothing refers to the key any more. The key can be used again, and begins with revision 1. Three rules follow:
+//! - Entries of erased records are ignored as soon as the erasure is applied. They leave the tables later (`erasure/removal.rs`).
+//! - The rank of an entry is its sequence number. With revision numbers, entries of the old and of the new use of a key
+//!   could be equal.
+//! - A revision is only erased together with all earlier ones, or after them. So if the newest revision is erased, the key
+//!   is unknown, and the revisions of a known key end with the newest one without a gap.
+
+use std::ops::Bound;
+
+use crate::error::Result;
+use crate::ledger::StoredLeaf;
+use crate::shard::core::Core;
+use crate::shard::state::View;
+use crate::table::{Entry, Hit};
+
+impl Core {
+    /// Returns the rank of a record in the tables of the collection.
+    #[inline]
+    pub fn rank(&self, revision: u64, seq: u64) -> u64 {
+        if self.has_personal_keys { seq } else { revision }
+    }
+
+    /// Whether the record at `seq` is erased together with its key.
+    #[inline]
+    pub fn is_key_erased(&self, seq: u64) -> bool {
+        self.has_personal_keys && self.is_erased(seq)
+    }
+
+    /// Returns the newest revision of `key` below `end_seq`. The rank of the result is the revision.
+    pub fn newest(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+        let hit = self.newest_entry(key, end_seq)?;
+        match hit.filter(|_| self.has_personal_keys) {
+            Some(hit) => Ok(Some(Hit { rank: self.revision_at(hit.seq)?, seq: hit.seq })),
+            None => Ok(hit),
+        }
+    }
+
+    fn newest_entry(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+        self.check_keys()?;
+        let hit = self.tables.load().newest(key, end_seq)?;
+        Ok(hit.filter(|hit| !self.is_key_erased(hit.seq)))
+    }
+
+    fn revision_at(&self, seq: u64) -> Result<u64> {
+        Ok(self.read_leaf(seq)?.revision.unwrap_or(1))
+    }
+
+    /// Whether the record at `seq` is the newest revision of its key below `end_seq`.
+    pub fn is_newest(&self, seq: u64, end_seq: u64) -> Result<bool> {
+        match &self.read_leaf(seq)?.key {
+            Some(key) => self.is_newest_of(key, seq, end_seq),
+            None => Ok(false),
+        }
+    }
+
+    /// Whether the record at `seq` is the newest revision of `key` below `end_seq`.
+    pub fn is_newest_of(&self, key: &[u8], seq: u64, end_seq: u64) -> Result<bool> {
+        Ok(self.newest_entry(key, end_seq)?.is_some_and(|newest| newest.seq == seq))
+    }
+
+    /// Returns the key of the record at `seq`, for error messages.
+    pub fn key_at(&self, seq: u64) -> Result<String> {
+        let leaf = self.read_leaf(seq)?;
+        Ok(String::from_utf8_lossy(leaf.key.as_deref().unwrap_or_default()).into_owned())
+    }
+
+    /// Returns words for the record at `seq` that may be stored for ever.
+    pub fn lasting_name(&self, seq: u64) -> Result<String> {
+        match self.has_personal_keys {
+            true => Ok(format!("at seq {seq}")),
+            false => self.key_at(seq).map(|key| format!("{key:?}")),
+        }
+    }
+}
+
+impl View {
+    /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection with
+    /// personal keys, erased revisions are missing.
+    pub fn revisions(&self, key: &[u8]) -> Result<Vec<Entry>> {
+        let core = &self.core;
+        core.check_keys()?;
+        let tables = core.tables.load_full();
+        let entries = tables.scan(Bound::Included(key), Bound::Included(key), self.end_seq, false);
+        if !core.has_personal_keys {
+            return entries.collect();
+        }
+        let is_erased =
+            |entry: &Result<Entry>| entry.as_ref().is_ok_and(|entry| core.is_erased(entry.seq));
+        let mut found = entries.filter(|entry| !is_erased(entry)).collect::<Result<Vec<_>>>()?;
+        let Some(newest) = found.first().map(|entry| entry.seq) else { return Ok(found) };
+        let newest = core.revision_at(newest)?;
+        for (entry, revision) in found.iter_mut().zip((1..=newest).rev()) {
+            entry.rank = revision;
+        }
+        Ok(found)
+    }
+
+    /// Returns revision `revision` of a personal key, unless it is erased.
+    pub(in crate::shard) fn personal_revision(
+        &self,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<StoredLeaf>> {
+        let found = self.revisions(key)?;
+        let entry = found.iter().find(|entry| entry.rank == revision);
+        entry.map(|entry| self.core.read(entry.seq)).transpose()
+    }
+}

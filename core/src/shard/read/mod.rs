@@ -1,0 +1,403 @@
+//! Reading a snapshot by key, by key range or by sequence number. Reads never wait for writers.
+
+pub mod backward;
+pub mod find;
+pub mod keys;
+pub mod times;
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::error::Result;
+use crate::host::supervision;
+use crate::ledger::{
+    BorrowedBody, BorrowedLeaf, CachedRecord, LedgerIter, LedgerReader, StoredLeaf,
+};
+use crate::shard::core::Core;
+use crate::shard::pending::{self, PendingPart};
+use crate::shard::state::View;
+use crate::table::{NewestOnly, TableSet};
+
+/// Number of keys resolved together. Large enough to benefit from sorting by position, small enough to waste little if
+/// a limit ends the scan.
+const RESOLVE_BATCH: usize = 128;
+
+/// A range of keys and a direction.
+#[derive(Clone, Debug)]
+pub struct KeyRange {
+    /// First key.
+    pub lower: Bound<Vec<u8>>,
+    /// Last key.
+    pub upper: Bound<Vec<u8>>,
+    /// Whether to read from the last key to the first.
+    pub reverse: bool,
+}
+
+impl KeyRange {
+    /// Every key.
+    pub fn all() -> Self {
+        KeyRange { lower: Bound::Unbounded, upper: Bound::Unbounded, reverse: false }
+    }
+
+    /// Every key that begins with `prefix`.
+    pub fn prefix(prefix: &[u8]) -> Self {
+        KeyRange {
+            lower: Bound::Included(prefix.to_vec()),
+            upper: after_prefix(prefix).map_or(Bound::Unbounded, Bound::Excluded),
+            reverse: false,
+        }
+    }
+
+    /// Returns the range of keys that begin with `prefix`, are at least `start`, and are less than `end`. The range is
+    /// empty if `end` is before `start`.
+    pub fn between(
+        prefix: &str,
+        start: Option<String>,
+        end: Option<String>,
+        reverse: bool,
+    ) -> Self {
+        let start = start.filter(|start| start.as_str() > prefix);
+        let lower = start.unwrap_or_else(|| prefix.to_owned()).into_bytes();
+        let ends = [end.map(String::into_bytes), after_prefix(prefix.as_bytes())];
+        let upper = ends.into_iter().flatten().min();
+        let upper = upper.map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(lower.clone())));
+        KeyRange { lower: Bound::Included(lower), upper, reverse }
+    }
+}
+
+/// Returns the smallest byte string that is greater than all strings with this prefix. `None` if there is none.
+fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut next = prefix.to_vec();
+    while let Some(last) = next.pop() {
+        if last < u8::MAX {
+            next.push(last + 1);
+            return Some(next);
+        }
+    }
+    None
+}
+
+fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
+    match bound {
+        Bound::Included(key) => Bound::Included(key),
+        Bound::Excluded(key) => Bound::Excluded(key),
+        Bound::Unbounded => Bound::Unbounded,
+    }
+}
+
+impl View {
+    /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does not
+    /// exist any more when its newest revision is erased (`keys.rs`).
+    pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
+        let tables = self.core.tables.load();
+        self.check_live()?;
+        let Some(revision) = revision else {
+            return match self.core.has_personal_keys {
+                false => self.newest(&tables, key),
+                true => Ok(self.newest(&tables, key)?.filter(|leaf| !leaf.is_erased())),
+            };
+        };
+        if self.core.has_personal_keys {
+            return self.personal_revision(key, revision);
+        }
+        let hit = tables.exact(key, revision, self.end_seq)?;
+        drop(tables);
+        if hit.is_none() {
+            self.core.check_keys()?;
+        }
+        hit.map(|hit| self.core.read(hit.seq)).transpose()
+    }
+
+    /// Returns the newest revision of `key`. Records that were read before are usually cached by key.
+    #[inline(always)]
+    fn newest(&self, tables: &TableSet, key: &[u8]) -> Result<Option<StoredLeaf>> {
+        if self.descriptor.settings.revisions {
+            // A newer revision may be among the unknown ones.
+            self.core.check_keys()?;
+        }
+        let recent = tables.newest_in_memtables(key, self.end_seq);
+        if let Some(hit) = recent.filter(|hit| !self.core.pending.is_below_floor(hit.seq)) {
+            return self.core.read(hit.seq).map(Some);
+        }
+        let ledger = &self.core.ledger;
+        let place = ledger.record_place(key);
+        let cached = ledger.cached_record(place, key);
+        let is_newest = |cached: &CachedRecord| match recent {
+            Some(hit) => cached.leaf.seq == hit.seq,
+            None => {
+                // Without revisions, a key has one record for ever.
+                let only = !self.descriptor.settings.revisions;
+                cached.leaf.seq < self.end_seq
+                    && (only || cached.end_seq >= tables.tables_end_seq())
+            }
+        };
+        if cached.as_ref().is_some_and(is_newest) {
+            return Ok(cached.map(|cached| cached.leaf));
+        }
+        let hit = match recent {
+            Some(hit) => Some(hit),
+            None => tables.newest_in_tables(key, self.end_seq)?,
+        };
+        let Some(hit) = hit else { return self.core.check_keys().map(|()| None) };
+        let is_cached = cached.is_some();
+        let leaf = match cached {
+            // Tables were flushed since the record was cached, but they have no newer revision of it.
+            Some(cached) if cached.leaf.seq == hit.seq => cached.leaf,
+            _ => self.core.read(hit.seq)?,
+        };
+        ledger.cache_record(place, &leaf, self.end_seq, is_cached);
+        Ok(Some(leaf))
+    }
+
+    /// Returns all revisions of `key`, oldest first.
+    pub fn history(&self, key: &[u8]) -> Result<Vec<StoredLeaf>> {
+        let mut leaves = Vec::new();
+        for entry in self.revisions(key)?.iter().rev() {
+            supervision::check()?;
+            leaves.push(self.core.read(entry.seq)?);
+        }
+        Ok(leaves)
+    }
+
+    /// Iterates over the newest revision of every key in `range`, in key order.
+    pub fn scan(&self, range: &KeyRange) -> Records {
+        let tables = self.core.tables.load_full();
+        let (lower, upper) = (as_slice(&range.lower), as_slice(&range.upper));
+        let entries =
+            tables.scan(lower, upper, self.end_seq, range.reverse).newest_only(self.end_seq);
+        Records {
+            view: self.clone(),
+            entries,
+            reader: self.core.ledger.reader(),
+            seqs: Vec::new().into_iter(),
+            ready: VecDeque::new(),
+            batch: 8,
+            has_ended: false,
+        }
+    }
+
+    /// Iterates over all leaves from `from_seq` on, in sequence order. Includes block headers and administrative
+    /// leaves.
+    pub fn leaves(&self, from_seq: u64) -> Leaves {
+        // Get the pending records first. Records that leave memory after that are found in the ledger.
+        let pending = self.core.pending.from(from_seq);
+        let ledger = self.core.ledger.iter(from_seq, true);
+        Leaves {
+            end_seq: self.end_seq,
+            next_seq: from_seq,
+            ledger: Some(ledger),
+            core: self.core.clone(),
+            pending,
+            ready: VecDeque::new(),
+        }
+    }
+}
+
+/// Iterates over records in key order, and ends after an error. Keys are resolved in batches. If the positions of a
+/// batch are in order, each record is read when it is needed, as for keys that grow with time. Otherwise the batch is
+/// read in ascending position. Either way, each ledger frame is decompressed once per batch.
+pub struct Records {
+    view: View,
+    entries: NewestOnly,
+    reader: LedgerReader,
+    /// Positions of the next records, in order.
+    seqs: std::vec::IntoIter<u64>,
+    /// Records of a batch that was read at once.
+    ready: VecDeque<StoredLeaf>,
+    /// Size of the next batch. 0 after an error.
+    batch: usize,
+    /// Whether there are no more keys after this batch.
+    has_ended: bool,
+}
+
+impl Records {
+    /// Sets how many records the caller will take at most. The first batch then has this size.
+    pub fn expecting(mut self, count: Option<u64>) -> Self {
+        let count = count.map(|count| count.clamp(1, RESOLVE_BATCH as u64) as usize);
+        self.batch = count.unwrap_or(self.batch);
+        self
+    }
+
+    /// Returns the positions of the next records. `has_ended` is set if there are no more keys.
+    fn next_seqs(&mut self) -> Result<Vec<u64>> {
+        supervision::check_now()?;
+        self.view.core.check_keys()?;
+        let mut seqs = self.entries.next_seqs(self.batch)?;
+        self.has_ended = seqs.is_empty();
+        let erasures = self.view.core.erasures.load();
+        if !erasures.leaves.is_empty() {
+            seqs.retain(|seq| !erasures.contains(*seq));
+        }
+        Ok(seqs)
+    }
+
+    /// Counts the records. Reads their keys, but no documents.
+    pub fn count_keys(mut self) -> Result<u64> {
+        self.batch = RESOLVE_BATCH;
+        let mut count = 0;
+        while !self.has_ended {
+            self.view.check_live()?;
+            count += self.next_seqs()?.len() as u64;
+        }
+        Ok(count)
+    }
+
+    fn fill(&mut self) -> Result<()> {
+        let seqs = self.next_seqs()?;
+        self.batch = (self.batch * 2).min(RESOLVE_BATCH);
+        if seqs.is_sorted() || seqs.is_sorted_by(|a, b| a >= b) {
+            self.seqs = seqs.into_iter();
+        } else {
+            let leaves = self.view.core.read_batch(&mut self.reader, &seqs, |_| Ok(true))?;
+            self.ready.extend(leaves);
+        }
+        Ok(())
+    }
+
+    /// Resolves the next batch if necessary. Returns false at the end.
+    fn prepare(&mut self) -> Result<bool> {
+        if self.batch == 0 {
+            return Ok(false);
+        }
+        self.view.check_live()?;
+        // A batch is empty if all its records are erased.
+        while self.seqs.as_slice().is_empty() && self.ready.is_empty() {
+            if self.has_ended {
+                return Ok(false);
+            }
+            self.fill()?;
+        }
+        Ok(true)
+    }
+
+    fn step(&mut self) -> Result<Option<StoredLeaf>> {
+        while self.prepare()? {
+            let leaf = match self.seqs.next() {
+                Some(seq) => self.view.core.read_with(&mut self.reader, seq)?,
+                None => self.ready.pop_front().expect("the batch was prepared"),
+            };
+            // The record may have been erased since its key was found.
+            if !leaf.is_erased() {
+                return Ok(Some(leaf));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns what `make` returns for the next record. Unlike the iterator, it creates no texts that `make` would only
+    /// copy. `make` must fail for an erased leaf.
+    #[inline]
+    pub fn next_as<T>(
+        &mut self,
+        mut make: impl FnMut(&BorrowedLeaf<'_>) -> Result<T>,
+    ) -> Option<Result<T>> {
+        loop {
+            let mut is_erased = false;
+            let mut make = |leaf: &BorrowedLeaf<'_>| {
+                is_erased = matches!(leaf.body, BorrowedBody::Erased);
+                make(leaf)
+            };
+            let made = match self.prepare() {
+                Ok(false) => return None,
+                Ok(true) => match self.seqs.next() {
+                    Some(seq) => self.view.core.convert_with(&mut self.reader, seq, make),
+                    None => make(&self.ready.pop_front()?.borrowed()),
+                },
+                Err(error) => Err(error),
+            };
+            // The record may have been erased since its key was found.
+            if is_erased {
+                continue;
+            }
+            if made.is_err() {
+                self.batch = 0;
+            }
+            return Some(made);
+        }
+    }
+}
+
+impl Iterator for Records {
+    type Item = Result<StoredLeaf>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let step = self.step();
+        if step.is_err() {
+            self.batch = 0;
+        }
+        step.transpose()
+    }
+}
+
+/// Iterates over leaves in sequence order: first those in the ledger, then the pending ones.
+pub struct Leaves {
+    end_seq: u64,
+    next_seq: u64,
+    ledger: Option<LedgerIter>,
+    core: Arc<Core>,
+    pending: Vec<Arc<PendingPart>>,
+    ready: VecDeque<StoredLeaf>,
+}
+
+impl Leaves {
+    fn step(&mut self) -> Option<Result<StoredLeaf>> {
+        if let Some(ledger) = &mut self.ledger {
+            match ledger.next() {
+                Some(leaf) => return Some(leaf),
+                None => self.ledger = None,
+            }
+        }
+        while self.ready.is_empty() && !self.pending.is_empty() {
+            let part = self.pending.remove(0);
+            self.ready.extend(pending::stored(&part).filter(|leaf| leaf.seq >= self.next_seq));
+        }
+        let leaf = self.ready.pop_front()?;
+        Some(Ok(if self.core.is_erased(leaf.seq) { leaf.erased() } else { leaf }))
+    }
+}
+
+impl Iterator for Leaves {
+    type Item = Result<StoredLeaf>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.step()? {
+            Ok(leaf) if leaf.seq >= self.end_seq => None,
+            Ok(leaf) => {
+                self.next_seq = leaf.seq + 1;
+                Some(Ok(leaf))
+            }
+            Err(error) => Some(Err(error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_the_intersection_of_its_bounds() {
+        let bytes = |text: &str| text.as_bytes().to_vec();
+        let text = |text: &str| Some(text.to_owned());
+        let found = KeyRange::between("b", text("a"), text("c"), false);
+        assert_eq!(found.lower, Bound::Included(bytes("b")));
+        assert_eq!(found.upper, Bound::Excluded(bytes("c")));
+        let found = KeyRange::between("b", text("bb"), text("bd"), true);
+        assert_eq!(found.lower, Bound::Included(bytes("bb")));
+        assert_eq!(found.upper, Bound::Excluded(bytes("bd")));
+        assert!(found.reverse);
+        for (prefix, start, end) in [("", "z", Some("a")), ("b", "z", None)] {
+            let found = KeyRange::between(prefix, text(start), end.map(str::to_owned), false);
+            assert_eq!(found.upper, Bound::Excluded(bytes("z")), "nothing, not upside down");
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_prefix_is_the_next_byte_string() {
+        assert_eq!(after_prefix(b"ab"), Some(b"ac".to_vec()));
+        assert_eq!(after_prefix(b"a\xff"), Some(b"b".to_vec()));
+        assert_eq!(after_prefix(b"\xff\xff"), None);
+        assert_eq!(after_prefix(b""), None);
+    }
+}

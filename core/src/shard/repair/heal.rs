@@ -1,0 +1,271 @@
+//! Rebuilding damaged tables, indexes and tiles while their collection is in use. Readers note damaged files
+//! ([`Damages`](crate::disk::damage::Damages)), and a table worker rebuilds them from the ledger. Until then, calls that
+//! need a damaged part fail with `corrupt`. All other calls continue, also writes to the same collection.
+//!
+//! New tables contain all records below the watermark of the manifest. Tables that are flushed meanwhile contain only
+//! later records, so both together are complete. Compactions, which would mix old and new tables, wait.
+//!
+//! Segments of the ledger are not changed here. A writer corrects them only if it cannot continue otherwise, because they
+//! are the evidence of what was written.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::collection::CollectionId;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::shard::Shard;
+use crate::shard::background::rendering::METADATA_NAME;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::index::Index;
+use crate::shard::repair::rebuild::{Content, Written, is_derived};
+use crate::shard::signing::note_path;
+use crate::shard::state::View;
+use crate::table::{Manifest, TableFiles, TableMeta, TableSet};
+
+/// What has to be rebuilt of a collection.
+#[derive(Clone, Copy, Debug, Default)]
+struct Needs {
+    tables: bool,
+    tiles: bool,
+}
+
+/// The collections with damaged files.
+#[derive(Default)]
+pub(in crate::shard) struct Heals {
+    waiting: Mutex<BTreeMap<CollectionId, Needs>>,
+    /// Held by the worker that rebuilds files. Only one does, because a rebuild needs much memory.
+    turn: Mutex<()>,
+}
+
+impl Heals {
+    /// Whether there is nothing to rebuild.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.lock().is_empty()
+    }
+}
+
+impl Heals {
+    /// Notes that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
+    pub(in crate::shard) fn note_tables(&self, env: &Environment, core: &Core) {
+        core.table_work.lock().are_damaged = true;
+        self.waiting.lock().entry(core.id).or_default().tables = true;
+        env.work.notify();
+    }
+
+    /// Notes that the tiles of a collection have to be rebuilt.
+    pub(in crate::shard) fn note_tiles(&self, env: &Environment, core: &Core) {
+        self.waiting.lock().entry(core.id).or_default().tiles = true;
+        env.work.notify();
+    }
+
+    /// Rebuilds the damaged files of one collection. Returns false if there are none, or if they have to wait for other
+    /// work on the same collection.
+    pub fn heal_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+        self.sort_damages(shard);
+        if self.is_idle() {
+            return Ok(false);
+        }
+        let Some(_turn) = self.turn.try_lock() else { return Ok(false) };
+        let waiting = self.waiting.lock().clone();
+        for (id, needs) in waiting {
+            let state = shard.snapshot();
+            let view = state.collections.get(&id);
+            let view = view.filter(|view| !view.descriptor.status.is_emptied());
+            let healed = match view {
+                Some(view) => self.heal(shard, view, needs, cancel),
+                None => Ok(true),
+            };
+            match healed {
+                Ok(false) => continue,
+                Err(error) if error.code() == Code::Unavailable => return Ok(false),
+                Err(error) => return Err(error),
+                Ok(true) => {
+                    self.waiting.lock().remove(&id);
+                    shard.env.progress.notify();
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Assigns newly found damage to collections. Ignores damage of ledgers, which cannot be rebuilt.
+    fn sort_damages(&self, shard: &Shard) {
+        while let Some(damage) = shard.env.pool.damages().take_new() {
+            let state = shard.snapshot();
+            if state.is_discarded(&shard.env.dir, &damage.file) {
+                shard.env.pool.damages().forget(|file| file == damage.file);
+                continue;
+            }
+            let Some(view) = state.owner_of(&damage.file) else { continue };
+            let core = &view.core;
+            if is_derived(core, &damage.file) {
+                self.note_tables(&shard.env, core);
+            } else if damage.file.starts_with(core.dir.join("tiles"))
+                && !core.are_tiles_rebuilt.load(Ordering::Acquire)
+            {
+                self.note_tiles(&shard.env, core);
+            } else if damage.file == note_path(core) {
+                // The checkpoint is signed again.
+                core.note.store(None);
+                shard.sealer.note_unsigned(&shard.env, core.id);
+            } else if damage.file.ends_with(METADATA_NAME) {
+                shard.rendering.note_stale(&shard.env, core.id);
+            }
+        }
+    }
+
+    fn heal(&self, shard: &Shard, view: &View, needs: Needs, cancel: &AtomicBool) -> Result<bool> {
+        let core = &view.core;
+        if needs.tiles {
+            match core.ledger.rebuild_tiles() {
+                // The ledger is damaged, too. Proofs that need the damaged tiles fail.
+                Err(error) if error.code() == Code::Corrupt => {}
+                rebuilt => {
+                    rebuilt?;
+                    core.are_tiles_rebuilt.store(true, Ordering::Release);
+                    shard.sealer.note_unsigned(&shard.env, core.id);
+                }
+            }
+        }
+        if !needs.tables {
+            return Ok(true);
+        }
+        match rebuild_in_use(shard, view, cancel) {
+            Err(error) if error.code() == Code::Corrupt => {
+                // The ledger does not contain all keys any more, and neither do the tables.
+                core.lose_keys(error);
+                Ok(true)
+            }
+            rebuilt => rebuilt,
+        }
+    }
+}
+
+/// Replaces the `old` ones of `tables` by `new` ones. Keeps those that were flushed meanwhile.
+fn replace(tables: &mut Vec<TableMeta>, old: &[TableMeta], new: &[TableMeta]) {
+    tables.retain(|meta| old.iter().all(|old| old.number != meta.number));
+    tables.extend_from_slice(new);
+}
+
+/// The error for tiles that differ from the ledger, so that they are rebuilt.
+pub(in crate::shard) fn of_tiles(core: &Core, error: &Error) -> Error {
+    Error::corrupt(&core.dir.join("tiles"), 0, error.detail())
+}
+
+/// Replaces all tables of a collection and its indexes. Returns false if another worker is changing them.
+fn rebuild_in_use(shard: &Shard, view: &View, cancel: &AtomicBool) -> Result<bool> {
+    let core = &view.core;
+    let indexes = core.indexes.load_full();
+    let turns: Vec<_> = indexes.iter().map_while(|index| index.building.try_lock()).collect();
+    if turns.len() < indexes.len() {
+        return Ok(false);
+    }
+    let old = {
+        let work = core.table_work.lock();
+        if !work.busy.is_empty() {
+            return Ok(false);
+        }
+        work.manifest.clone()
+    };
+    let mut taken = Vec::new();
+    let mut take_number = || {
+        let number = core.next_table(&shard.env);
+        taken.push(number);
+        number
+    };
+    let content = Content { indexes: &indexes, end_seq: old.watermark_seq, old: &old, cancel };
+    let written = shard.opening.write_all_tables(
+        &shard.env,
+        core,
+        &view.descriptor,
+        &content,
+        &mut take_number,
+    );
+    let is_used = written.and_then(|written| use_tables(&shard.env, core, &indexes, &old, written));
+    if !matches!(is_used, Ok(true)) {
+        remove_unnamed(&shard.env, core, &indexes, &taken);
+    }
+    is_used?;
+    drop(turns);
+    shard.env.pool.damages().repaired(|file| is_derived(core, file));
+    let state = shard.snapshot();
+    if let Some(view) = state.live(core.id) {
+        shard.tables.queue_builds(&shard.env, core, &view.descriptor);
+    }
+    shard.tables.queue_compaction(core.id);
+    Ok(true)
+}
+
+/// Stores a manifest with the new tables instead of `old` ones, and uses them from now on. Returns false if the
+/// collection was purged meanwhile.
+fn use_tables(
+    env: &Environment,
+    core: &Core,
+    indexes: &[Arc<Index>],
+    old: &Manifest,
+    written: Written,
+) -> Result<bool> {
+    let mut work = core.table_work.lock();
+    if core.purged.load(Ordering::Acquire) {
+        return Ok(false);
+    }
+    let mut manifest = work.manifest.clone();
+    replace(&mut manifest.tables, &old.tables, &written.manifest.tables);
+    let (kept, dropped): (Vec<_>, Vec<_>) =
+        indexes.iter().partition(|index| core.index(index.id).is_some());
+    for index in &kept {
+        let new = written.manifest.index(index.id);
+        let entry = manifest.index_entry(index.id);
+        replace(&mut entry.tables, &old.index(index.id).tables, &new.tables);
+        (entry.built_seq, entry.has_all_values) = (new.built_seq, new.has_all_values);
+    }
+    core.store_manifest(env, &manifest)?;
+    let open =
+        |files: &Arc<TableFiles>, tables: &[TableMeta]| TableSet::open(files, &env.cache, tables);
+    let mut replaced = vec![(core.tables.load_full(), &old.tables)];
+    let new = open(&core.files, &manifest.tables)?;
+    core.replace_tables(&core.tables, |set| Ok(set.with_tables_of(&new)))?;
+    let old_indexes: Vec<_> = kept.iter().map(|index| old.index(index.id).tables).collect();
+    for (index, old) in kept.iter().zip(&old_indexes) {
+        replaced.push((index.tables.load_full(), old));
+        let entry = manifest.index(index.id);
+        let new = open(&index.files, &entry.tables)?;
+        // The index must not seem complete with tables that are not.
+        index.built_seq.fetch_min(entry.built_seq, Ordering::AcqRel);
+        core.replace_tables(&index.tables, |set| Ok(set.with_tables_of(&new)))?;
+        index.built_seq.store(entry.built_seq, Ordering::Release);
+        index.outdated.store(false, Ordering::Release);
+    }
+    for (set, old) in &replaced {
+        let is_old = |number| old.iter().any(|meta| meta.number == number);
+        let obsolete = set.tables().filter(|table| is_old(table.meta().number));
+        obsolete.for_each(|table| table.mark_obsolete());
+    }
+    for index in dropped {
+        let new = written.manifest.index(index.id);
+        new.tables.iter().for_each(|meta| index.files.remove(meta.number));
+    }
+    work.manifest = manifest;
+    work.are_damaged = false;
+    Ok(true)
+}
+
+/// Deletes the tables of a failed rebuild, unless the stored manifest names them. A retry uses new table numbers, so it
+/// would not replace them but fill a full disk.
+fn remove_unnamed(env: &Environment, core: &Core, indexes: &[Arc<Index>], numbers: &[u32]) {
+    let Ok(manifest) = Manifest::load(&env.pool, &core.dir, core.id.0) else { return };
+    let manifest = manifest.unwrap_or_default();
+    if manifest.all_tables().any(|meta| numbers.contains(&meta.number)) {
+        return;
+    }
+    let files = std::iter::once(&core.files).chain(indexes.iter().map(|index| &index.files));
+    files.for_each(|files| numbers.iter().for_each(|number| files.remove(*number)));
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

@@ -1,0 +1,487 @@
+//! Rebuilding everything that is derived from a ledger: tables, indexes and tiles. A repair opens the database without
+//! using the existing ones, and `heal.rs` replaces damaged ones.
+//!
+//! Tables are rebuilt from one memtable after the other. [`Sorter`] writes and merges them, so a rebuild needs the same
+//! memory for any number of records. Its manifest is stored at the end, and the old tables are kept until then. If a
+//! rebuild is interrupted, the next opening removes what it has written.
+//!
+//! Leaves that cannot be read are left out and reported. Their entries are taken from the old tables.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::collection::{Descriptor, IndexState, Status};
+use crate::error::{Code, Error, Result};
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::{Erasures, LeafKind};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::index::{Index, enter_recovered};
+use crate::shard::load::{REBUILT_AT_ONCE, move_to};
+use crate::shard::opening::Opening;
+pub use crate::shard::repair::unreadable::Lost;
+use crate::shard::repair::unreadable::Unreadable;
+use crate::table::manifest::MANIFEST_NAME;
+use crate::table::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
+
+/// The memtables may use `1 / CHUNK_SHARE` of the memtable memory before they are written as tables.
+const CHUNK_SHARE: u64 = 2;
+/// Merging the tables may use `1 / MERGE_SHARE` of the memory budget for its inputs. While a database is opened, the
+/// cache and most other parts of the budget are unused.
+const MERGE_SHARE: u64 = 8;
+/// The least memory that a memtable needs for an entry.
+const ENTRY_BYTES_MIN: u64 = 40;
+/// The same shares while the database is in use.
+const SHARE_IN_USE: u64 = 32;
+
+/// The collections that are repaired while the database is opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RepairScope {
+    /// All of them.
+    All,
+    /// The live collection with this name.
+    Named(String),
+    /// All of them, except for their tiles, which a restore has copied with the ledgers.
+    Restored,
+}
+
+impl RepairScope {
+    /// Whether the collection of `descriptor` is repaired.
+    pub fn covers(&self, descriptor: &Descriptor) -> bool {
+        match self {
+            RepairScope::All | RepairScope::Restored => true,
+            RepairScope::Named(name) => {
+                descriptor.name == *name && descriptor.status == Status::Live
+            }
+        }
+    }
+}
+
+/// Result of repairing one collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct RepairedCollection {
+    /// Name of the collection.
+    pub name: String,
+    /// Number of records read.
+    pub records: u64,
+    /// Number of rebuilt indexes.
+    pub indexes: u64,
+    /// Damage of the ledger that could not be corrected: at most a thousand entries.
+    pub lost: Vec<Lost>,
+}
+
+/// Numbers new table files.
+type TakeNumber<'a> = &'a mut dyn FnMut() -> u32;
+
+/// What to write as new tables.
+pub(in crate::shard) struct Content<'a> {
+    /// The indexes of the collection.
+    pub indexes: &'a [Arc<Index>],
+    /// All records below this sequence number.
+    pub end_seq: u64,
+    /// Names the tables from which the entries of unreadable leaves are taken.
+    pub old: &'a Manifest,
+    /// Set to true to stop.
+    pub cancel: &'a AtomicBool,
+}
+
+/// New tables of a collection and its indexes.
+pub(in crate::shard) struct Written {
+    /// Names the tables. It is not stored yet.
+    pub manifest: Manifest,
+    /// What was read.
+    pub repaired: RepairedCollection,
+}
+
+/// Memtables that are being filled, and the sorters that write their entries as tables.
+struct Rebuild<'a> {
+    env: &'a Environment,
+    core: &'a Core,
+    /// Maps keys to sequence numbers.
+    primary: Arc<MemTable>,
+    /// Keys, ranks and sequence numbers for `primary`. They are moved there together.
+    fresh: Vec<(Bytes, u64, u64)>,
+    /// Each index with its memtable and the first sequence number to add.
+    indexes: Vec<(Arc<Index>, Arc<MemTable>, u64)>,
+    /// Sorters of the collection's tables, then of the tables of each index.
+    sorters: Vec<Sorter>,
+    take_number: TakeNumber<'a>,
+    /// The erasures in the leaves that were read.
+    erasures: Erasures,
+}
+
+impl Rebuild<'_> {
+    fn add(&mut self, leaf: &StoredLeaf, key: &Bytes) -> Result<()> {
+        let rank = self.core.rank(leaf.revision.unwrap_or(1), leaf.seq);
+        self.fresh.push((key.clone(), rank, leaf.seq));
+        if self.fresh.len() == REBUILT_AT_ONCE {
+            move_to(&self.primary, &mut self.fresh);
+        }
+        match &leaf.slot {
+            Slot::Live { body, .. } => {
+                enter_recovered(&self.indexes, leaf.seq, body, leaf.actor.as_deref())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes an erasure, or a revision that follows an erased one.
+    fn note_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
+        match (leaf.kind, leaf.prev_seq) {
+            (LeafKind::Erasure, _) => {
+                self.erasures.add(leaf.seq, &self.core.erasure_at(leaf.seq)?);
+            }
+            (LeafKind::Record, Some(prev_seq)) => self.erasures.note_revision(prev_seq),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn memtable_bytes(&self) -> u64 {
+        let of_indexes = self.indexes.iter().map(|(_, memtable, _)| memtable.bytes());
+        self.primary.bytes() + of_indexes.sum::<u64>()
+    }
+
+    /// Writes the memtables as tables, and merges earlier tables if there are too many.
+    fn write_out(&mut self) -> Result<()> {
+        move_to(&self.primary, &mut self.fresh);
+        let of_indexes = self.indexes.iter_mut().map(|(_, memtable, _)| memtable);
+        let memtables = std::iter::once(&mut self.primary).chain(of_indexes);
+        for (memtable, sorter) in memtables.zip(&mut self.sorters) {
+            if !memtable.is_empty() {
+                let full = std::mem::take(memtable);
+                sorter.add(full.entries(), self.take_number)?;
+            }
+        }
+        // All memtables are free now, so a merge may use more memory.
+        for sorter in &mut self.sorters {
+            sorter.merge(self.take_number)?;
+        }
+        self.env.workers.advance();
+        self.env.progress.notify();
+        Ok(())
+    }
+
+    /// Returns the tables of the collection and of each index.
+    fn finish(mut self) -> Result<Vec<Vec<TableMeta>>> {
+        self.write_out()?;
+        let options = &self.env.tuning.compaction;
+        let mut tables = Vec::with_capacity(self.sorters.len());
+        for sorter in self.sorters {
+            tables.push(sorter.finish(options, self.take_number)?);
+        }
+        Ok(tables)
+    }
+}
+
+impl Opening {
+    /// Rebuilds tiles, tables and indexes of a collection. Called while the collection is loaded, before its ledger is
+    /// cut.
+    pub(in crate::shard) fn rebuild(
+        &self,
+        shard: &Shard,
+        core: &Core,
+        descriptor: &Descriptor,
+    ) -> Result<()> {
+        if shard.env.repair != Some(RepairScope::Restored) {
+            let mut rebuilt = core.ledger.rebuild_tiles();
+            while let Err(error) = &rebuilt
+                && error.code() == Code::Corrupt
+                && core.ledger.mend(error)?
+            {
+                rebuilt = core.ledger.rebuild_tiles();
+            }
+            // The tree cannot be computed from a ledger with unreadable leaves. The old tiles contain their hashes.
+            match rebuilt {
+                Err(error) if error.code() == Code::Corrupt => {}
+                rebuilt => rebuilt?,
+            }
+        }
+        self.rebuild_tables(shard, core, descriptor)
+    }
+
+    /// Rebuilds the tables of a collection and of its indexes while the database is opened. The caller removes the old
+    /// tables, which the new manifest does not name.
+    pub(in crate::shard) fn rebuild_tables(
+        &self,
+        shard: &Shard,
+        core: &Core,
+        descriptor: &Descriptor,
+    ) -> Result<()> {
+        let old = match Manifest::load(&shard.env.pool, &core.dir, core.id.0) {
+            Err(error) if error.code() == Code::Corrupt => None,
+            old => old?,
+        };
+        let old = old.unwrap_or_default();
+        shard.sealer.cover_at_opening(&shard.env, core)?;
+        let end_seq = core.ledger.position().end_seq;
+        if descriptor.status.is_emptied() {
+            let manifest = Manifest { watermark_seq: end_seq, ..Manifest::default() };
+            return core.store_manifest(&shard.env, &manifest);
+        }
+        let live = descriptor.indexes.iter().filter(|index| index.is_live());
+        let indexes = live
+            .map(|wanted| Index::new(&shard.env, core, wanted).map(Arc::new))
+            .collect::<Result<Vec<_>>>()?;
+        let mut next_number = old.next_number.max(first_free_number(&shard.env, core)).max(1);
+        let mut take_number = || {
+            next_number += 1;
+            next_number - 1
+        };
+        let cancel = AtomicBool::new(false);
+        let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
+        let written =
+            self.write_all_tables(&shard.env, core, descriptor, &content, &mut take_number)?;
+        let manifest = Manifest { next_number, ..written.manifest };
+        core.store_manifest(&shard.env, &manifest)?;
+        self.note_repaired(written.repaired);
+        shard.env.pool.damages().repaired(|file| is_derived(core, file));
+        Ok(())
+    }
+
+    /// Writes new tables of a collection and its indexes. Fails with `corrupt` if leaves are unreadable and the old tables
+    /// do not have their entries either.
+    pub(in crate::shard) fn write_all_tables(
+        &self,
+        env: &Environment,
+        core: &Core,
+        descriptor: &Descriptor,
+        content: &Content<'_>,
+        take_number: TakeNumber<'_>,
+    ) -> Result<Written> {
+        let Content { indexes, end_seq, old, cancel } = *content;
+        if let Some(index) = indexes.first() {
+            core.make_index_folder(env, index)?;
+        }
+        let building = |index: &Index| {
+            let found = descriptor.indexes.iter().find(|wanted| wanted.id == index.id);
+            found.is_some_and(|wanted| wanted.state == IndexState::Building)
+        };
+        let first_seqs: Vec<u64> =
+            indexes.iter().map(|index| if building(index) { index.since_seq } else { 0 }).collect();
+        let mut rebuild =
+            self.begin_rebuild(env, core, descriptor, indexes, &first_seqs, take_number);
+        let mut unreadable = Unreadable::default();
+        let records = self.read_all(env, core, &mut rebuild, end_seq, &mut unreadable, cancel)?;
+        match add_unreadable(env, core, &mut rebuild, old, &mut unreadable) {
+            // A repair reports the lost records. Otherwise the collection must not seem to be complete.
+            Err(error) if error.code() == Code::Corrupt && accepts_losses(env) => {}
+            added => added?,
+        }
+        let erasures = Arc::new(std::mem::take(&mut rebuild.erasures));
+        let mut written = rebuild.finish()?.into_iter();
+        let mut manifest = Manifest {
+            watermark_seq: end_seq,
+            next_number: 0,
+            tables: written.next().unwrap_or_default(),
+            indexes: Vec::new(),
+            erasures,
+        };
+        for ((index, first_seq), tables) in indexes.iter().zip(first_seqs).zip(written) {
+            let entry = manifest.index_entry(index.id);
+            // If the index is newer than the last flush, the builder adds the records in between.
+            entry.built_seq = if first_seq == 0 { index.since_seq.min(end_seq) } else { 0 };
+            entry.has_all_values = index.fields.is_nested();
+            entry.tables = tables;
+        }
+        let repaired = RepairedCollection {
+            name: descriptor.name.clone(),
+            records,
+            indexes: indexes.len() as u64,
+            lost: unreadable.into_lost(),
+        };
+        Ok(Written { manifest, repaired })
+    }
+
+    fn begin_rebuild<'a>(
+        &self,
+        env: &'a Environment,
+        core: &'a Core,
+        descriptor: &Descriptor,
+        indexes: &[Arc<Index>],
+        first_seqs: &[u64],
+        take_number: TakeNumber<'a>,
+    ) -> Rebuild<'a> {
+        let options = TableOptions {
+            compression: descriptor.settings.compression,
+            table_bytes_max: env.tuning.table_bytes_max,
+            ..TableOptions::default()
+        };
+        let sorter = |files: &Arc<TableFiles>| {
+            let share = if self.is_running() { MERGE_SHARE } else { SHARE_IN_USE };
+            let merge_bytes_max = env.tuning.memory_bytes / share;
+            Sorter::new(files.clone(), env.cache.clone(), options.clone(), merge_bytes_max)
+        };
+        let files = std::iter::once(&core.files).chain(indexes.iter().map(|index| &index.files));
+        let filled = indexes.iter().zip(first_seqs);
+        Rebuild {
+            env,
+            core,
+            primary: Arc::default(),
+            fresh: Vec::with_capacity(REBUILT_AT_ONCE),
+            indexes: filled.map(|(index, first)| (index.clone(), Arc::default(), *first)).collect(),
+            sorters: files.map(sorter).collect(),
+            take_number,
+            erasures: Erasures::default(),
+        }
+    }
+
+    /// Reads the ledger up to `end_seq` into memtables, and writes them as tables whenever they are full. Returns the
+    /// number of records.
+    fn read_all(
+        &self,
+        env: &Environment,
+        core: &Core,
+        rebuild: &mut Rebuild<'_>,
+        end_seq: u64,
+        unreadable: &mut Unreadable,
+        cancel: &AtomicBool,
+    ) -> Result<u64> {
+        let share = if self.is_running() { CHUNK_SHARE } else { SHARE_IN_USE };
+        let bytes_max = env.tuning.memtable_bytes_max() / share;
+        let mut records = 0;
+        // A repair reads the documents of collections without indexes too, because it lists those that are damaged.
+        let with_documents = !rebuild.indexes.is_empty() || accepts_losses(env);
+        let mut leaves = core.ledger.iter(0, with_documents);
+        let mut next_seq = 0;
+        while let Some(leaf) = leaves.next() {
+            let leaf = match leaf {
+                Err(error) if error.code() == Code::Corrupt => {
+                    if core.ledger.mend(&error)? {
+                        leaves = core.ledger.iter(next_seq, with_documents);
+                        continue;
+                    }
+                    let skipped = leaves.skip_damage()?;
+                    next_seq = skipped.end;
+                    // If only the document is damaged, the key is known.
+                    let record = core.ledger.read_leaf(skipped.start).ok().flatten();
+                    if let Some(leaf) = &record
+                        && let Some(key) =
+                            leaf.key.as_ref().filter(|_| leaf.kind == LeafKind::Record)
+                    {
+                        records += 1;
+                        rebuild.add(leaf, key)?;
+                    }
+                    unreadable.note(skipped, record.as_ref(), error);
+                    continue;
+                }
+                leaf => leaf?,
+            };
+            if leaf.seq >= end_seq {
+                break;
+            }
+            next_seq = leaf.seq + 1;
+            if leaf.kind == LeafKind::BlockHeader {
+                if cancel.load(Ordering::Relaxed) {
+                    return Err(Error::new(
+                        Code::Unavailable,
+                        "rebuilding the tables was cancelled",
+                    ));
+                }
+                if rebuild.memtable_bytes() >= bytes_max {
+                    rebuild.write_out()?;
+                }
+            }
+            rebuild.note_erasures(&leaf)?;
+            if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
+                records += 1;
+                rebuild.add(&leaf, key)?;
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// Whether a file of the collection can be rebuilt from its ledger by a rebuild of its tables.
+pub(in crate::shard) fn is_derived(core: &Core, file: &std::path::Path) -> bool {
+    let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    file.starts_with(core.dir.join("indexes"))
+        || (file.parent() == Some(&core.dir)
+            && (name == MANIFEST_NAME || core.files.number(name).is_some()))
+}
+
+/// Whether a collection without a manifest has lost its tables. Otherwise no memtable was flushed yet, and all
+/// records fit in memtables.
+pub(in crate::shard) fn has_lost_tables(
+    env: &Environment,
+    core: &Core,
+    descriptor: &Descriptor,
+) -> bool {
+    let indexes = descriptor.indexes.iter().filter(|index| index.is_live()).count() as u64;
+    let entries = core.ledger.position().records.saturating_mul(1 + indexes);
+    !env.read_only
+        && !descriptor.status.is_emptied()
+        && entries.saturating_mul(ENTRY_BYTES_MIN) > env.tuning.memtable_bytes_max()
+}
+
+/// Whether the user has asked for a repair, which keeps what is readable.
+fn accepts_losses(env: &Environment) -> bool {
+    matches!(env.repair, Some(RepairScope::All | RepairScope::Named(_)))
+}
+
+/// Adds the entries of unreadable leaves from the tables that `old` names. Fails with `corrupt` if these do not have
+/// all of them.
+fn add_unreadable(
+    env: &Environment,
+    core: &Core,
+    rebuild: &mut Rebuild<'_>,
+    old: &Manifest,
+    unreadable: &mut Unreadable,
+) -> Result<()> {
+    let Some(first_error) = unreadable.first_error() else { return Ok(()) };
+    let needed_seq = unreadable.end_seq(!rebuild.indexes.is_empty());
+    if needed_seq == 0 {
+        return Ok(());
+    }
+    let mut is_complete = needed_seq <= old.watermark_seq;
+    let mut copy =
+        |files: &Arc<TableFiles>, tables: &[TableMeta], memtable: &MemTable, is_index| {
+            for meta in tables {
+                let table = Table::new(files, &env.cache, meta.clone());
+                let copied = table.verify(&mut |entry| {
+                    if unreadable.lacks_entry(entry.seq, is_index) {
+                        memtable.insert(entry.key, entry.rank, entry.seq);
+                        if !is_index {
+                            unreadable.name(entry.seq, entry.key);
+                        }
+                    }
+                    Ok(())
+                });
+                match copied {
+                    Err(error) if error.code() == Code::Corrupt => is_complete = false,
+                    copied => copied.map(drop)?,
+                }
+            }
+            Ok::<(), Error>(())
+        };
+    copy(&core.files, &old.tables, &rebuild.primary, false)?;
+    for (index, memtable, _) in &rebuild.indexes {
+        copy(&index.files, &old.index(index.id).tables, memtable, true)?;
+    }
+    match is_complete {
+        true => Ok(()),
+        false => {
+            let remark = "the tables do not contain the keys of the damaged records either";
+            Err(first_error.note(remark))
+        }
+    }
+}
+
+/// Returns a number that no table file in the collection's folder has, and no greater one either.
+fn first_free_number(env: &Environment, core: &Core) -> u32 {
+    let vfs = &env.host.vfs;
+    let own = vfs.list(&core.dir).unwrap_or_default();
+    let own = own.iter().filter_map(|entry| core.files.number(&entry.name));
+    let of_indexes = vfs.list(&core.dir.join("indexes")).unwrap_or_default();
+    let of_indexes =
+        of_indexes.iter().filter_map(|entry| TableFiles::index_number(entry.name.as_ref()));
+    own.chain(of_indexes).max().map_or(1, |last| last.saturating_add(1))
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

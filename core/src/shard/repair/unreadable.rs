@@ -1,0 +1,131 @@
+//! Leaves of a ledger that cannot be read when its tables are rebuilt.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::collection::Descriptor;
+use crate::error::Error;
+use crate::ledger::StoredLeaf;
+use crate::shard::core::Core;
+use crate::shard::repair::rebuild::RepairedCollection;
+
+/// Lost leaves, and their keys, that a repair lists for each collection.
+const LOST_MAX: usize = 1_000;
+
+/// Damaged leaves of a ledger. If only the document of a record is damaged, it has an entry of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lost {
+    /// Sequence number of the first leaf.
+    pub first_seq: u64,
+    /// Number of leaves. Some of them may be block headers or settings.
+    pub leaves: u64,
+    /// The keys of the records, as far as they are known.
+    pub keys: Vec<String>,
+    /// The damaged file.
+    pub file: PathBuf,
+    /// The offset of the damage, if it is known.
+    pub offset: Option<u64>,
+    /// A readable description.
+    pub what: String,
+}
+
+impl RepairedCollection {
+    /// The result for a collection whose tables could not be rebuilt, because of this damage of its ledger.
+    pub(in crate::shard) fn unreadable(
+        core: &Core,
+        descriptor: &Descriptor,
+        error: &Error,
+    ) -> Self {
+        let mut unreadable = Unreadable::default();
+        let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
+        unreadable.note(0..core.ledger.position().end_seq, None, error);
+        let (name, lost) = (descriptor.name.clone(), unreadable.into_lost());
+        RepairedCollection { name, records: 0, indexes: 0, lost }
+    }
+}
+
+impl Lost {
+    fn holds(&self, seq: u64) -> bool {
+        (self.first_seq..self.first_seq + self.leaves).contains(&seq)
+    }
+}
+
+/// Leaves that could not be read.
+#[derive(Default)]
+pub(in crate::shard) struct Unreadable {
+    /// Leaves without fields and document.
+    leaves: Vec<Range<u64>>,
+    /// Records without a document.
+    documents: Vec<Range<u64>>,
+    lost: Vec<Lost>,
+    keys: usize,
+    error: Option<Error>,
+}
+
+impl Unreadable {
+    /// The error of the first of these leaves.
+    pub fn first_error(&self) -> Option<Error> {
+        self.error.as_ref().map(Error::again)
+    }
+
+    /// The first sequence number after the last leaf whose entries are missing, or 0.
+    pub fn end_seq(&self, has_indexes: bool) -> u64 {
+        let documents = self.documents.last().filter(|_| has_indexes);
+        self.leaves.last().into_iter().chain(documents).map(|range| range.end).max().unwrap_or(0)
+    }
+
+    /// Notes leaves that cannot be read. `record` is given if only its document is damaged.
+    pub fn note(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
+        if self.lost.len() < LOST_MAX {
+            let (file, offset) = error
+                .place()
+                .map_or((PathBuf::new(), None), |(file, offset)| (file.to_owned(), offset));
+            self.lost.push(Lost {
+                first_seq: seqs.start,
+                leaves: seqs.end - seqs.start,
+                keys: Vec::new(),
+                file,
+                offset,
+                what: error.detail().to_owned(),
+            });
+        }
+        if let Some(key) = record.and_then(|record| record.key.as_ref()) {
+            self.name(seqs.start, key);
+        }
+        let ranges = if record.is_some() { &mut self.documents } else { &mut self.leaves };
+        match ranges.last_mut() {
+            Some(last) if last.end == seqs.start => last.end = seqs.end,
+            _ => ranges.push(seqs),
+        }
+        self.error.get_or_insert(error);
+    }
+
+    /// Notes the key of such a leaf.
+    pub fn name(&mut self, seq: u64, key: &[u8]) {
+        let place = self.lost.partition_point(|lost| lost.first_seq <= seq);
+        let lost = place.checked_sub(1).map(|place| &mut self.lost[place]);
+        if let Some(lost) = lost.filter(|lost| lost.holds(seq) && self.keys < LOST_MAX) {
+            lost.keys.push(String::from_utf8_lossy(key).into_owned());
+            self.keys += 1;
+        }
+    }
+
+    /// Whether the new tables still need the entry of the leaf at `seq`. Index entries follow from the document, others
+    /// from the fields of the leaf.
+    pub fn lacks_entry(&self, seq: u64, is_index: bool) -> bool {
+        contains(&self.leaves, seq) || (is_index && contains(&self.documents, seq))
+    }
+
+    /// These leaves for a report.
+    pub fn into_lost(self) -> Vec<Lost> {
+        self.lost
+    }
+}
+
+/// Whether one of these ranges, which are in order, contains `seq`.
+fn contains(ranges: &[Range<u64>], seq: u64) -> bool {
+    let behind = ranges.partition_point(|range| range.start <= seq);
+    behind > 0 && seq < ranges[behind - 1].end
+}

@@ -1,0 +1,309 @@
+//! Replicated shards: a group of replicas agrees on each entry before any of them applies it.
+//!
+//! ```text
+//!   writers ──► committer ──► batch ──► Agreement::propose ═══► log of the replicas
+//!      ▲                                                              │ on every node, in order
+//!      └──────── outcome ◄──────── Shard::apply_agreed ◄──────────────┘
+//! ```
+//!
+//! The committer turns a group of work items into one batch, and the batch into one entry, so the group is applied as a
+//! whole or not at all. Only one batch is in progress at a time. Work items that arrive meanwhile form the next batch.
+//! So each batch can be numbered from the applied state. Several batches at once would need a second, predicted state,
+//! and were not faster on loopback.
+//!
+//! **Write epochs.** Only one node evaluates writes. After a node becomes leader, it proposes an entry that opens a
+//! write epoch for it. It starts to evaluate writes when it has applied this entry, and so all earlier ones. Every
+//! replica applies a batch only if the batch belongs to the newest epoch and has the next number in this epoch, and
+//! skips any other batch. This decision depends on the log alone, so all replicas decide alike. It follows that:
+//! - a rejected batch leaves no gap;
+//! - a late batch of an earlier leader has no effect;
+//! - no write is based on a state that another node has changed.
+//!
+//! **Outcomes** are taken from applying the entry, not from the result of the proposal. If the proposal fails and the
+//! batch was not applied, the batch may still be applied later. The callers release their locks when they return, so
+//! the node stops evaluating writes before it answers them.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::shard::Shard;
+use crate::shard::commit::committer::{Committed, Work};
+use crate::shard::commit::stage::Staged;
+use crate::shard::commit::state::{Journal, Lane};
+use crate::shard::replica::agreed::{
+    Agreed, AgreedBatch, AgreedEntry, encode_batch, encode_opening,
+};
+use crate::shard::replica::epoch::{Epoch, not_leader};
+use crate::shard::replica::member::{LogPosition, Member};
+use crate::shard::state::ShardState;
+
+/// Returns the state to which the entry at `position` is applied. Returns `None` if this entry was applied before.
+fn next_state(lane: &Lane, position: LogPosition) -> Option<ShardState> {
+    let is_new = position.index > lane.state.applied;
+    is_new.then(|| ShardState { applied: position.index, ..ShardState::clone(&lane.state) })
+}
+
+/// The group of replicas that a shard belongs to.
+pub trait Agreement: Send + Sync {
+    /// Proposes an entry. Returns when this node has applied it, or when it is not expected to be applied any more.
+    /// Fails with `not_leader` if the entry will never be applied. After any other error it may still be applied.
+    fn propose(&self, entry: Bytes) -> Result<()>;
+
+    /// Reports that this node has closed its write epoch after a failed proposal. If it still leads, it must open a new one.
+    fn suspended(&self) {}
+
+    /// Reports that the ledgers of this node contain the effects of all entries up to `index`, so that this node does
+    /// not need these entries any more.
+    fn covered(&self, _index: u64) {}
+
+    /// Begins to remove all current entries from the files of the replicated log on this node. Each is removed when this
+    /// node has reported it as [covered](Agreement::covered) and no other node lacks it. Returns the index of the last
+    /// one.
+    fn begin_erasure(&self) -> Result<u64> {
+        Ok(0)
+    }
+
+    /// Reports that the entries up to `index` must be removed even if other nodes lack them.
+    fn stop_keeping(&self, _index: u64) {}
+
+    /// Whether no file of the replicated log on this node contains the entries of the last
+    /// [`Agreement::begin_erasure`] any more.
+    fn has_erased(&self) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Returns the size of the replicated log on this node, in bytes.
+    fn log_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Syncs the replicated log on this node, which reports data that the disk has lost since the last sync.
+    fn sync_log(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// A proposed batch, kept in memory by the node that proposed it so that it need not be decoded again.
+pub struct Flight {
+    epoch: u64,
+    number: u32,
+    entries: Vec<Staged>,
+}
+
+impl Lane {
+    /// Returns the group that has to agree on entries, if the shard is replicated.
+    pub(in crate::shard) fn agreement(&self) -> Option<Arc<dyn Agreement>> {
+        if let Journal::Agreed(group) = &self.journal {
+            Some(group.agreement.clone())
+        } else {
+            None
+        }
+    }
+}
+
+/// A group of replicas, and the random number that identifies this node in it. The number is new each time the node
+/// joins.
+pub struct ReplicaGroup {
+    agreement: Arc<dyn Agreement>,
+    number: u64,
+}
+
+impl Shard {
+    /// Makes the shard a replica: from now on a group of replicas agrees on each entry. All of them must have the
+    /// current state of this shard. Closes the shard's own log. Writes fail until [`Shard::open_epoch`] has succeeded.
+    pub fn join(&self, agreement: Arc<dyn Agreement>) -> Result<()> {
+        let number: [u8; 8] = self.env.host.random.array();
+        let mut lane = self.committer.lane();
+        self.committer.epoch.share();
+        if let Some(log) = lane.take_log() {
+            log.close()?;
+        }
+        let number = u64::from_le_bytes(number);
+        lane.journal = Journal::Agreed(ReplicaGroup { agreement, number });
+        Ok(())
+    }
+
+    /// Opens a write epoch for this node if it leads the group. Returns when the entry is applied. Fails with
+    /// `not_leader` or `timeout` if it is not.
+    pub fn open_epoch(&self) -> Result<()> {
+        let Some(agreement) = self.committer.lane().agreement() else { return Ok(()) };
+        let proposed = agreement.propose(self.opening_entry()?);
+        match self.permit() {
+            Ok(_) => Ok(()),
+            Err(refusal) => proposed.and(Err(refusal)),
+        }
+    }
+
+    /// Returns the entry that opens a write epoch for this node. Until it is applied, this node evaluates no writes.
+    pub fn opening_entry(&self) -> Result<Bytes> {
+        self.close_epoch();
+        if bug!("open_not_awaited") {
+            self.committer.epoch.begin(self.current().epoch.id, u64::MAX);
+        }
+        match &self.committer.lane().journal {
+            Journal::Agreed(group) => Ok(encode_opening(group.number)),
+            Journal::Own(_) | Journal::Closed => Err(not_leader()),
+        }
+    }
+
+    /// Stops evaluating writes, because another node leads or may lead. Callers of writes in progress still get the
+    /// outcome.
+    pub fn close_epoch(&self) {
+        let lane = self.committer.lane();
+        if lane.agreement().is_some() {
+            self.committer.epoch.end();
+        }
+    }
+
+    /// Applies the entry at `position` of the replicated log. Entries must arrive in order. An entry that was applied
+    /// before is skipped.
+    pub fn apply_agreed(&self, position: LogPosition, entry: &Bytes) -> Result<()> {
+        let agreed = Agreed::decode(entry)?;
+        let mut lane = self.committer.lane();
+        let Some(mut state) = next_state(&lane, position) else { return Ok(()) };
+        self.committer.note_agreed_bytes(entry.len() as u64);
+        match agreed {
+            Agreed::Open(node) => {
+                state.epoch = Epoch { id: position.index, next: 0 };
+                self.pass(&mut lane, position, state, None);
+                match &lane.journal {
+                    Journal::Agreed(group) if group.number == node => {
+                        self.committer.epoch.begin(position.index, position.term);
+                        // Wake the workers, because some background work is done only by the leader.
+                        self.env.work.notify();
+                    }
+                    _ => self.committer.epoch.end(),
+                }
+                Ok(())
+            }
+            Agreed::Batch(batch) => {
+                let AgreedBatch { epoch, number, .. } = batch;
+                let is_next = (epoch, number) == (state.epoch.id, state.epoch.next);
+                if !is_next && !bug!("batch_number_not_checked") {
+                    self.pass(&mut lane, position, state, None);
+                    return Ok(());
+                }
+                state.epoch.next += 1;
+                let flight =
+                    lane.flight.take_if(|flight| (flight.epoch, flight.number) == (epoch, number));
+                let is_own = flight.is_some();
+                let staged = match flight {
+                    Some(flight) => flight.entries,
+                    None => {
+                        let entries = batch.entries()?.into_iter();
+                        entries.map(AgreedEntry::staged).collect::<Result<_>>()?
+                    }
+                };
+                lane.note(position, state.epoch, None);
+                let apply = || self.apply_all(&mut lane, state, staged, false);
+                let applied = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+                    // The lane is still locked, so no other thread has used the incomplete state.
+                    self.env.poison_after_panic();
+                    resume_unwind(panic)
+                });
+                applied.inspect_err(|error| self.env.poison(error))?;
+                if is_own {
+                    lane.landed = Some((epoch, number));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns the size of the log on this node, in bytes.
+    pub fn log_bytes(&self) -> u64 {
+        let lane = self.committer.lane();
+        let Some(agreement) = lane.agreement() else {
+            return lane.log().map_or(0, |log| log.total_bytes());
+        };
+        drop(lane);
+        agreement.log_bytes()
+    }
+
+    /// Returns the last applied entry and the replica's state as of it. Returns `None` if the database is not
+    /// replicated.
+    pub fn applied_member(&self) -> Option<(LogPosition, Member)> {
+        let lane = self.committer.lane();
+        let index = lane.state.applied;
+        let member = lane.trail.as_ref()?.at_end(index);
+        Some((LogPosition { term: member.term, index }, member))
+    }
+
+    /// Returns the entry named by the last restart point and the replica's state as of it.
+    pub fn restart_member(&self) -> Option<(LogPosition, Member)> {
+        let (index, member) = self.sealer.member()?;
+        Some((LogPosition { term: member.term, index }, member))
+    }
+
+    /// Skips an entry of the replicated log that does not change the shard. `members` is the new membership if the
+    /// entry changes it.
+    pub fn pass_agreed(&self, position: LogPosition, members: Option<Bytes>) {
+        let mut lane = self.committer.lane();
+        if let Some(state) = next_state(&lane, position) {
+            self.pass(&mut lane, position, state, members);
+        }
+    }
+
+    fn pass(
+        &self,
+        lane: &mut Lane,
+        position: LogPosition,
+        state: ShardState,
+        members: Option<Bytes>,
+    ) {
+        lane.note(position, state.epoch, members);
+        self.publish(lane, state);
+    }
+
+    /// Proposes a group of work items as one batch, and returns when this node has applied it. The lane is not locked
+    /// meanwhile. Only the committer proposes batches, so the state does not change before this batch is applied.
+    pub(in crate::shard) fn agree(
+        &self,
+        agreement: &dyn Agreement,
+        works: Vec<Work>,
+    ) -> Result<Vec<Result<Committed>>> {
+        let mut lane = self.committer.lane();
+        self.permit()?;
+        let (stage, committed) = self.stage_group(&mut lane, works)?;
+        if stage.entries.is_empty() {
+            self.rotate_group(&mut lane, &stage.rotations)?;
+            return Ok(committed);
+        }
+        let Epoch { id: epoch, next: number } = lane.state.epoch;
+        lane.flight = Some(Flight { epoch, number, entries: stage.entries });
+        drop(lane);
+        let begun_us = self.env.host.clock.monotonic_us();
+        let proposed = agreement.propose(encode_batch(epoch, number, &stage.agreed));
+        self.env.efforts.agreements.end(begun_us, &*self.env.host.clock);
+        let mut lane = self.committer.lane();
+        let is_answered_early = bug!("answer_before_commit") && proposed.is_err();
+        if lane.landed == Some((epoch, number)) || is_answered_early {
+            self.rotate_group(&mut lane, &stage.rotations)
+                .inspect_err(|error| self.env.poison(error))?;
+            return Ok(committed);
+        }
+        lane.flight = None;
+        // If a newer epoch was opened meanwhile, this batch can never be applied, and the newer epoch must stay open.
+        if lane.state.epoch.id != epoch {
+            return Err(not_leader());
+        }
+        if !bug!("timeout_without_suspending") {
+            self.committer.epoch.end();
+            agreement.suspended();
+        }
+        Err(match proposed {
+            Ok(()) => not_leader(),
+            Err(error) if error.code() == Code::NotLeader => error,
+            Err(error) => Error::new(
+                Code::Timeout,
+                format!(
+                    "the write may have been applied; repeat the same request to find out: {error}"
+                ),
+            ),
+        })
+    }
+}

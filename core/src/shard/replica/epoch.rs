@@ -1,0 +1,131 @@
+//! Write epochs. In each epoch, one node evaluates all writes of a shard.
+//!
+//! A write is first checked against the current state and logged later. In a cluster, another node could start to write
+//! in between, and both could insert the same key. So each write needs a [`Permit`], which the writer obtains before it
+//! asks for its locks and reads the state. The permit contains the epoch. A batch cannot be built without a permit, and
+//! the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is always in epoch 0.
+
+use crate::disk::fields::fields;
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Value for "no epoch": this node evaluates no writes.
+const NONE: u64 = u64::MAX;
+
+/// Permission to evaluate writes in one epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Permit(u64);
+
+impl Permit {
+    /// Returns a permit for readers. The committer rejects writes with it.
+    pub fn to_read() -> Self {
+        Permit(NONE)
+    }
+}
+
+/// The newest epoch and its next batch number. All replicas have the same value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Epoch {
+    /// Log index of the entry that opened the epoch. 0 for a shard with its own log.
+    pub id: u64,
+    /// Number of the next batch in this epoch.
+    pub next: u32,
+}
+fields!(Epoch { id, next });
+
+/// The epoch in which this node evaluates writes, if any.
+#[derive(Debug, Default)]
+pub struct OwnEpoch {
+    id: AtomicU64,
+    /// The Raft term of the entry that opened the epoch.
+    term: AtomicU64,
+    /// Whether the shard is a replica, so that other nodes may write too.
+    is_shared: AtomicBool,
+    /// See [`OwnEpoch::reads_as_leader`].
+    reads_as_leader: AtomicU64,
+}
+
+impl OwnEpoch {
+    /// Makes the shard a replica. From now on it needs an epoch that the replicas have agreed on.
+    pub(in crate::shard) fn share(&self) {
+        self.is_shared.store(true, Ordering::Release);
+        self.end();
+    }
+
+    /// Whether the shard is a replica.
+    pub(in crate::shard) fn is_shared(&self) -> bool {
+        self.is_shared.load(Ordering::Acquire)
+    }
+
+    /// Starts to evaluate writes in epoch `id`, which an entry of the Raft term `term` has opened.
+    pub(in crate::shard) fn begin(&self, id: u64, term: u64) {
+        // The term changes only while there is no epoch. `term_of` relies on this.
+        self.end();
+        self.term.store(term, Ordering::Release);
+        self.id.store(id, Ordering::Release);
+    }
+
+    /// Stops evaluating writes.
+    pub(in crate::shard) fn end(&self) {
+        self.id.store(NONE, Ordering::Release);
+    }
+
+    pub(in crate::shard) fn permit(&self) -> Result<Permit> {
+        match self.id.load(Ordering::Acquire) {
+            NONE => Err(not_leader()),
+            id => Ok(Permit(id)),
+        }
+    }
+
+    /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
+    pub fn term_of(&self, permit: Permit) -> Option<u64> {
+        let is_open = || permit.0 != NONE && self.id.load(Ordering::Acquire) == permit.0;
+        // The term belongs to this epoch if the epoch was open before and after the term was read.
+        let term = is_open().then(|| self.term.load(Ordering::Acquire))?;
+        is_open().then_some(term)
+    }
+
+    /// Rejects a write that was evaluated in another epoch.
+    pub(in crate::shard) fn check(&self, permit: Permit) -> Result<()> {
+        match self.permit()? == permit || bug!("permit_not_checked") {
+            true => Ok(()),
+            false => Err(not_leader()),
+        }
+    }
+
+    /// Notes a read that is complete only if no other node leads.
+    pub(crate) fn note_read_as_leader(&self) {
+        self.reads_as_leader.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The number of reads that were complete only if no other node led. A replaced leader may not know that it was
+    /// replaced. So if the number changes during a call, the server asks the other nodes before it answers.
+    pub fn reads_as_leader(&self) -> u64 {
+        self.reads_as_leader.load(Ordering::Acquire)
+    }
+}
+
+/// `not_leader`: nothing was written, and nothing will be written later.
+pub(in crate::shard) fn not_leader() -> Error {
+    Error::new(Code::NotLeader, "this node is not the leader; nothing was written")
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permit_has_the_term_of_its_epoch_until_the_epoch_ends() {
+        let epoch = OwnEpoch::default();
+        epoch.begin(7, 2);
+        let first = epoch.permit().unwrap();
+        assert_eq!(epoch.term_of(first), Some(2));
+        epoch.begin(9, 4);
+        let second = epoch.permit().unwrap();
+        assert_eq!((epoch.term_of(first), epoch.term_of(second)), (None, Some(4)));
+        epoch.end();
+        assert_eq!((epoch.term_of(second), epoch.term_of(Permit::to_read())), (None, None));
+    }
+}

@@ -1,0 +1,78 @@
+//! Light replicas of group 0. They have only its system collection: the directory, tokens, roles, tenants and signing keys. So a
+//! large cluster does not store the other collections of group 0, such as the audit log, on every node.
+//!
+//! A light replica follows the same Raft log as the others, but each entry is [reduced](reduce) before it is stored. The entry
+//! keeps its position and its number in the epoch, so the replica skips the same batches as all others. Its log is of no use
+//! to a full replica. So a light replica never votes or leads, and sends its data only to other light ones.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::error::Result;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::commit::entry;
+use crate::shard::replica::agreed::{Agreed, AgreedEntry, encode_batch};
+
+/// What a light replica knows of the collections that it lacks.
+#[derive(Clone, Debug, Default)]
+pub struct Light {
+    /// The descriptors of the live collections, by name.
+    live: OrdMap<String, Arc<Descriptor>>,
+}
+
+impl Light {
+    /// Returns the descriptor of the live collection with this name.
+    pub fn by_name(&self, name: &str) -> Option<&Descriptor> {
+        self.live.get(name).map(|descriptor| &**descriptor)
+    }
+
+    /// Notes the newest descriptor of a collection.
+    pub(in crate::shard) fn note(&mut self, descriptor: Descriptor) {
+        if descriptor.status == Status::Live {
+            self.live.insert(descriptor.name.clone(), Arc::new(descriptor));
+        } else if self.by_name(&descriptor.name).is_some_and(|live| live.id == descriptor.id) {
+            self.live.remove(&descriptor.name);
+        }
+    }
+}
+
+/// Returns an entry of the replicated log without everything that concerns other collections than `system`.
+pub fn reduce(agreed: &Bytes, system: CollectionId) -> Result<Bytes> {
+    let Agreed::Batch(batch) = Agreed::decode(agreed)? else { return Ok(agreed.clone()) };
+    let mut kept = Vec::new();
+    for AgreedEntry { txn, payload, .. } in batch.entries()? {
+        // Only a leader needs the results of requests.
+        let part = entry::part_of(&payload, system)?;
+        kept.extend(part.map(|payload| AgreedEntry { request: None, txn, payload }));
+    }
+    Ok(encode_batch(batch.epoch, batch.number, &kept))
+}
+
+impl RestartPoint {
+    /// Returns the restart point from which a light replica starts.
+    pub fn reduced(self, system: CollectionId) -> RestartPoint {
+        let RestartPoint {
+            applied, last_time_us, clean, log_synced, copied, member, groups, ..
+        } = self;
+        RestartPoint {
+            applied,
+            last_time_us,
+            clean,
+            log_synced,
+            collections: self.collections.into_iter().filter(|(id, _)| *id == system).collect(),
+            signed: self.signed.into_iter().filter(|(id, _)| *id == system).collect(),
+            copied,
+            member,
+            groups,
+            is_light: true,
+            ..RestartPoint::default()
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

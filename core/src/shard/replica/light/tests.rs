@@ -1,0 +1,110 @@
+//! Tests that a light replica gets the same system collection as its leader, and nothing else.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use super::*;
+use crate::disk::simulated::SimDisk;
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::shard::Shard;
+use crate::shard::replica::agreement::Agreement;
+use crate::shard::replica::member::LogPosition;
+use crate::{Code, CollectionOptions, Db, Options, doc};
+
+const DIR: &str = "/db";
+const SECRET: &str = "text of a document";
+
+/// A group that agrees to everything, and keeps its entries.
+struct Recording {
+    shard: Arc<Shard>,
+    entries: Mutex<Vec<Bytes>>,
+}
+
+impl Agreement for Recording {
+    fn propose(&self, entry: Bytes) -> Result<()> {
+        self.entries.lock().unwrap().push(entry.clone());
+        apply_next(&self.shard, &entry)
+    }
+}
+
+fn apply_next(shard: &Shard, entry: &Bytes) -> Result<()> {
+    shard.apply_agreed(LogPosition { term: 1, index: shard.snapshot().applied + 1 }, entry)
+}
+
+fn open(disk: &SimDisk, seed: u64) -> Db {
+    let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(1_000_000), seed);
+    Options::new().host(host).open(DIR).unwrap()
+}
+
+fn join(db: &Db) -> Arc<Recording> {
+    let shard = db.database().shard.clone();
+    let group = Arc::new(Recording { shard, entries: Mutex::default() });
+    group.shard.join(group.clone()).unwrap();
+    group
+}
+
+/// Returns a leader and a light replica of a database with the collection `old`.
+fn leader_and_light() -> (Db, Db) {
+    let disk = SimDisk::new();
+    let db = open(&disk, 1);
+    db.create_collection("old", Default::default()).unwrap().insert(doc! {}).unwrap();
+    db.close().unwrap();
+    let (copy, dir) = (disk.process_crash_image(), Path::new(DIR));
+    let (id, restart) = RestartPoint::load(&copy, dir, 0).unwrap().unwrap();
+    restart.reduced(id).store(&copy, dir, id, 0).unwrap();
+    (open(&disk, 2), open(&copy, 3))
+}
+
+/// Causes entries of every kind that a database of one group has.
+fn work(db: &Db) {
+    let people =
+        db.create_collection("people", CollectionOptions::new().personal_keys(true)).unwrap();
+    people.insert(("ada", doc! { "text": SECRET })).unwrap();
+    db.transaction(|tx| {
+        tx.collection("old").insert(doc! { "text": SECRET })?;
+        tx.collection("people").insert(("bob", doc! {}))
+    })
+    .unwrap();
+    people.checkpoint().unwrap();
+    db.drop_collection("old", false).unwrap();
+    db.create_collection("gone", Default::default()).unwrap();
+    db.create_collection("old", Default::default()).unwrap();
+    db.drop_collection("gone", false).unwrap();
+    db.database().shard.seal_all().unwrap();
+    db.collection("_system").checkpoint().unwrap();
+}
+
+#[test]
+fn a_light_replica_has_the_system_collection_of_its_leader_and_no_document() {
+    let (leader, light) = leader_and_light();
+    let (group, follower) = (join(&leader), join(&light).shard.clone());
+    group.shard.open_epoch().unwrap();
+    work(&leader);
+
+    let system = follower.env.database_id;
+    let has_secret = |entry: &Bytes| entry.windows(SECRET.len()).any(|it| it == SECRET.as_bytes());
+    let entries = group.entries.lock().unwrap().clone();
+    assert!(entries.iter().any(has_secret));
+    for entry in entries {
+        let reduced = reduce(&entry, system).unwrap();
+        assert!(!has_secret(&reduced));
+        assert_eq!(reduce(&reduced, system).unwrap(), reduced);
+        apply_next(&follower, &reduced).unwrap();
+    }
+
+    let end = |shard: &Shard| {
+        shard.write_blocks().unwrap();
+        let state = shard.snapshot();
+        let view = &state.collections[&system];
+        (state.applied, state.epoch, view.end_seq, view.signed, view.core.ledger.position().head)
+    };
+    assert_eq!(end(&follower), end(&group.shard));
+    let state = follower.snapshot();
+    assert_eq!(state.collections.iter().count(), 1);
+    assert_eq!(state.by_name("people").unwrap_err().code(), Code::NotLeader);
+    let known = state.light.as_ref().unwrap();
+    assert!(known.by_name("people").unwrap().settings.personal_keys);
+    assert_eq!(known.by_name("old").unwrap().incarnation(), 2);
+    assert!(known.by_name("gone").is_none());
+}

@@ -1,0 +1,481 @@
+//! Signing checkpoints. The checkpoint of a collection is signed at most a minute after a new block, at close, and when
+//! a caller requests it. Only complete blocks in the ledger are signed. They survive any crash, because the log was
+//! synced after their seals. Nothing is signed in durability mode `none`.
+//!
+//! ```text
+//!   ledger's end ──root, checked──▶ entry `signed`, synced ──▶ signature ──▶ note: memory, file
+//! ```
+//!
+//! Two checks are made before a root is signed. It must match the newest block header, because the tiles, from which it
+//! is computed, have no checksums. And the tree must contain the last signed one, so that a history that was rewritten
+//! while the database was closed is not signed.
+
+pub mod cosigned;
+pub(super) mod note_file;
+pub mod signed;
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use crate::collection::{CollectionId, Status};
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::Ordering;
+use crate::proof::{self, Checkpoint, Note};
+use crate::shard::Shard;
+use crate::shard::commit::committer::Work;
+use crate::shard::core::Core;
+use crate::shard::environment::{Durability, Environment};
+use crate::shard::repair::heal;
+use crate::shard::signing::note_file::{load_note, store_note};
+use crate::shard::signing::signed::{SIGNED_OF_ENTRY_MAX, Signed};
+use crate::shard::state::{ShardState, View};
+
+pub use crate::shard::signing::note_file::{note_path, stored_note};
+
+/// Maximum time between writing a block and signing a checkpoint that contains it.
+pub const SIGN_INTERVAL_US: u64 = 60_000_000;
+/// Number of leaves up to which damaged tiles are rebuilt while a signature waits for them. This takes about a second.
+const REBUILT_AT_ONCE_MAX: u64 = 1 << 20;
+
+/// If more notes than this are written at once, they are only synced with the next restart point. Otherwise the sealer
+/// would be busy for seconds. A power loss can damage them, and then the next opening signs the logged checkpoints again.
+const NOTES_SYNCED_MAX: usize = 64;
+/// Number of collections that are signed between two looks at the clock when the database is closed.
+const SIGNED_AT_CLOSE: usize = 100;
+
+/// Signs checkpoints with the keys of the database.
+pub trait CheckpointSigner: Send + Sync + Debug {
+    /// Returns the origin line of a collection's log. `log_name` is its [log
+    /// name](crate::collection::Descriptor::log_name).
+    fn origin(&self, log_name: &str) -> String;
+    /// Signs a checkpoint. The caller must make sure that it does not contradict an earlier one. Fails with
+    /// `unavailable` if the key cannot be used at the moment.
+    fn sign(&self, checkpoint: &Checkpoint) -> Result<Note>;
+    /// Whether a stored note has a valid signature of the database.
+    fn is_signed(&self, note: &str) -> bool;
+}
+
+/// A signed checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedNote {
+    /// Size and root of the tree.
+    pub signed: Signed,
+    /// The signed note as text.
+    pub text: String,
+}
+
+/// The signer of a shard. The sealer knows the collections that wait for a signature.
+#[derive(Debug, Default)]
+pub struct Signing {
+    signer: Mutex<Option<Arc<dyn CheckpointSigner>>>,
+    /// Held while checkpoints are signed, so that only one thread signs at a time.
+    turn: Mutex<()>,
+}
+
+impl Signing {
+    /// Sets the signer.
+    pub fn set(&self, signer: Arc<dyn CheckpointSigner>) {
+        *self.signer.lock() = Some(signer);
+    }
+
+    /// Returns the signer, if one is set.
+    pub fn signer(&self) -> Option<Arc<dyn CheckpointSigner>> {
+        self.signer.lock().clone()
+    }
+}
+
+impl Signing {
+    /// Called after opening. Notes all collections with blocks after the last signed checkpoint. After a crash, a note may
+    /// be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes that were
+    /// written after the last restart point.
+    pub fn note_all_unsigned(&self, shard: &Shard) {
+        let has_crashed = !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
+        for (id, view) in shard.current().collections.iter() {
+            let size = view.core.ledger.position().end_seq;
+            let is_new = size > view.signed.map_or(0, |signed| signed.size);
+            let may_be_lost = view.signed.is_some()
+                && (has_crashed || view.core.has_unsynced_note.load(Ordering::Acquire));
+            if may_be_lost {
+                shard.sealer.note_unsynced_note(&view.core);
+            }
+            let is_live = view.descriptor.status == Status::Live;
+            if (is_live && is_new) || (may_be_lost && self.is_note_lost(&shard.env, view)) {
+                shard.sealer.note_unsigned(&shard.env, *id);
+            }
+        }
+    }
+
+    fn is_note_lost(&self, env: &Environment, view: &View) -> bool {
+        let Some(signed) = view.signed else { return false };
+        let stored = load_note(&*env.host.vfs, &view.core);
+        !stored.is_ok_and(|note| note.is_some_and(|note| note.signed == signed))
+    }
+
+    /// Signs checkpoints of all waiting collections if one has waited long enough. Returns when to call this again, in
+    /// monotonic microseconds.
+    pub fn sign_due(&self, shard: &Shard) -> Result<Option<u64>> {
+        let now_us = shard.env.host.clock.monotonic_us();
+        if !shard.leads() || self.signer().is_none() {
+            return Ok(None);
+        }
+        let since_us = shard.sealer.unsigned.lock().values().min().copied();
+        match since_us.map(|since_us| since_us + SIGN_INTERVAL_US) {
+            None => Ok(None),
+            Some(due_us) if due_us > now_us => Ok(Some(due_us)),
+            Some(_) => {
+                // One entry for all is cheaper than one for each.
+                self.sign_unsigned(shard, u64::MAX)?;
+                Ok(Some(now_us + SIGN_INTERVAL_US))
+            }
+        }
+    }
+
+    /// Signs checkpoints of all waiting collections, until `deadline_us`. If the key is not available now, they continue to
+    /// wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of all others.
+    pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        let waiting: Vec<CollectionId> = {
+            // Another thread removes collections from the list before their signatures are logged. Wait for its result.
+            let _turn = self.turn.lock();
+            shard.sealer.unsigned.lock().keys().copied().collect()
+        };
+        let state = shard.snapshot();
+        let end = |view: &View| view.core.check_end();
+        let ids = self.without_damaged(shard, &state, waiting, &end)?;
+        let at_once = if deadline_us == u64::MAX { usize::MAX } else { SIGNED_AT_CLOSE };
+        for ids in ids.chunks(at_once) {
+            match self.sign_if_possible(shard, ids) {
+                Err(error) if is_doubtful(&error) => {
+                    let next = |view: &View| self.next_signed(shard, view).map(drop);
+                    let sound = self.without_damaged(shard, &state, ids.to_vec(), &next)?;
+                    self.sign_if_possible(shard, &sound)?;
+                }
+                signed => signed?,
+            }
+            if shard.env.host.clock.monotonic_us() >= deadline_us {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the collections for which `check` finds no damage. The others do not wait for a signature any more, until
+    /// the next block.
+    fn without_damaged(
+        &self,
+        shard: &Shard,
+        state: &ShardState,
+        mut ids: Vec<CollectionId>,
+        check: &dyn Fn(&View) -> Result<()>,
+    ) -> Result<Vec<CollectionId>> {
+        let mut failure = None;
+        ids.retain(|id| match state.collections.get(id).map_or(Ok(()), check) {
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.sealer.unsigned.lock().remove(id);
+                false
+            }
+            Err(error) => {
+                failure = Some(error);
+                false
+            }
+            Ok(()) => true,
+        });
+        failure.map_or(Ok(ids), Err)
+    }
+
+    /// Ends all blocks with records, and signs all logs. Returns the last entry that belongs to this. Only the leader of a
+    /// cluster can do this.
+    pub fn sign_all(&self, shard: &Shard) -> Result<u64> {
+        shard.seal_all()?;
+        shard.write_blocks()?;
+        self.sign_unsigned(shard, u64::MAX)?;
+        Ok(shard.snapshot().applied)
+    }
+
+    /// Stores the checkpoints that the leader has signed, so that the folder of this replica contains them. Stops at
+    /// `deadline_us`, in monotonic microseconds. Returns the number of collections whose last records are not signed.
+    pub fn store_agreed_notes(&self, shard: &Shard, deadline_us: u64) -> Result<usize> {
+        if self.signer().is_none() {
+            return Ok(0);
+        }
+        shard.write_blocks()?;
+        let state = shard.snapshot();
+        let ids: Vec<CollectionId> = shard.sealer.unsigned.lock().keys().copied().collect();
+        for id in ids {
+            let Some(view) = state.collections.get(&id) else { continue };
+            let end_seq = view.core.ledger.position().end_seq;
+            let is_signed = view.signed.is_some_and(|signed| signed.size == end_seq);
+            let is_late = shard.env.host.clock.monotonic_us() > deadline_us;
+            if !is_signed || is_late {
+                continue;
+            }
+            if view.core.note.load().as_ref().is_some_and(|note| Some(note.signed) != view.signed) {
+                // The note is an earlier one, for example from the time when this node led.
+                view.core.note.store(None);
+            }
+            if self.note_of(shard, view)?.is_some() {
+                shard.sealer.unsigned.lock().remove(&id);
+            }
+        }
+        let mut left: BTreeSet<CollectionId> = state.unsealed().into_iter().collect();
+        left.extend(shard.sealer.unsigned.lock().keys());
+        left.retain(|id| state.collections.get(id).is_some_and(|it| it.descriptor.status.is_own()));
+        Ok(left.len())
+    }
+
+    /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries again.
+    /// Large tiles are rebuilt in the background; until then this fails with `corrupt`.
+    fn next_signed(&self, shard: &Shard, view: &View) -> Result<Option<Signed>> {
+        let core = &view.core;
+        let check = || {
+            let next = signable(core)?;
+            next.map_or(Ok(()), |next| check_continues(view, &next)).map(|()| next)
+        };
+        let error = match check() {
+            Err(error)
+                if is_doubtful(&error) && !core.are_tiles_rebuilt.load(Ordering::Acquire) =>
+            {
+                error
+            }
+            checked => return checked,
+        };
+        let of_tiles = heal::of_tiles(core, &error);
+        if core.ledger.position().end_seq > REBUILT_AT_ONCE_MAX {
+            shard.heals.note_tiles(&shard.env, core);
+            return Err(of_tiles);
+        }
+        if !core.ledger.mend(&of_tiles)? {
+            return Err(error);
+        }
+        let next = check()?;
+        let damages = shard.env.pool.damages();
+        damages.note(&of_tiles);
+        damages.repaired(|file| of_tiles.place().is_some_and(|(tiles, _)| file == tiles));
+        Ok(next)
+    }
+
+    /// Signs checkpoints of these collections. If the key is not available now, they continue to wait.
+    pub fn sign_if_possible(&self, shard: &Shard, ids: &[CollectionId]) -> Result<()> {
+        if ids.is_empty() || self.signer().is_none() {
+            return Ok(());
+        }
+        match self.sign(shard, ids) {
+            Err(error) if error.code() == Code::Unavailable => {
+                let now_us = shard.env.host.clock.monotonic_us();
+                shard.sealer.unsigned.lock().values_mut().for_each(|since_us| *since_us = now_us);
+                Ok(())
+            }
+            signed => signed,
+        }
+    }
+
+    /// Signs checkpoints of these collections as of the current end of their ledgers.
+    pub fn sign(&self, shard: &Shard, ids: &[CollectionId]) -> Result<()> {
+        let signer = self.signer().ok_or_else(no_signer)?;
+        if shard.env.durability == Durability::None {
+            return Err(never_signed());
+        }
+        // A new leader may not have written all blocks that the former one has signed.
+        let is_behind = |view: &View| {
+            view.signed.is_some_and(|signed| signed.size > view.core.ledger.position().end_seq)
+        };
+        if shard.is_replica()
+            && ids.iter().any(|id| shard.current().collections.get(id).is_some_and(is_behind))
+        {
+            shard.write_blocks()?;
+        }
+        let _turn = self.turn.lock();
+        let state = shard.snapshot();
+        let mut due = Vec::new();
+        for id in ids {
+            let later =
+                |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
+            shard.env.check_not_stopping().inspect_err(later)?;
+            shard.sealer.unsigned.lock().remove(id);
+            // Only one group signs the log of a collection that moves.
+            let may_sign = |view: &&View| view.descriptor.status.is_own();
+            let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
+            let next = self
+                .next_signed(shard, view)
+                .inspect_err(|_| shard.sealer.note_unsigned(&shard.env, *id))?;
+            if let Some(next) = next {
+                let is_new = view.signed != Some(next);
+                if !is_new && view.core.note.load().is_none() {
+                    let stored =
+                        self.sound_note(&shard.env, view)?.filter(|note| note.signed == next);
+                    view.core.note.store(stored.map(Arc::new));
+                }
+                let noted = view.core.note.load();
+                if is_new || noted.as_ref().is_none_or(|note| note.signed != next) {
+                    due.push((view.clone(), next, is_new));
+                }
+            }
+        }
+        let entries: Vec<_> = due
+            .iter()
+            .filter(|(.., is_new)| *is_new)
+            .map(|(view, next, _)| (view.core.id, *next))
+            .collect();
+        let all = || due.iter().map(|(view, ..)| view.core.id);
+        let again = |_: &Error| all().for_each(|id| shard.sealer.note_unsigned(&shard.env, id));
+        for entries in entries.chunks(SIGNED_OF_ENTRY_MAX) {
+            shard.commit(Work::Sign(entries.to_vec())).inspect_err(again)?;
+        }
+        let syncs = due.len() <= NOTES_SYNCED_MAX;
+        for (view, next, _) in &due {
+            shard
+                .env
+                .check_not_stopping()
+                .and_then(|()| self.write_note(shard, &*signer, view, *next, syncs))
+                .inspect_err(again)?;
+        }
+        Ok(())
+    }
+
+    /// Signs a checkpoint that is already logged, and stores the note.
+    fn write_note(
+        &self,
+        shard: &Shard,
+        signer: &dyn CheckpointSigner,
+        view: &View,
+        next: Signed,
+        syncs: bool,
+    ) -> Result<()> {
+        let origin = signer.origin(&view.descriptor.log_name());
+        let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
+        let note = SignedNote { signed: next, text: note.to_string() };
+        let replaces = store_note(&*shard.env.host.vfs, &view.core, &note, syncs)?;
+        // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short command
+        // saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the interval.
+        let span_us = view.core.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
+        let is_short = shard.env.is_untouched && span_us <= SIGN_INTERVAL_US as i64;
+        if !(syncs && replaces && is_short) {
+            shard.sealer.note_unsynced_note(&view.core);
+        }
+        let path = note_path(&view.core);
+        shard.env.pool.damages().repaired(|file| file == path);
+        view.core.note.store(Some(Arc::new(note)));
+        view.core.are_tiles_rebuilt.store(false, Ordering::Release);
+        Ok(())
+    }
+
+    /// Reads the stored note. A writer ignores a damaged one, because it can sign the checkpoint again.
+    fn sound_note(&self, env: &Environment, view: &View) -> Result<Option<SignedNote>> {
+        let stored = stored_note(env, &view.core);
+        let signer = self.signer().filter(|_| !env.read_only);
+        let (Some(signer), Some(_)) = (signer, view.signed) else { return stored };
+        let error = match stored {
+            Ok(Some(note)) if !signer.is_signed(&note.text) => {
+                Error::corrupt(&note_path(&view.core), 0, "the signature is invalid")
+            }
+            Err(error) if error.code() == Code::Corrupt => error,
+            stored => return stored,
+        };
+        env.pool.damages().note(&error);
+        Ok(None)
+    }
+
+    /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and this
+    /// node has the key, the checkpoint is signed again.
+    pub fn note_of(&self, shard: &Shard, view: &View) -> Result<Option<Arc<SignedNote>>> {
+        if let Some(note) = view.core.note.load_full() {
+            return Ok(Some(note));
+        }
+        let stored = self.sound_note(&shard.env, view)?;
+        let (note, is_current) = match (stored, view.signed) {
+            (Some(note), Some(signed)) if note.signed == signed => (note, true),
+            // In a read-only database, the note may be newer than the restart point. Return it if the ledger contains
+            // its tree.
+            (Some(note), _) if shard.env.read_only && is_held(&view.core, &note.signed)? => {
+                (note, false)
+            }
+            (_, Some(signed)) if !shard.env.read_only && !shard.leads() => {
+                // A replica signs the agreed checkpoint as soon as its ledger contains the tree. So all replicas write
+                // the same note.
+                let Some(signer) = self.signer() else { return Ok(None) };
+                if is_held(&view.core, &signed)? {
+                    self.write_note(shard, &*signer, view, signed, true)?;
+                }
+                return Ok(view.core.note.load_full());
+            }
+            (_, Some(_)) if !shard.env.read_only && self.signer().is_some() => {
+                self.sign(shard, &[view.core.id])?;
+                return Ok(view.core.note.load_full());
+            }
+            _ => return Ok(None),
+        };
+        let note = Arc::new(note);
+        if is_current {
+            view.core.note.store(Some(note.clone()));
+        }
+        Ok(Some(note))
+    }
+}
+
+/// Whether damaged tiles can be the reason for an error.
+fn is_doubtful(error: &Error) -> bool {
+    matches!(error.code(), Code::Corrupt | Code::IntegrityViolation)
+}
+
+/// Whether the ledger contains the tree of a checkpoint.
+fn is_held(core: &Core, signed: &Signed) -> Result<bool> {
+    let tiles = core.ledger.tiles();
+    Ok(signed.size <= tiles.size() && proof::root_at(&tiles, signed.size)? == signed.root)
+}
+
+/// Returns size and root at the end of the ledger. Fails with `corrupt` if the tiles do not match the block header.
+fn signable(core: &Core) -> Result<Option<Signed>> {
+    let tiles = core.ledger.tiles();
+    let Some(last) = tiles.size().checked_sub(1) else { return Ok(None) };
+    let Some((header, hash)) = core.ledger.header_of_seq(last)? else {
+        return Err(Error::new(
+            Code::Corrupt,
+            format!("collection {}: leaf {last} is in no block", core.id),
+        ));
+    };
+    let mut frontier = tiles.frontier(last)?;
+    if frontier.root() != header.merkle_root {
+        return Err(Error::new(
+            Code::Corrupt,
+            format!(
+                "collection {}: the tiles do not match the header of block {} ({last} leaves); run \
+                 `blockdb verify`",
+                core.id, header.id
+            ),
+        ));
+    }
+    frontier.push(hash);
+    Ok(Some(Signed { size: last + 1, root: frontier.root() }))
+}
+
+/// Fails if the tree to be signed does not contain the last signed tree. It is not enough that the log grew and its
+/// last header is valid, because an attacker with write access to the files can forge both.
+fn check_continues(view: &View, next: &Signed) -> Result<()> {
+    let Some(last) = view.signed.filter(|last| last.size > 0) else { return Ok(()) };
+    let continues = last.size <= next.size && {
+        let path = proof::consistency_path(&view.core.ledger.tiles(), last.size, next.size)?;
+        proof::verify_consistency(last.size, &last.root, next.size, &next.root, &path).is_ok()
+    };
+    match continues {
+        true => Ok(()),
+        false => Err(Error::new(
+            Code::IntegrityViolation,
+            format!(
+                "collection {}: the signed checkpoint of {} leaves does not match the log of {} \
+                 leaves, so nothing is signed; run `blockdb verify`",
+                view.core.id, last.size, next.size
+            ),
+        )),
+    }
+}
+
+fn no_signer() -> Error {
+    Error::invalid(
+        "the signing key is kept outside of the database; open it with the key's file or command",
+    )
+}
+
+fn never_signed() -> Error {
+    Error::new(Code::Unsupported, "checkpoints are not signed in durability mode none")
+}

@@ -1,0 +1,77 @@
+//! The file with the last signed checkpoint of a collection.
+
+use std::path::PathBuf;
+
+use crate::disk::found::{found, read_found};
+use crate::disk::{Access, Vfs};
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::atomic::Ordering;
+use crate::limits::NOTE_BYTES_MAX;
+use crate::proof::{Checkpoint, Note};
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::signing::SignedNote;
+use crate::shard::signing::signed::Signed;
+
+/// Returns the path of the file that contains the last note of a collection.
+pub fn note_path(core: &Core) -> PathBuf {
+    core.dir.join("checkpoint")
+}
+
+/// Replaces the note file. Returns whether there was one. If `syncs`, the file contains this note or the previous one
+/// after a power loss. The checkpoint itself is in the log.
+pub(in crate::shard) fn store_note(
+    vfs: &dyn Vfs,
+    core: &Core,
+    note: &SignedNote,
+    syncs: bool,
+) -> Result<bool> {
+    let path = note_path(core);
+    let temporary = path.with_extension("tmp");
+    let write = || {
+        found(vfs.unlink(&temporary))?;
+        let file = vfs.create(&temporary, false)?;
+        file.write_all_at(note.text.as_bytes(), 0)?;
+        if syncs {
+            file.sync_data()?;
+        }
+        let replaces = vfs.open(&path, Access::Read).is_ok();
+        vfs.rename(&temporary, &path)?;
+        Ok(replaces)
+    };
+    write().during("replace", &path)
+}
+
+/// Reads the note file. Returns `None` if it does not exist.
+pub(in crate::shard) fn load_note(vfs: &dyn Vfs, core: &Core) -> Result<Option<SignedNote>> {
+    let path = note_path(core);
+    let Some(bytes) = read_found(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
+    let malformed = |what: String| Error::corrupt(&path, 0, format!("not a signed note: {what}"));
+    let text = String::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
+    let parsed = Note::parse(&text).and_then(|note| Checkpoint::parse_text(note.text()));
+    let checkpoint = parsed.map_err(|error| malformed(error.detail().to_owned()))?;
+    let signed = Signed { size: checkpoint.size, root: checkpoint.root };
+    Ok(Some(SignedNote { signed, text }))
+}
+
+/// Makes the note files of a collection durable, if they are not yet.
+pub(in crate::shard) fn sync_note(env: &Environment, core: &Core) -> Result<()> {
+    core.cosigned.sync(env, &core.dir)?;
+    if !core.has_unsynced_note.swap(false, Ordering::AcqRel) {
+        return Ok(());
+    }
+    let (path, vfs) = (note_path(core), &*env.host.vfs);
+    match vfs.open(&path, Access::ReadWrite).and_then(|file| file.sync_data()) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        synced => synced.and_then(|()| vfs.sync_dir(&core.dir)).during("sync", &path),
+    }
+}
+
+/// Reads the note file of a collection. Returns `None` if it does not exist, or if a power loss has damaged it.
+pub fn stored_note(env: &Environment, core: &Core) -> Result<Option<SignedNote>> {
+    let may_be_damaged = !env.is_untouched && core.note.load().is_none();
+    match load_note(&*env.host.vfs, core) {
+        Err(error) if error.code() == Code::Corrupt && may_be_damaged => Ok(None),
+        stored => stored,
+    }
+}
