@@ -11,7 +11,7 @@ use crate::database::backup::schedule::ScheduledBackups;
 use crate::database::model::progress_of;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;
-use crate::shard::operations::{EffortStats, Operation, OperationStats};
+use crate::shard::operations::{Counted, EffortStats, OperationStats};
 use crate::shard::sessions::TransactionStats;
 use crate::shard::state::View;
 
@@ -223,7 +223,7 @@ pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
             + core.indexes.load().iter().map(|index| index.memtable_bytes()).sum::<u64>(),
         validation_accepted,
         validation_rejected,
-        operations: Operation::ALL
+        operations: Counted::ALL
             .iter()
             .map(|operation| (operation.as_str().to_owned(), core.operations.of(*operation)))
             .collect(),

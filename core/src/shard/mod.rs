@@ -70,7 +70,7 @@ use crate::shard::context::Context;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::erasure::expiry::Expiring;
-use crate::shard::erasure::log::Erasure;
+use crate::shard::erasure::log::LogCleaner;
 use crate::shard::erasure::purge::Purges;
 use crate::shard::erasure::removal::Removals;
 use crate::shard::opening::Opening;
@@ -97,7 +97,7 @@ pub struct Shard {
     /// Named requests in progress.
     requests: commit::requests::Turns,
     pub(crate) purges: Purges,
-    pub(crate) erasure: Erasure,
+    pub(crate) erasure: LogCleaner,
     expiring: Expiring,
     /// Counts expired records and purged collections.
     pub trace: trace::Trace,
@@ -156,7 +156,7 @@ impl Shard {
             purges: Purges::default(),
             expiring: Expiring::default(),
             trace: trace::Trace::default(),
-            erasure: Erasure::default(),
+            erasure: LogCleaner::default(),
             removals: Removals::default(),
             heals: Heals::default(),
             departed: placement::departed::Departed::default(),

@@ -17,7 +17,7 @@ const TIMED_ONE_IN: u64 = 16;
 
 /// Kinds of counted operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum Counted {
     /// Insert calls. A batch of a bulk insert counts as one.
     Insert,
     /// Calls that append a revision.
@@ -30,25 +30,25 @@ pub enum Operation {
     Find,
 }
 
-impl Operation {
+impl Counted {
     /// All kinds, in the order in which they are stored.
-    pub const ALL: [Operation; 5] =
-        [Operation::Insert, Operation::Put, Operation::Get, Operation::Scan, Operation::Find];
+    pub const ALL: [Counted; 5] =
+        [Counted::Insert, Counted::Put, Counted::Get, Counted::Scan, Counted::Find];
 
     /// Returns the name used in statistics.
     pub fn as_str(self) -> &'static str {
         match self {
-            Operation::Insert => "insert",
-            Operation::Put => "put",
-            Operation::Get => "get",
-            Operation::Scan => "scan",
-            Operation::Find => "find",
+            Counted::Insert => "insert",
+            Counted::Put => "put",
+            Counted::Get => "get",
+            Counted::Scan => "scan",
+            Counted::Find => "find",
         }
     }
 }
 
 /// Number of counted values per collection.
-const COUNTED: usize = 2 * Operation::ALL.len() + 2;
+const COUNTED: usize = 2 * Counted::ALL.len() + 2;
 /// Number of stored values per collection: the counted ones, and those of [`Pass`].
 pub const COUNTERS: usize = COUNTED + 4;
 
@@ -149,34 +149,34 @@ impl Effort {
     }
 }
 
-const ACCEPTED: usize = 2 * Operation::ALL.len();
+const ACCEPTED: usize = 2 * Counted::ALL.len();
 const REJECTED: usize = ACCEPTED + 1;
 
 impl Operations {
     /// Counts a call. Returns the current time if this call is to be timed.
-    pub fn begin(&self, operation: Operation, clock: &dyn Clock) -> Option<u64> {
+    pub fn begin(&self, operation: Counted, clock: &dyn Clock) -> Option<u64> {
         let before = match operation {
-            Operation::Get => self.gets.get_or_init(Box::default).count(),
+            Counted::Get => self.gets.get_or_init(Box::default).count(),
             _ => self.counters[2 * operation as usize].fetch_add(1, Ordering::Relaxed),
         };
         before.is_multiple_of(TIMED_ONE_IN).then(|| clock.monotonic_us())
     }
 
     /// Takes back [`Operations::begin`] on the same thread, because the call runs again on another one.
-    pub fn take_back(&self, operation: Operation) {
+    pub fn take_back(&self, operation: Counted) {
         match operation {
-            Operation::Get => self.gets.get_or_init(Box::default).take_back(),
+            Counted::Get => self.gets.get_or_init(Box::default).take_back(),
             _ => _ = self.counters[2 * operation as usize].fetch_sub(1, Ordering::Relaxed),
         }
     }
 
     /// Counts a call without timing it, because most of its work is done when the results are read.
-    pub fn count(&self, operation: Operation) {
+    pub fn count(&self, operation: Counted) {
         self.counters[2 * operation as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Adds the duration of a call, if [`Operations::begin`] returned a start time.
-    pub fn end(&self, operation: Operation, begun_us: Option<u64>, clock: &dyn Clock) {
+    pub fn end(&self, operation: Counted, begun_us: Option<u64>, clock: &dyn Clock) {
         if let Some(begun_us) = begun_us {
             let elapsed_us = clock.monotonic_us().saturating_sub(begun_us);
             let at = 2 * operation as usize + 1;
@@ -191,13 +191,13 @@ impl Operations {
     }
 
     /// Returns the counters of one kind of operation.
-    pub fn of(&self, operation: Operation) -> OperationStats {
+    pub fn of(&self, operation: Counted) -> OperationStats {
         let at = 2 * operation as usize;
         OperationStats { count: self.counter(at), total_us: self.counter(at + 1) }
     }
 
     fn counter(&self, at: usize) -> u64 {
-        let gets = self.gets.get().filter(|_| at == 2 * Operation::Get as usize);
+        let gets = self.gets.get().filter(|_| at == 2 * Counted::Get as usize);
         self.counters[at].load(Ordering::Relaxed) + gets.map_or(0, |gets| gets.total())
     }
 

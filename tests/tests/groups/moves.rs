@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use blockdb::groups::Hub;
 use blockdb::shard::placement::departed::has_no_trace_of;
-use blockdb::shard::placement::directory::Place;
+use blockdb::shard::placement::directory::Placement;
 use blockdb::{Code, Result};
 
 use crate::network::broken;
@@ -23,7 +23,7 @@ impl World {
         })
     }
 
-    fn await_place(&self, name: &str, is_reached: impl Fn(&Place) -> bool) -> Place {
+    fn await_place(&self, name: &str, is_reached: impl Fn(&Placement) -> bool) -> Placement {
         loop {
             let directory = self.leader(0).and_then(|it| it.shard().snapshot().directory.clone());
             let place = directory.and_then(|directory| directory.places.get(name).cloned());
@@ -41,7 +41,7 @@ impl World {
 
     /// Waits until the group `to` has the collection.
     pub fn await_move(&self, name: &str, to: u32) -> Checked {
-        let place = self.await_place(name, Place::is_settled);
+        let place = self.await_place(name, Placement::is_settled);
         self.count("moved");
         if place.group == to { Ok(()) } else { Err(format!("the move has failed: {place:?}")) }
     }
@@ -62,7 +62,7 @@ impl World {
             Err(error) if error.code() == Code::PreconditionFailed => Ok(false),
             cancelled => cancelled.map(|()| true),
         })?;
-        let place = self.await_place(name, Place::is_settled);
+        let place = self.await_place(name, Placement::is_settled);
         self.count(if is_cancelled { "move cancelled" } else { "cancelled too late" });
         match is_cancelled && place.group != from {
             true => Err(format!("a cancelled move has ended in {place:?}")),
@@ -74,10 +74,10 @@ impl World {
     pub fn await_cleaning(&self) -> Checked {
         let directory = self.order(|hub| hub.newest_directory())?;
         let ended = |name: &String| self.await_place(name, |place| place.moving.is_none());
-        let places: Vec<Place> = directory.places.keys().map(ended).collect();
+        let places: Vec<Placement> = directory.places.keys().map(ended).collect();
         let contradiction = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {
-                let has_files = |place: &Place| !has_no_trace_of(replica.shard(), place.id);
+                let has_files = |place: &Placement| !has_no_trace_of(replica.shard(), place.id);
                 let place = places.iter().find(|it| has_files(it) != (it.group == group))?;
                 Some(format!("group {group} on node {node} contradicts {place:?}"))
             })

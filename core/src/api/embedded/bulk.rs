@@ -33,7 +33,7 @@ use crate::host::Background;
 use crate::host::supervision::{self, LargeMemory};
 use crate::host::threads::not_started;
 use crate::limits::BATCH_BYTES_MAX;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::state::View;
 use crate::transaction::locks::Running;
 use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejected};
@@ -328,7 +328,7 @@ fn ahead_max(under_way: &VecDeque<Places>) -> usize {
 
 fn commit(target: Target<'_>, view: &View, batch: PreparedBatch, on_error: OnError) -> Outcome {
     let (shard, locks) = (&target.database.shard, &target.database.locks);
-    target.counted(view, Operation::Insert, || {
+    target.counted(view, Counted::Insert, || {
         let checked = transaction::check_batch(shard, locks, view, batch, on_error)?;
         Ok(checked.commit(shard)?.swap_remove(0))
     })

@@ -10,7 +10,7 @@ use crate::api::request::RequestId;
 use crate::database::Database;
 use crate::error::Result;
 use crate::shard::commit::entry::Actor;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::transaction::{self, Caller};
 
 /// The insert of one caller.
@@ -84,8 +84,8 @@ fn try_each(
         let target = Target { actor: &inserts[place].1, ..*target };
         results[place] = Some(written.map(|written| target.record(written)));
         let operations = &view.core.operations;
-        let timed = operations.begin(Operation::Insert, clock).map(|_| begun_us);
-        operations.end(Operation::Insert, timed, clock);
+        let timed = operations.begin(Counted::Insert, clock).map(|_| begun_us);
+        operations.end(Counted::Insert, timed, clock);
     }
     Ok(())
 }

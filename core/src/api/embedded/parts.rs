@@ -16,7 +16,7 @@ use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
 use crate::proof::LeafKind;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::state::{View, collection_not_found};
 use crate::shard::two_phase::Reach;
 use crate::table::Entry;
@@ -47,7 +47,7 @@ impl Snapshot {
     /// Runs `read`, which reads several keys, and counts it as one operation in the statistics.
     pub fn counted<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
         let target = Target { database: &self.database, name: &self.name, actor: &None };
-        target.counted(&self.view, Operation::Get, read)
+        target.counted(&self.view, Counted::Get, read)
     }
 
     /// Returns the newest revision of `key` in this state, unless it is erased.

@@ -11,7 +11,7 @@ use crate::collection::query::{Aggregation, Cursor, Projection, Sort, query_hash
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::read::find::{Found, Query};
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
@@ -24,7 +24,7 @@ fn view_of(target: Target<'_>, as_of: LogBound, all_revisions: bool) -> Result<V
 /// Finds the records that match.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
     let view = view_of(target, query.as_of, query.all_revisions)?;
-    view.core.operations.count(Operation::Find);
+    view.core.operations.count(Counted::Find);
     let found = view.find(&Ended::of_query(&view, query.all_revisions)?.narrow(&query.query))?;
     let (name, projection) = (target.name.to_owned(), query.projection.clone());
     Ok(Box::new(Answer { found, name, projection }))
@@ -69,7 +69,7 @@ pub fn page(
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = view_of(target, as_of, query.all_revisions)?;
-    view.core.operations.count(Operation::Find);
+    view.core.operations.count(Counted::Find);
     let mut query = query.clone();
     if query.query.sort.is_empty() {
         query.query.sort = Sort::parse(&["$seq".to_owned()])?;

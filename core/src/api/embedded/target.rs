@@ -21,7 +21,7 @@ use crate::host::suspension::{self, repeatable};
 use crate::host::{quick, supervision};
 use crate::shard::commit::entry::Actor;
 use crate::shard::commit::requests::{Answer, Mark};
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::read::{KeyRange, Leaves};
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
@@ -116,7 +116,7 @@ impl Target<'_> {
     pub fn counted<T>(
         &self,
         view: &View,
-        operation: Operation,
+        operation: Counted,
         act: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
         if suspension::is_resumed() {
@@ -166,14 +166,14 @@ impl Target<'_> {
 
     fn insert_as(&self, item: Keyed, request: Option<Mark>) -> Result<Record> {
         let view = self.writable()?;
-        self.write(&view, Operation::Insert, self.item(&view, item)?, Expect::New, request)
+        self.write(&view, Counted::Insert, self.item(&view, item)?, Expect::New, request)
     }
 
     /// Writes a record, and counts this as `operation`.
     fn write(
         &self,
         view: &View,
-        operation: Operation,
+        operation: Counted,
         item: Item,
         expect: Expect,
         request: Option<Mark>,
@@ -226,7 +226,7 @@ impl Target<'_> {
         request: Option<Mark>,
     ) -> Result<Record> {
         let item = self.item(view, (key, document))?;
-        self.write(view, Operation::Put, item, Expect::Revision(expect), request)
+        self.write(view, Counted::Put, item, Expect::Revision(expect), request)
     }
 
     /// Returns revision `revision` of a key, or the newest one.
@@ -234,7 +234,7 @@ impl Target<'_> {
         self.database.check_open()?;
         let reach = Reach::Key(key.as_bytes());
         let found = self.database.shard.readers().read_settled(self.name, reach, |view| {
-            self.counted(view, Operation::Get, || view.get(key.as_bytes(), revision))
+            self.counted(view, Counted::Get, || view.get(key.as_bytes(), revision))
         })?;
         found.map_or(Ok(None), |leaf| Record::found(self.name, key, leaf))
     }
@@ -247,7 +247,7 @@ impl Target<'_> {
         as_of: LogBound,
     ) -> Result<(View, Option<Record>)> {
         let view = self.settled_as_of(Reach::Key(key.as_bytes()), as_of)?;
-        let found = self.counted(&view, Operation::Get, || view.get(key.as_bytes(), revision))?;
+        let found = self.counted(&view, Counted::Get, || view.get(key.as_bytes(), revision))?;
         let record = match found {
             Some(leaf) => Record::from_leaf(self.name, leaf)?,
             None => None,
@@ -263,7 +263,7 @@ impl Target<'_> {
             Some(leaf) => Record::from_leaf(self.name, leaf),
             None => Ok(None),
         };
-        self.counted(&view, Operation::Get, || keys.iter().map(one).collect())
+        self.counted(&view, Counted::Get, || keys.iter().map(one).collect())
     }
 
     /// Returns all revisions of a key that are not erased.
@@ -278,7 +278,7 @@ impl Target<'_> {
     /// Returns the records in a range of keys.
     pub fn scan(&self, range: &KeyRange, limit: Option<u64>, as_of: LogBound) -> Result<Records> {
         let view = self.settled_as_of(Reach::Range(range), as_of)?;
-        view.core.operations.count(Operation::Scan);
+        view.core.operations.count(Counted::Scan);
         let (name, ended) = (self.name.to_owned(), Ended::of(&view)?);
         let mut leaves = view.scan(range).expecting(limit);
         let records =
@@ -295,7 +295,7 @@ impl Target<'_> {
         visit: Visit<'_>,
     ) -> Result<()> {
         let view = self.settled_as_of(Reach::Range(range), as_of)?;
-        view.core.operations.count(Operation::Scan);
+        view.core.operations.count(Counted::Scan);
         let mut leaves = view.scan(range).expecting(limit);
         let (ended, mut left) = (Ended::of(&view)?, limit.unwrap_or(u64::MAX));
         while left > 0 {

@@ -18,7 +18,7 @@ use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::host::suspension::{self, repeatable};
 use crate::shard::commit::entry::Actor;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::read::KeyRange;
 use crate::shard::state::View;
 use crate::transaction::locks::{Mode, Owner};
@@ -84,7 +84,7 @@ impl EmbeddedSession {
         self.session.view(name)
     }
 
-    fn write(&self, name: &str, item: Keyed, expect: Expect, kind: Operation) -> Result<String> {
+    fn write(&self, name: &str, item: Keyed, expect: Expect, kind: Counted) -> Result<String> {
         let target = self.on(name);
         let view = target.writable()?;
         let item = target.item(&view, item)?;
@@ -98,7 +98,7 @@ impl EmbeddedSession {
     fn read<T>(
         &self,
         name: &str,
-        kind: Operation,
+        kind: Counted,
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<T> {
         let view = self.view(name)?;
@@ -125,7 +125,7 @@ impl engine::Session for EmbeddedSession {
     }
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
-        self.write(name, item, Expect::New, Operation::Insert)
+        self.write(name, item, Expect::New, Counted::Insert)
     }
 
     fn put(
@@ -136,14 +136,14 @@ impl engine::Session for EmbeddedSession {
         expect: Option<u64>,
     ) -> Result<String> {
         let item = Keyed { key: Some(key.to_owned()), document };
-        self.write(name, item, Expect::Revision(expect), Operation::Put)
+        self.write(name, item, Expect::Revision(expect), Counted::Put)
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
         let view = self.view(name)?;
         let mode = if for_update { Mode::Exclusive } else { Mode::Shared };
         let get = || self.session.get(&view, key, mode);
-        match repeatable(|| self.on(name).counted(&view, Operation::Get, get))? {
+        match repeatable(|| self.on(name).counted(&view, Counted::Get, get))? {
             Some(leaf) => Record::within(name, leaf),
             None => Ok(None),
         }
@@ -153,14 +153,14 @@ impl engine::Session for EmbeddedSession {
         let ended = Ended::of(&self.view(name)?)?;
         let limit_before = ended.limit_before(limit);
         let scan = |view: &View| self.session.scan(view, range, limit_before);
-        let merged = self.read(name, Operation::Scan, scan)?;
+        let merged = self.read(name, Counted::Scan, scan)?;
         let read = Read { merged, name: name.to_owned(), projection: Projection::all() };
         Ok(ended.leave_out(read, limit))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         let find = |view: &View| self.session.find(view, &Ended::of(view)?.narrow(&query.query));
-        let merged = self.read(name, Operation::Find, find)?;
+        let merged = self.read(name, Counted::Find, find)?;
         Ok(Box::new(Read { merged, name: name.to_owned(), projection: query.projection.clone() }))
     }
 

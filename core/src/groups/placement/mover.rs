@@ -19,7 +19,7 @@ use crate::groups::messages::hub::Hub;
 use crate::proof::LeafKind;
 use crate::shard::placement::carried::CarriedLeaf;
 use crate::shard::placement::departed::has_no_trace_of;
-use crate::shard::placement::directory::{Move, Phase, Place, node_of};
+use crate::shard::placement::directory::{Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::{Departure, MoveSource, MoveTarget, Order};
 
 /// How long a source keeps its files, so that running scans can end.
@@ -151,7 +151,10 @@ fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
 
 impl Hub {
     /// Takes the next step of the move of the collection `name`. Returns its place afterwards. This node must lead group 0.
-    pub(in crate::groups) fn advance_move(self: &Arc<Self>, name: &str) -> Result<Option<Place>> {
+    pub(in crate::groups) fn advance_move(
+        self: &Arc<Self>,
+        name: &str,
+    ) -> Result<Option<Placement>> {
         let place = self.directory().places.get(name).cloned();
         let Some((place, moving)) = place.as_ref().and_then(|place| Some((place, place.moving?)))
         else {
@@ -167,7 +170,7 @@ impl Hub {
                 } else {
                     Phase::Cancelling
                 };
-                Some(Place {
+                Some(Placement {
                     failure: Some(error.detail().to_owned()),
                     ..in_phase(place, moving, phase)
                 })
@@ -187,11 +190,11 @@ impl Hub {
     }
 
     /// Returns the next state of the place, if the phase has ended.
-    fn step(self: &Arc<Self>, place: &Place, moving: Move) -> Result<Option<Place>> {
+    fn step(self: &Arc<Self>, place: &Placement, moving: Move) -> Result<Option<Placement>> {
         let (Move { from, to, phase }, order) =
             (moving, Order { id: place.id, stamp: place.stamp });
         let arrived =
-            || Place { group: to, failure: None, ..in_phase(place, moving, Phase::Cleaning) };
+            || Placement { group: to, failure: None, ..in_phase(place, moving, Phase::Cleaning) };
         Ok(match phase {
             Phase::Copying => {
                 let source = self.try_call(from, &Describe { id: place.id })?;
@@ -211,19 +214,19 @@ impl Hub {
             }
             Phase::Cleaning => {
                 self.try_call(from, &Forget { order })?;
-                Some(Place { moving: None, ..place.clone() })
+                Some(Placement { moving: None, ..place.clone() })
             }
             Phase::Cancelling | Phase::Withdrawing if self.try_call(to, &Withdraw { order })? => {
                 self.try_call(from, &Resume { order })?;
-                Some(Place { moving: None, ..place.clone() })
+                Some(Placement { moving: None, ..place.clone() })
             }
             Phase::Cancelling | Phase::Withdrawing => Some(arrived()),
         })
     }
 }
 
-fn in_phase(place: &Place, moving: Move, phase: Phase) -> Place {
-    Place { moving: Some(Move { phase, ..moving }), ..place.clone() }
+fn in_phase(place: &Placement, moving: Move, phase: Phase) -> Placement {
+    Placement { moving: Some(Move { phase, ..moving }), ..place.clone() }
 }
 
 /// Whether a step would fail in the same way again.
@@ -263,7 +266,9 @@ impl Mover {
             }
             let mut advanced = hub.advance_move(name);
             // Lists and cuts wait while a collection is switching, so the other moves must not come between.
-            if advanced.as_ref().is_ok_and(|place| place.as_ref().is_some_and(Place::is_switching))
+            if advanced
+                .as_ref()
+                .is_ok_and(|place| place.as_ref().is_some_and(Placement::is_switching))
             {
                 advanced = hub.advance_move(name);
             }
@@ -282,7 +287,7 @@ impl Mover {
         &mut self,
         hub: &Arc<Hub>,
         name: &str,
-        place: Option<Place>,
+        place: Option<Placement>,
     ) -> Result<Option<String>> {
         let moving = place.and_then(|place| Some((place.id, place.moving?)));
         let Some((id, moving)) = moving.filter(|(_, moving)| moving.phase == Phase::Copying) else {

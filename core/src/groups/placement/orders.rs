@@ -11,7 +11,7 @@ use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::links::Members;
-use crate::shard::placement::directory::{Group, Move, Phase, Place, node_of};
+use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::check_indexes;
 
 /// The most replicas of one group.
@@ -119,7 +119,7 @@ impl Hub {
         }
         check_indexes(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
-        let place = Place {
+        let place = Placement {
             id: descriptor.id,
             incarnation: descriptor.incarnation(),
             has_personal_keys: descriptor.settings.personal_keys,
@@ -158,7 +158,8 @@ impl Hub {
         };
         let (place, moving) = copying.ok_or_else(is_late)?;
         let moving = Some(Move { phase: Phase::Withdrawing, ..moving });
-        let next = Place { moving, failure: Some("it was cancelled".to_owned()), ..place.clone() };
+        let next =
+            Placement { moving, failure: Some("it was cancelled".to_owned()), ..place.clone() };
         if self.replace_place(name, Some(place), next)? { Ok(()) } else { Err(is_late()) }
     }
 

@@ -11,7 +11,7 @@ use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, BRIEF, Call, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
 use crate::shard::commit::acts::Act;
-use crate::shard::placement::directory::{Directory, Listing, Place};
+use crate::shard::placement::directory::{Directory, Listing, Placement};
 
 /// How often a call follows a collection, or begins again because one has moved.
 const ATTEMPTS_MAX: usize = 50;
@@ -43,7 +43,11 @@ impl Call for Locate {
         if let Some(place) = place.filter(|place| place.group != 0 && place.is_settled())
             && at.hub.call(place.group, &IsDropped { id: place.id })?
         {
-            at.hub.replace_place(&self.name, Some(&place), Place { group: 0, ..place.clone() })?;
+            at.hub.replace_place(
+                &self.name,
+                Some(&place),
+                Placement { group: 0, ..place.clone() },
+            )?;
         }
         Version {}.answer(at)
     }
@@ -103,7 +107,7 @@ impl Hub {
         self.directory_at(self.call(0, &Locate { name: name.to_owned() })?)?;
         let look = || {
             let directory = self.directory();
-            let is_switching = directory.places.get(name).is_some_and(Place::is_switching);
+            let is_switching = directory.places.get(name).is_some_and(Placement::is_switching);
             (!is_switching).then(|| directory.group_of(name))
         };
         self.wait(LEADER_WITHIN, look).ok_or_else(|| unfinished(name))
@@ -166,14 +170,14 @@ impl Hub {
     pub(in crate::groups) fn replace_place(
         &self,
         name: &str,
-        before: Option<&Place>,
-        next: Place,
+        before: Option<&Placement>,
+        next: Placement,
     ) -> Result<bool> {
         let act = Act::begin(&self.root.shard)?;
         if self.directory().places.get(name) != before {
             return Ok(false);
         }
-        let next = Place { stamp: before.map_or(1, |before| before.stamp + 1), ..next };
+        let next = Placement { stamp: before.map_or(1, |before| before.stamp + 1), ..next };
         Listing::Place(name.to_owned(), next).record(&act).map(|()| true)
     }
 }

@@ -19,7 +19,7 @@ use crate::shard::Shard;
 use crate::shard::commit::entry::{Batch, Entry, Part, Seal};
 use crate::shard::commit::requests::Mark;
 use crate::shard::commit::stage::Staged;
-use crate::shard::commit::state::Lane;
+use crate::shard::commit::state::CommitState;
 use crate::shard::core::{CompiledSchema, Core, SealJob};
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::pending::PendingPart;
@@ -31,7 +31,7 @@ impl Shard {
     /// Applies a logged group and publishes the result as one snapshot.
     pub(in crate::shard) fn apply_group(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         entries: Vec<Staged>,
     ) -> Result<()> {
         match entries.is_empty() {
@@ -59,7 +59,7 @@ impl Shard {
     /// after `state.applied`. Otherwise all entries belong to the index `state.applied`.
     pub(in crate::shard) fn apply_all(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         mut state: ShardState,
         entries: Vec<Staged>,
         counted: bool,
@@ -95,7 +95,7 @@ impl Shard {
         Ok(())
     }
 
-    pub(in crate::shard) fn publish(&self, lane: &mut Lane, state: ShardState) {
+    pub(in crate::shard) fn publish(&self, lane: &mut CommitState, state: ShardState) {
         lane.state = Arc::new(state);
         self.state.store(lane.state.clone());
         self.env.published.notify();
@@ -105,7 +105,7 @@ impl Shard {
     /// seal replaces them.
     pub(in crate::shard) fn rotate_group(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         ids: &[CollectionId],
     ) -> Result<()> {
         for id in ids {

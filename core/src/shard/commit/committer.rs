@@ -26,7 +26,7 @@ use crate::shard::Shard;
 use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::logged;
 use crate::shard::commit::stage::Stage;
-use crate::shard::commit::state::{Journal, Lane};
+use crate::shard::commit::state::{CommitState, Journal};
 use crate::shard::commit::ticket::{Outcome, Queue, Role, Ticket};
 use crate::shard::environment::Durability;
 use crate::shard::placement::carried::Carried;
@@ -90,7 +90,7 @@ pub struct Committed {
 /// The queue of waiting writers, the lane in which groups are numbered, and the write epoch of this node.
 pub(crate) struct Committer {
     queue: Mutex<Queue>,
-    lane: Mutex<Lane>,
+    lane: Mutex<CommitState>,
     /// The epoch in which this node evaluates writes.
     pub(in crate::shard) epoch: OwnEpoch,
     /// Size of the log after the last group or the last recycling, in bytes.
@@ -105,7 +105,7 @@ impl Committer {
     pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
         Committer {
             queue: Mutex::default(),
-            lane: Mutex::new(Lane::new(state, trail)),
+            lane: Mutex::new(CommitState::new(state, trail)),
             epoch: OwnEpoch::default(),
             log_bytes: AtomicU64::new(0),
             #[cfg(test)]
@@ -114,7 +114,7 @@ impl Committer {
     }
 
     /// Locks the lane.
-    pub fn lane(&self) -> MutexGuard<'_, Lane> {
+    pub fn lane(&self) -> MutexGuard<'_, CommitState> {
         self.lane.lock()
     }
 
@@ -266,7 +266,11 @@ impl Shard {
     }
 
     /// Logs and applies a group. Returns one result per work item. An error applies to all of them.
-    fn try_group(&self, lane: &mut Lane, works: Vec<Work>) -> Result<Vec<Result<Committed>>> {
+    fn try_group(
+        &self,
+        lane: &mut CommitState,
+        works: Vec<Work>,
+    ) -> Result<Vec<Result<Committed>>> {
         let (stage, committed) = self.stage_group(lane, works)?;
         if !stage.entries.is_empty() {
             self.write_log(lane, &stage)?;
@@ -282,7 +286,7 @@ impl Shard {
     /// agree.
     pub(in crate::shard) fn stage_group(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         works: Vec<Work>,
     ) -> Result<(Stage, Vec<Result<Committed>>)> {
         self.env.check_healthy()?;
@@ -304,7 +308,7 @@ impl Shard {
         Ok((stage, committed))
     }
 
-    fn write_log(&self, lane: &mut Lane, stage: &Stage) -> Result<()> {
+    fn write_log(&self, lane: &mut CommitState, stage: &Stage) -> Result<()> {
         let log = lane.log_mut().ok_or_else(|| no_log(self.env.read_only))?;
         let bytes_before = log.total_bytes();
         let sync = |log: &mut LogWriter| {

@@ -15,7 +15,7 @@ use crate::shard::commit::entry::{
     Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing,
 };
 use crate::shard::commit::requests::{Mark, Requests};
-use crate::shard::commit::state::{Journal, Lane};
+use crate::shard::commit::state::{CommitState, Journal};
 use crate::shard::core::{Core, Progress};
 use crate::shard::replica::agreed::AgreedEntry;
 use crate::shard::signing::signed::{Signed, stage_signed};
@@ -104,7 +104,7 @@ pub(in crate::shard) struct Stage {
 
 impl Stage {
     /// Creates an empty group that follows the applied state. Its records get the time `time_us`.
-    pub fn new(lane: &Lane, works: usize, time_us: i64) -> Self {
+    pub fn new(lane: &CommitState, works: usize, time_us: i64) -> Self {
         Stage {
             entries: Vec::with_capacity(works + 1),
             agreed: Vec::new(),
@@ -120,7 +120,11 @@ impl Stage {
         }
     }
 
-    fn collection(&mut self, lane: &Lane, id: CollectionId) -> (&Option<Arc<Core>>, &mut Progress) {
+    fn collection(
+        &mut self,
+        lane: &CommitState,
+        id: CollectionId,
+    ) -> (&Option<Arc<Core>>, &mut Progress) {
         let found = self.collections.iter().position(|(known, ..)| *known == id);
         let at = found.unwrap_or_else(|| {
             let core = lane.state.collections.get(&id).map(|view| view.core.clone());
@@ -133,7 +137,7 @@ impl Stage {
     }
 
     /// Fails if another call has executed the request since it was looked up.
-    pub fn check_request(&self, lane: &Lane, mark: &Mark) -> Result<()> {
+    pub fn check_request(&self, lane: &CommitState, mark: &Mark) -> Result<()> {
         let is_claimed = self.claimed.iter().any(|known| known.lane == mark.lane);
         match is_claimed || lane.state.requests.find(mark)?.is_some() {
             true => Err(executed()),
@@ -142,7 +146,7 @@ impl Stage {
     }
 
     /// Notes that the group commits the transaction of a request. Fails if another call has executed the request.
-    pub fn claim_request(&mut self, lane: &Lane, mark: Mark) -> Result<()> {
+    pub fn claim_request(&mut self, lane: &CommitState, mark: Mark) -> Result<()> {
         self.check_request(lane, &mark)?;
         // Coordinators run on several nodes, so a write of the same request can be in this group.
         let is_same = |entry: &Staged| match entry {
@@ -164,7 +168,7 @@ impl Stage {
 
     pub fn append(
         &mut self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         shard: u32,
         txn: Option<[u8; 16]>,
         payload: &Bytes,
@@ -176,7 +180,7 @@ impl Stage {
     /// of its frame in the shard's own log.
     fn append_named(
         &mut self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         shard: u32,
         txn: Option<[u8; 16]>,
         request: Option<Mark>,
@@ -217,7 +221,7 @@ impl Shard {
     /// Stages one work item. An inner error rejects only this item.
     pub(in crate::shard) fn stage(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         work: Work,
     ) -> Result<Result<Committed>> {
@@ -252,7 +256,12 @@ impl Shard {
 
     /// Rejects a write that was evaluated in another epoch, and a request that another call has executed since it was
     /// looked up.
-    fn check_proposal(&self, lane: &Lane, stage: &mut Stage, proposal: &Proposal) -> Result<()> {
+    fn check_proposal(
+        &self,
+        lane: &CommitState,
+        stage: &mut Stage,
+        proposal: &Proposal,
+    ) -> Result<()> {
         self.committer.epoch.check(proposal.permit())?;
         match proposal.request() {
             // Coordinators on two nodes can commit the same request at the same time.
@@ -265,7 +274,7 @@ impl Shard {
     /// Stages a batch and its successors. The result contains the first sequence numbers of all.
     fn stage_writes(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         mut proposal: Proposal,
     ) -> Result<Committed> {
@@ -280,7 +289,7 @@ impl Shard {
 
     fn stage_write(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         proposal: Proposal,
     ) -> Result<Committed> {
@@ -293,7 +302,7 @@ impl Shard {
     #[inline]
     pub(in crate::shard) fn stage_batch(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         proposal: Proposal,
         time_us: i64,
@@ -313,7 +322,7 @@ impl Shard {
     /// Assigns sequence numbers. Returns the first one of each part, and the collections whose blocks are full.
     pub(in crate::shard) fn stage_parts(
         &self,
-        lane: &Lane,
+        lane: &CommitState,
         stage: &mut Stage,
         parts: impl Iterator<Item = (CollectionId, usize)>,
         bytes: u64,
@@ -339,7 +348,7 @@ impl Shard {
     /// Ends the current blocks of these collections. A block ends only between two entries, never within a transaction.
     pub(in crate::shard) fn stage_seals(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         ids: &[CollectionId],
     ) -> Result<()> {
@@ -349,7 +358,7 @@ impl Shard {
     /// [`Shard::stage_seals`] with the time `time_us`.
     pub(in crate::shard) fn stage_seals_at(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         ids: &[CollectionId],
         time_us: i64,

@@ -26,7 +26,7 @@ pub enum Journal {
 }
 
 /// State that only one thread uses at a time: the committer, or the thread that applies replicated entries.
-pub struct Lane {
+pub struct CommitState {
     /// Destination of new entries.
     pub journal: Journal,
     /// The last applied state.
@@ -41,10 +41,10 @@ pub struct Lane {
     generations: VecDeque<(u64, u64)>,
 }
 
-impl Lane {
+impl CommitState {
     /// Creates the lane of a shard in this state. It has no journal yet.
     pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
-        Lane {
+        CommitState {
             journal: Journal::Closed,
             state,
             flight: None,
@@ -122,7 +122,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Whether [`Lane::retire_log`] would recycle a segment.
+    /// Whether [`CommitState::retire_log`] would recycle a segment.
     pub(in crate::shard) fn can_retire_log(&self, index: u64) -> bool {
         self.generations.get(1).is_some_and(|(_, first)| *first <= index)
     }

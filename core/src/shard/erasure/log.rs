@@ -2,7 +2,7 @@
 //! entries that wrote them: in its segments, in old segments that are kept for reuse, and in the unused part of a
 //! reused one.
 //!
-//! `Erasure::erase_log` takes these steps:
+//! `LogCleaner::erase_log` takes these steps:
 //! 1. Begin a new segment in a new file. From now on, earlier segments are deleted instead of reused.
 //! 2. End all blocks and make a restart point, so that no entry of an earlier segment is needed any more.
 //! 3. Delete the earlier segments, oldest first.
@@ -33,7 +33,7 @@ use crate::shard::commit::entry;
 const LOOK_AGAIN_US: u64 = 250_000;
 
 /// The state of the removal of erased documents from the log.
-pub(crate) struct Erasure {
+pub(crate) struct LogCleaner {
     /// How often it was noted that the log may contain erased documents.
     noted: AtomicU64,
     /// How many of these notes came before the beginning of a removal that has succeeded.
@@ -57,9 +57,9 @@ struct AgreedRemoval {
     begun_us: u64,
 }
 
-impl Default for Erasure {
+impl Default for LogCleaner {
     fn default() -> Self {
-        Erasure {
+        LogCleaner {
             noted: AtomicU64::new(0),
             handled: AtomicU64::new(0),
             turn: Mutex::default(),
@@ -92,7 +92,7 @@ pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bo
     Ok(false)
 }
 
-impl Erasure {
+impl LogCleaner {
     /// Notes that the log may contain erased documents. They are removed when the opening has ended, or by the sealer.
     pub fn note_due(&self) {
         self.noted.fetch_add(1, Ordering::AcqRel);
@@ -133,7 +133,7 @@ impl Erasure {
         self.erase_now(shard)
     }
 
-    /// `Erasure::erase_log` if the log may contain erased documents.
+    /// `LogCleaner::erase_log` if the log may contain erased documents.
     pub(in crate::shard) fn erase_if_due(&self, shard: &Shard) -> Result<()> {
         if self.is_due() { self.erase_log(shard).map(drop) } else { Ok(()) }
     }
@@ -171,7 +171,7 @@ impl Erasure {
         Ok(oldest >= first_kept)
     }
 
-    /// Removes erased documents that `Erasure::erase_log` could not remove. Returns when to call this again, in monotonic
+    /// Removes erased documents that `LogCleaner::erase_log` could not remove. Returns when to call this again, in monotonic
     /// microseconds.
     pub fn continue_erasure(&self, shard: &Shard) -> Result<Option<u64>> {
         if self.is_due()

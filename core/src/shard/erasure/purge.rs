@@ -1,6 +1,6 @@
 //! Purging a dropped collection. Record bodies and tables are deleted. Leaves and tiles stay, so that all proofs can
 //! still be verified. The purge is logged before anything is deleted. If a crash interrupts it, the next opening
-//! completes it. The caller then removes the documents from the log too (`Erasure::erase_log`).
+//! completes it. The caller then removes the documents from the log too (`LogCleaner::erase_log`).
 //!
 //! Some damage prevents the deletion of the bodies in a file (`ledger/erasure/damaged.rs`). Only the call
 //! that drops the collection returns this as an error. Later purges accept it, and `verify` reports these files.

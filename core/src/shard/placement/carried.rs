@@ -17,7 +17,7 @@ use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal, TAG_ANSWERS};
 use crate::shard::commit::requests::Requests;
 use crate::shard::commit::stage::{Stage, Staged};
-use crate::shard::commit::state::Lane;
+use crate::shard::commit::state::CommitState;
 use crate::shard::replica::epoch::Permit;
 
 /// A leaf on its way to another group or to a backup.
@@ -127,7 +127,7 @@ impl Carried {
     pub(in crate::shard) fn stage(
         self,
         shard: &Shard,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
     ) -> Result<Result<Committed>> {
         if let Err(refusal) = shard.committer.epoch.check(self.permit) {

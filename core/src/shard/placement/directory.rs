@@ -84,7 +84,7 @@ impl Group {
 /// The place of a collection that has moved at least once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Place {
+pub struct Placement {
     /// The id of the collection.
     #[serde(with = "id_as_text")]
     pub id: CollectionId,
@@ -104,7 +104,7 @@ pub struct Place {
     pub failure: Option<String>,
 }
 
-impl Place {
+impl Placement {
     /// Whether the collection stays in its group. An earlier one may still have its files.
     pub fn is_settled(&self) -> bool {
         self.moving.is_none_or(|it| it.phase == Phase::Cleaning)
@@ -162,7 +162,7 @@ pub enum Listing {
     /// The group with this number.
     Group(u32, Group),
     /// The collection with this name.
-    Place(String, Place),
+    Place(String, Placement),
     /// The wishes of operators.
     Wishes(Wishes),
 }
@@ -220,7 +220,7 @@ pub struct Directory {
     /// The highest number that a group ever had.
     pub last_number: u32,
     /// The places by the name of the collection. A collection without one is in group 0.
-    pub places: OrdMap<String, Place>,
+    pub places: OrdMap<String, Placement>,
     /// The names of the collections that are moving.
     pub moving: BTreeSet<String>,
     /// The wishes of operators.
@@ -245,7 +245,7 @@ impl Directory {
 
     /// Whether the collection `name` is or may be in another group than 0.
     pub fn is_elsewhere(&self, name: &str) -> bool {
-        self.group_of(name) != 0 || self.places.get(name).is_some_and(Place::is_switching)
+        self.group_of(name) != 0 || self.places.get(name).is_some_and(Placement::is_switching)
     }
 
     /// Whether a collection is switching between two groups.
@@ -325,7 +325,8 @@ pub(in crate::shard) fn retire_groups(act: &Act<'_>) -> Result<()> {
     let Some(directory) = state.groups() else { return Ok(()) };
     for (name, place) in &directory.places {
         if place.group != 0 || place.moving.is_some() {
-            let place = Place { group: 0, moving: None, stamp: place.stamp + 1, ..place.clone() };
+            let place =
+                Placement { group: 0, moving: None, stamp: place.stamp + 1, ..place.clone() };
             Listing::Place(name.clone(), place).record(act)?;
         }
     }

@@ -42,7 +42,7 @@ const PREPARED_WITHIN_US: u64 = 500_000;
 pub struct Order {
     /// The collection.
     pub id: CollectionId,
-    /// See [`Place::stamp`](super::directory::Place::stamp).
+    /// See [`Placement::stamp`](super::directory::Placement::stamp).
     pub stamp: u64,
 }
 

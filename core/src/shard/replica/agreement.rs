@@ -33,7 +33,7 @@ use crate::host::bugs::bug;
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::stage::Staged;
-use crate::shard::commit::state::{Journal, Lane};
+use crate::shard::commit::state::{CommitState, Journal};
 use crate::shard::replica::agreed::{
     Agreed, AgreedBatch, AgreedEntry, encode_batch, encode_opening,
 };
@@ -42,7 +42,7 @@ use crate::shard::replica::member::{LogPosition, Member};
 use crate::shard::state::ShardState;
 
 /// Returns the state to which the entry at `position` is applied. Returns `None` if this entry was applied before.
-fn next_state(lane: &Lane, position: LogPosition) -> Option<ShardState> {
+fn next_state(lane: &CommitState, position: LogPosition) -> Option<ShardState> {
     let is_new = position.index > lane.state.applied;
     is_new.then(|| ShardState { applied: position.index, ..ShardState::clone(&lane.state) })
 }
@@ -94,7 +94,7 @@ pub struct Flight {
     entries: Vec<Staged>,
 }
 
-impl Lane {
+impl CommitState {
     /// Returns the group that has to agree on entries, if the shard is replicated.
     pub(in crate::shard) fn agreement(&self) -> Option<Arc<dyn Agreement>> {
         if let Journal::Agreed(group) = &self.journal {
@@ -250,7 +250,7 @@ impl Shard {
 
     fn pass(
         &self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         position: LogPosition,
         state: ShardState,
         members: Option<Bytes>,

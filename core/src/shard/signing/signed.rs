@@ -12,7 +12,7 @@ use crate::proof::Hash;
 use crate::shard::commit::committer::Committed;
 use crate::shard::commit::entry::{Reader, TAG_SIGNED};
 use crate::shard::commit::stage::{Stage, Staged};
-use crate::shard::commit::state::Lane;
+use crate::shard::commit::state::CommitState;
 use crate::shard::environment::Environment;
 use crate::shard::state::{ShardState, View};
 
@@ -55,7 +55,7 @@ impl Signed {
 /// Stages an entry with checkpoints that are about to be signed. The inner error rejects all of them.
 pub(in crate::shard) fn stage_signed(
     env: &Environment,
-    lane: &mut Lane,
+    lane: &mut CommitState,
     stage: &mut Stage,
     mut all: Vec<(CollectionId, Signed)>,
 ) -> Result<Result<Committed>> {

@@ -19,7 +19,7 @@ use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::stage::{Stage, Staged};
-use crate::shard::commit::state::Lane;
+use crate::shard::commit::state::CommitState;
 use crate::shard::environment::Signal;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::{ShardState, collection_not_found};
@@ -267,7 +267,7 @@ impl Participant<'_> {
     /// Checks a request and stages its entry. The inner error rejects the request.
     pub(in crate::shard) fn stage_request(
         self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         request: Request,
     ) -> Result<Result<Committed>> {
@@ -310,7 +310,7 @@ impl Participant<'_> {
 
     fn stage_prepare(
         self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         new: NewPrepare,
         now_ms: u64,
@@ -339,7 +339,7 @@ impl Participant<'_> {
     /// Stages the end of a transaction that was decided at `decided_us`. The inner error rejects it.
     pub(super) fn stage_resolve(
         self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         txn: TxnId,
         verdict: Verdict,
@@ -371,7 +371,7 @@ impl Participant<'_> {
 
     pub(super) fn stage_step(
         self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         step: Step,
         holder: Option<Box<dyn LockHolder>>,

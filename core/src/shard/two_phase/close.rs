@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::stage::Stage;
-use crate::shard::commit::state::Lane;
+use crate::shard::commit::state::CommitState;
 
 /// The home's part of a transaction that all others have prepared.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Participant<'_> {
     /// Checks a Close and stages its three entries. The inner error rejects it.
     pub(super) fn stage_close(
         self,
-        lane: &mut Lane,
+        lane: &mut CommitState,
         stage: &mut Stage,
         close: NewClose,
         now_ms: u64,

@@ -12,7 +12,7 @@ use blockdb::Db;
 use blockdb::access::Usage;
 use blockdb::database::stats::{CollectionStats, DatabaseStats};
 use blockdb::groups::add_stats;
-use blockdb::shard::operations::{EffortStats, Operation};
+use blockdb::shard::operations::{Counted, EffortStats};
 use blockdb::shard::state::View;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
@@ -88,7 +88,7 @@ fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
     }
     sum.validation_accepted += accepted;
     sum.validation_rejected += rejected;
-    for operation in Operation::ALL {
+    for operation in Counted::ALL {
         let (all, own) = (
             sum.operations.entry(operation.as_str().to_owned()).or_default(),
             view.core.operations.of(operation),

@@ -7,7 +7,7 @@ use super::{Outcome, ends_the_call};
 use crate::api::embedded::target::Target;
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::operations::Operation;
+use crate::shard::operations::Counted;
 use crate::shard::state::View;
 use crate::transaction::{self, OnError, PreparedBatch};
 
@@ -52,7 +52,7 @@ impl Stages {
         loop {
             let mut checking = self.checking.lock();
             let Some(mut arrivals) = checking.take() else { return };
-            let next = arrivals.next(|| operations.begin(Operation::Insert, clock));
+            let next = arrivals.next(|| operations.begin(Counted::Insert, clock));
             if next.is_empty() {
                 return;
             }
@@ -74,7 +74,7 @@ impl Stages {
             let Some(answer) = committing.take() else { return };
             let committed = checked.and_then(|checked| checked.commit(shard));
             for begun_us in begun_us {
-                operations.end(Operation::Insert, begun_us, clock);
+                operations.end(Counted::Insert, begun_us, clock);
             }
             let outcomes: Vec<Outcome> = match committed {
                 Ok(results) => results.into_iter().map(Ok).collect(),
