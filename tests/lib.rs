@@ -7,10 +7,9 @@
 //! | `crash` | No acknowledged write is lost, no operation is applied partially, and everything verifies. Checked after a crash at every operation of scripted workloads, after a second crash during recovery, after an error of any operation, and after a full disk. Damage in the log is reported and never truncated. |
 //! | `model` | Any sequence of calls, reopenings and crashes gives the same results as a plain map with a history. |
 //! | `determinism` | The same log entries give the same leaves, salts, bodies, headers and roots, for all sizes, thread counts and interruptions. |
-//! | `two_phase` | A transaction over three shards is applied completely or not at all, and no reader sees part of it, under crashes and under lost, repeated or late messages. |
 //! | `replicas` | Replicas of a shard have the same leaves, and a write is applied once or not at all, on any leader, and when proposals are refused, delayed or left unanswered. |
 //! | `cluster` | Three nodes with real Raft lose no acknowledged write, stay equal, and accept writes again soon, under faults of network, disks, power and clocks. |
-//! | `groups` | A transaction over several groups is applied completely or not at all, and a collection that moves keeps its writes, receipts, feed and results of requests, under lost and late messages, crashes and changes of leaders. |
+//! | `groups` | A transaction over several groups is applied completely or not at all, and a collection that moves keeps its writes, receipts, feed and results of requests, under lost and late messages, crashes and changes of leaders. A shard refuses wrong and late steps of a commit, and loses none in a crash at any disk operation. |
 //! | `erasure` | After the erasure of a person, no file of the database and of its next backup contains the erased texts, also if crashes interrupt the erasure. |
 //! | `retention` | Records are destroyed only by a time that the database trusts, and a change of rules shows their number first. |
 //! | `removal` | Erased documents leave the files when a database is closed or opened, and a restore with a file of erasures does not bring them back. One erasure rewrites a small part of its collection. |

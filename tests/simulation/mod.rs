@@ -34,7 +34,6 @@ pub mod script;
 pub mod scripts;
 pub mod search;
 pub mod session;
-pub mod transfers;
 pub mod walk;
 
 use std::path::Path;

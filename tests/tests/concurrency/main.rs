@@ -5,4 +5,3 @@ mod histories;
 mod isolation;
 mod replicas;
 mod transactions;
-mod two_phase;

@@ -3,7 +3,7 @@
 //!
 //! Raft does not run here; the suite `cluster` tests it. Each group is a shared list of entries with fixed members. Leaders
 //! change and lose their branches, former leaders go on answering for a while, and crashed nodes open their folders again.
-//! A wait for a lock fails at once.
+//! A wait for a lock fails at once. The module `two_phase` tests the steps of a commit on single shards.
 
 mod backups;
 mod chores;
@@ -17,6 +17,7 @@ mod observations;
 mod replica;
 mod tasks;
 mod transfers;
+mod two_phase;
 mod world;
 
 use std::collections::BTreeMap;

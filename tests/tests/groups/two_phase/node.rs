@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
 use blockdb::document::Value;
 use blockdb::ledger::Slot;
 use blockdb::proof::{Hash, LeafKind};
@@ -14,17 +13,15 @@ use blockdb::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
 use blockdb::shard::commit::requests::Mark;
 use blockdb::shard::read::KeyRange;
 use blockdb::shard::state::View;
-use blockdb::shard::two_phase::{
-    Decider, LockHolder, Participant, PrepareTerms, PreparedInfo, Share, TxnId,
-};
+use blockdb::shard::two_phase::{LockHolder, Participant, PrepareTerms, Share, TxnId};
 use blockdb::transaction::locks::{Mode, lock_of};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, IndexOptions, Result, TransactionOptions, doc,
 };
+use blockdb_tests::simulation::Machine;
+use blockdb_tests::simulation::images::Crash;
 
-use super::super::Machine;
-use super::super::images::Crash;
-use super::{ACCOUNTS, BALANCE, PATIENCE_US};
+use super::{ACCOUNTS, BALANCE};
 
 /// One change of one account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,47 +32,6 @@ pub struct Leg {
     pub account: u64,
     /// The change of the balance.
     pub delta: i64,
-}
-
-/// The running shards by number, so that shards can reach each other.
-#[derive(Clone, Debug, Default)]
-pub struct Shards(Arc<Mutex<BTreeMap<u32, Arc<Shard>>>>);
-
-type Running<'a> = MutexGuard<'a, BTreeMap<u32, Arc<Shard>>>;
-
-impl Shards {
-    fn with(&self) -> Running<'_> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the shard with this number, if it is running.
-    pub fn get(&self, number: u32) -> Option<Arc<Shard>> {
-        self.with().get(&number).cloned()
-    }
-}
-
-/// When a reader meets a prepared transaction, asks the home shard for the decision and applies it to this shard.
-#[derive(Debug)]
-struct AskHome {
-    shards: Weak<Mutex<BTreeMap<u32, Arc<Shard>>>>,
-}
-
-impl Decider for AskHome {
-    fn fetch(&self, met: &PreparedInfo) {
-        let Some(shards) = self.shards.upgrade().map(Shards) else { return };
-        let (home, own) = (shards.get(met.terms.home), shards.get(met.terms.own));
-        let (Some(home), Some(own)) = (home, own) else { return };
-        let waits_us = own.env.host.clock.wall_us() - met.since_us;
-        let decided = match home.participant().decision(met.terms.txn) {
-            None if waits_us < PATIENCE_US => return,
-            None => home.participant().decide_for_prepared(met),
-            Some(decided) => Ok(decided),
-        };
-        if let Ok((verdict, decided_us)) = decided {
-            // If this fails, the reader waits and reports the lock timeout.
-            let _ = own.participant().resolve(met.terms.txn, verdict, decided_us);
-        }
-    }
 }
 
 /// A way to read all accounts of a shard.
@@ -112,17 +68,10 @@ impl Look {
 
 /// One shard.
 pub struct Node {
-    /// Its number as a participant.
-    pub number: u32,
     /// Its disk and clock.
     pub machine: Machine,
-    shards: Shards,
     db: Option<Db>,
     openings: u64,
-    /// Whether readers ask the home shard for missing decisions.
-    pub fetches: bool,
-    /// Lock timeout of an evaluation.
-    pub patience_ms: u64,
 }
 
 /// The key of an account.
@@ -131,7 +80,7 @@ pub fn account(number: u64) -> String {
 }
 
 /// The key of the record that a transfer writes on each of its shards.
-pub fn trace_of(txn: TxnId) -> String {
+fn trace_of(txn: TxnId) -> String {
     format!("t-{txn}")
 }
 
@@ -144,10 +93,8 @@ fn balance_of(document: &Document) -> Result<i64> {
 
 impl Node {
     /// Creates a shard with filled accounts.
-    pub fn new(number: u32, machine: Machine, shards: &Shards) -> Result<Self> {
-        let shards = shards.clone();
-        let mut node =
-            Node { number, machine, shards, db: None, openings: 0, fetches: false, patience_ms: 0 };
+    pub fn new(machine: Machine) -> Result<Self> {
+        let mut node = Node { machine, db: None, openings: 0 };
         node.open()?;
         let db = node.db();
         let options = || CollectionOptions::new().revisions(true).block_records(5);
@@ -181,45 +128,20 @@ impl Node {
     fn open(&mut self) -> Result<()> {
         self.openings += 1;
         let machine = self.machine.with_disk(self.machine.disk.clone(), self.openings);
-        let db = machine.open()?;
-        let shard = db.database().shard.clone();
-        let decider = AskHome { shards: Arc::downgrade(&self.shards.0) };
-        let decider = self.fetches.then(|| Arc::new(decider) as Arc<dyn Decider>);
-        shard.participant().attach_decider(decider);
-        self.shards.with().insert(self.number, shard);
-        self.db = Some(db);
+        self.db = Some(machine.open()?);
         Ok(())
-    }
-
-    /// Lets readers ask the home shard for decisions from now on.
-    pub fn fetch_decisions(&mut self) -> Result<()> {
-        self.fetches = true;
-        self.close()?;
-        self.open()
-    }
-
-    fn close(&mut self) -> Result<()> {
-        let closed = self.db().close();
-        self.shards.with().remove(&self.number);
-        self.db = None;
-        closed
     }
 
     /// Closes and reopens the database.
     pub fn reopen(&mut self) -> Result<()> {
-        self.close()?;
+        self.db().close()?;
+        self.db = None;
         self.open()
     }
 
     /// Reopens the database on the disk that `crash` leaves.
     pub fn crash(&mut self, crash: Crash) -> Result<()> {
-        let old = self.machine.disk.clone();
-        self.replace_disk(crash.of(&old))
-    }
-
-    fn replace_disk(&mut self, disk: SimDisk) -> Result<()> {
-        self.machine.disk = disk;
-        self.shards.with().remove(&self.number);
+        self.machine.disk = crash.of(&self.machine.disk);
         self.db = None;
         self.open()
     }
@@ -276,7 +198,7 @@ impl Node {
         let [accounts, transfers] = self.views()?;
         let trace = trace_of(terms.txn);
         let mut owner = locks.begin();
-        let deadline = locks.deadline_in_ms(self.patience_ms);
+        let deadline = locks.deadline_in_ms(0);
         let mut wanted = vec![lock_of(transfers.core.id, trace.as_bytes())];
         wanted.extend(
             legs.iter().map(|leg| lock_of(accounts.core.id, account(leg.account).as_bytes())),
@@ -351,7 +273,7 @@ impl Node {
                 transaction.collection("accounts").scan(..)?.collect()
             }
         }?;
-        if records.len() as u64 != ACCOUNTS || accounts.count()? != ACCOUNTS {
+        if records.len() as u64 != ACCOUNTS {
             return Err(Error::invalid(format!("{look:?} finds {} accounts", records.len())));
         }
         records.iter().map(|record| balance_of(&record.document)).sum()

@@ -5,20 +5,20 @@ use blockdb::disk::simulated::CrashMode;
 use blockdb::document::Value;
 use blockdb::host::Clock;
 use blockdb::host::simulated::SimRandom;
+use blockdb::limits::TOMBSTONE_MS;
 use blockdb::shard::commit::requests::{Answer, Mark};
 use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::transaction::locks::LockFigures;
 use blockdb::{Code, Durability, IndexOptions, Result, Transaction, TransactionOptions, doc};
 use blockdb_tests::simulation::images::Crash;
-use blockdb_tests::simulation::transfers::node::account;
-use blockdb_tests::simulation::transfers::{ACCOUNTS, Leg, Node, Shards};
 use blockdb_tests::simulation::{Machine, oracle};
 
-use super::machine;
+use super::node::{Leg, Look, Node, account};
+use super::{ACCOUNTS, BALANCE, machine};
 
 /// Creates one shard, and a transfer that it shares with another shard. It is also the home shard.
 fn alone(seed: u64) -> (Node, PrepareTerms, [Leg; 2]) {
-    let node = Node::new(0, machine(seed), &Shards::default()).expect("a node");
+    let node = Node::new(machine(seed)).expect("a node");
     let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(seed));
     let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0, 1] };
     let legs = [0, 1].map(|account| Leg { shard: 0, account, delta: 5 });
@@ -161,7 +161,7 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
 #[test]
 fn steps_are_durable_in_mode_interval_too() {
     let machine = Machine { durability: Durability::Interval(60_000), ..machine(15) };
-    let mut node = Node::new(0, machine, &Shards::default()).expect("a node");
+    let mut node = Node::new(machine).expect("a node");
     let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(15));
     let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0, 1] };
     let digest = node.prepare(&terms, &[Leg { shard: 0, account: 0, delta: 5 }]).expect("free");
@@ -295,4 +295,68 @@ fn the_home_does_not_close_a_transaction_that_another_participant_has_aborted() 
     let late = node.close_transfer(&terms, &legs, &complete).expect_err("aborted");
     assert_eq!(late.code(), Code::Conflict);
     assert!(!node.shows(terms.txn).expect("nothing is prepared"));
+}
+
+#[test]
+fn every_kind_of_read_waits_for_a_prepared_transaction_and_names_it() {
+    let (node, terms, legs) = alone(24);
+    let terms = PrepareTerms { home: 1, ..terms };
+    node.prepare(&terms, &legs).expect("prepared");
+    for look in Look::ALL {
+        let Err(refused) = node.sum(look) else { panic!("{look:?} returns the old balances") };
+        assert_eq!(refused.code(), Code::LockTimeout, "{look:?}");
+        assert!(refused.detail().contains(&terms.txn.to_string()), "{look:?}: {refused}");
+    }
+    let decided_us = node.machine.clock.wall_us();
+    node.participant().resolve(terms.txn, Verdict::Commit, decided_us).expect("prepared");
+    for look in Look::ALL {
+        assert_eq!(node.sum(look).expect("resolved"), ACCOUNTS as i64 * BALANCE + 10, "{look:?}");
+    }
+}
+
+#[test]
+fn the_first_decision_stays() {
+    for (first, second) in [(Verdict::Commit, Verdict::Abort), (Verdict::Abort, Verdict::Commit)] {
+        let (node, terms, legs) = alone(25);
+        let digest = node.prepare(&terms, &legs).expect("prepared");
+        let decide = |verdict| node.participant().decide(terms.txn, verdict, 1, shares(digest));
+        let decision = decide(first).expect("it is the home");
+        assert_eq!(decision.0, first);
+        assert_eq!(decide(second).expect("decided before"), decision);
+    }
+}
+
+#[test]
+fn the_home_decides_to_commit_only_with_the_digests_of_all_participants() {
+    let (node, terms, legs) = alone(26);
+    let digest = node.prepare(&terms, &legs).expect("prepared");
+    let own = || Share { shard: 0, digest: Some(digest) };
+    for incomplete in [vec![own()], vec![own(), Share { shard: 1, digest: None }], shares([1; 32])]
+    {
+        let refused = node.participant().decide(terms.txn, Verdict::Commit, 1, incomplete);
+        assert_eq!(refused.expect_err("incomplete").code(), Code::Conflict);
+        assert_eq!(node.participant().decision(terms.txn), None);
+    }
+}
+
+#[test]
+fn a_late_prepare_is_refused_after_an_abort_and_also_when_the_abort_is_forgotten() {
+    let (node, terms, legs) = alone(27);
+    let terms = PrepareTerms { home: 1, ..terms };
+    let abort = |txn| {
+        let decided_us = node.machine.clock.wall_us();
+        node.participant().resolve(txn, Verdict::Abort, decided_us).expect("nothing is prepared");
+    };
+    let refusal = || {
+        let refused = node.prepare(&terms, &legs).expect_err("aborted");
+        assert!(!node.participant().has_prepared());
+        assert_eq!(node.db().database().locks.figures(), LockFigures::default());
+        refused.code()
+    };
+    abort(terms.txn);
+    assert_eq!(refusal(), Code::Conflict);
+    // The shard forgets old outcomes when it stores a new one.
+    node.machine.clock.advance_us((TOMBSTONE_MS + 3_600_000) * 1000);
+    abort(TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(28)));
+    assert_eq!(refusal(), Code::TransactionExpired);
 }

@@ -10,8 +10,11 @@ use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::transaction::locks::{LockFigures, Mode, lock_of};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
 use blockdb_tests::simulation::oracle;
-use blockdb_tests::simulation::transfers::node::account;
-use blockdb_tests::simulation::transfers::{ACCOUNTS, BALANCE, Leg, SHARDS};
+
+use super::node::{Leg, account};
+use super::{ACCOUNTS, BALANCE};
+
+const SHARDS: u32 = 3;
 
 /// Signals the readers that the writers have ended, even after a panic.
 struct Over<'a>(&'a AtomicBool);

@@ -1,0 +1,19 @@
+//! The steps of two-phase commit, called directly on shards. The tests can so send steps that a correct coordinator
+//! never sends, and cut the power at each disk operation, which the simulated cluster cannot.
+
+mod crashes;
+mod node;
+mod participant;
+mod readers;
+
+use blockdb::Durability;
+use blockdb_tests::simulation::{Machine, tiny};
+
+/// Accounts on each shard.
+const ACCOUNTS: u64 = 4;
+/// Initial balance of each account.
+const BALANCE: i64 = 1_000;
+
+fn machine(seed: u64) -> Machine {
+    Machine::new(tiny(), Durability::Sync, seed)
+}
