@@ -1,6 +1,6 @@
 //! Commits single inserts of many clients together. An insert that arrives while others are being committed waits in a
 //! queue and blocks no thread. One thread then commits all waiting inserts in batches, so the cost of each insert falls
-//! as the number of clients grows. `docs/internals/decisions.md` says why the queue of the committer is not enough.
+//! as the number of clients grows. `docs/internals/decisions/server.md` says why the queue of the committer is not enough.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
