@@ -1,5 +1,5 @@
 //! The command-line interface: global options and the list of commands. Each command defines its own options in its
-//! file under `commands`. Parsing does no I/O.
+//! file under `commands`, and `help` arranges their texts. Parsing does no I/O.
 
 use std::path::PathBuf;
 
@@ -17,6 +17,7 @@ use crate::commands::protection::{access, encrypt, erase, erasures, expire, hold
 use crate::commands::records::{aggregate, diff, find, read, sql, txn, watch, write};
 use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
 use crate::commands::{export, import};
+use crate::help;
 use crate::output::Format;
 
 /// Without the client, an address is refused before this option has an effect.
@@ -27,13 +28,10 @@ type Reads = String;
 pub const DB_DEFAULT: &str = "./blockdb-data";
 
 /// Help heading of options for remote servers.
-const SERVERS: &str = "Servers with authentication";
+const SERVERS: &str = "Options for servers";
 
 /// Help heading of options that store signing keys outside the database. Most users do not need them.
-const KEYS: &str = "Signing keys outside of the database";
-
-/// Position of the global options in the help of a command: after its own options, and before `--help`.
-const GLOBAL_ORDER: usize = 900;
+const KEYS: &str = "Options for signing keys outside of the database";
 
 /// BlockDB, the append-only document database that can prove what it stores
 #[derive(Parser, Debug)]
@@ -42,25 +40,14 @@ const GLOBAL_ORDER: usize = 900;
     version,
     max_term_width = 100,
     subcommand_required = true,
-    arg_required_else_help = true,
-    after_help = "\
-Start here:
-  blockdb demo                                    try the main features
-  blockdb import packages FILE --key-field name   import your own records
-  blockdb scan packages --prefix lib --limit 5    read them back by key
-  blockdb verify                                  verify all records
-  blockdb prove packages bash -o bash.receipt     write a proof for auditors
-
-Exit status: 0 done · 1 failed, or input lines were rejected · 2 wrong usage ·
-             3 integrity violation, corrupt data, rejected receipt ·
-             4 missing key, collection or database"
+    arg_required_else_help = true
 )]
 pub struct Cli {
-    /// Database folder, URL of a server, or :memory: for a new database that ends with the command
+    /// Database folder, URL of a server, URLs of cluster nodes with commas between them, or :memory: for a new database
+    /// that ends with the command
     #[arg(
         long,
         global = true,
-        display_order = GLOBAL_ORDER,
         env = "BLOCKDB_DB",
         default_value = DB_DEFAULT,
         value_name = "PATH|URL"
@@ -78,42 +65,41 @@ pub struct Cli {
 
     /// Output format: tables, or one JSON object per line
     #[arg(long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
-    #[arg(display_order = GLOBAL_ORDER)]
     pub output: Format,
 
-    /// How long to wait for a folder that another process has locked, or for a server that is starting, in seconds [default: 5, and 2 for a server]
-    #[arg(long, global = true, value_name = "SECONDS", hide_short_help = true)]
-    #[arg(display_order = GLOBAL_ORDER)]
+    /// How long to wait for a folder that another process has locked, or for a server that is starting, in seconds
+    /// [default: 5, and 2 for a server]
+    #[arg(long, global = true, value_name = "SECONDS")]
     pub wait: Option<u32>,
 
     /// File that contains the access token for the server. The default is the token in BLOCKDB_TOKEN
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS, hide_short_help = true)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS)]
     pub token_file: Option<PathBuf>,
 
     /// File with the CA certificate of the server. The default is the file in BLOCKDB_CA
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS, hide_short_help = true)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS)]
     pub ca: Option<PathBuf>,
 
     /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
     /// this option, all nodes listed in --db answer reads
-    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVERS, hide_short_help = true)]
+    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVERS)]
     #[cfg_attr(feature = "server", arg(value_parser = parsed(str::parse::<Reads>)))]
     pub reads: Option<Reads>,
 
     /// File with the key that signs checkpoints, if the key is stored outside the database. If the file is missing
     /// when a database is created, the key is created there
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEYS, hide_short_help = true)]
+    #[arg(value_name = "FILE", help_heading = KEYS)]
     pub signing_key: Option<PathBuf>,
 
     /// File with the key that signs COSE receipts. Requires --signing-key
     #[arg(long, global = true, env = "BLOCKDB_COSE_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEYS, hide_short_help = true)]
+    #[arg(value_name = "FILE", help_heading = KEYS)]
     pub cose_key: Option<PathBuf>,
 
     /// External program that holds the signing keys; see blockdb help key
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_COMMAND", hide_env_values = true)]
-    #[arg(value_name = "CMD", help_heading = KEYS, hide_short_help = true)]
+    #[arg(value_name = "CMD", help_heading = KEYS)]
     pub signing_command: Option<String>,
 
     /// The command to run
@@ -121,29 +107,20 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Commands that open no database, so the global options except `--output` have no effect on them.
-const WITHOUT_DATABASE: [&str; 6] = ["demo", "check", "receipt", "certs", "completions", "man"];
-
 impl Cli {
-    /// The definition of the command line. The help of the commands in [`WITHOUT_DATABASE`] does not show options that
-    /// have no effect on them. These commands still accept the options, because existing scripts pass them.
+    /// The definition of the command line, with the layout of its help.
     pub fn definition() -> clap::Command {
-        let command = with_paragraphs(Cli::command());
-        let options = command.get_arguments().filter(|option| option.is_global_set());
-        let hidden: Vec<Arg> = options
-            .filter(|option| option.get_id().as_str() != "output")
-            .map(|option| option.clone().hide(true))
-            .collect();
-        command.mut_subcommands(|command| match WITHOUT_DATABASE.contains(&command.get_name()) {
-            true => command.args(hidden.clone()),
-            false => command,
-        })
+        help::for_terminal(Cli::command())
     }
 
     /// Parses the arguments of this process.
     pub fn from_arguments() -> Result<Cli, clap::Error> {
         let mut definition = without_empty_variables(Cli::definition());
         let mut matches = definition.try_get_matches_from_mut(std::env::args_os())?;
+        if matches.subcommand_name() == Some(help::OPTIONS_TOPIC) {
+            // The topic has nothing to run. clap returns its help as an error.
+            definition.try_get_matches_from_mut(["blockdb", "help", help::OPTIONS_TOPIC])?;
+        }
         let source = matches.value_source("db");
         let cli = Cli::from_arg_matches_mut(&mut matches);
         let cli = cli.map_err(|error| error.format(&mut definition))?;
@@ -167,31 +144,6 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
         false => option,
     });
     command.mut_subcommands(without_empty_variables)
-}
-
-/// Joins the lines of each paragraph after the options, so that the help fits the width of any terminal. Indented lines
-/// remain.
-fn with_paragraphs(command: clap::Command) -> clap::Command {
-    let help = command.get_after_help().map(|help| paragraphs(&help.to_string()));
-    let command = command.mut_subcommands(with_paragraphs);
-    match help {
-        Some(help) => command.after_help(help),
-        None => command,
-    }
-}
-
-fn paragraphs(text: &str) -> String {
-    let mut joined = String::new();
-    let mut was_text = false;
-    for line in text.lines() {
-        let is_text = !line.is_empty() && !line.starts_with(' ');
-        if !joined.is_empty() {
-            joined.push(if was_text && is_text { ' ' } else { '\n' });
-        }
-        joined += line;
-        was_text = is_text;
-    }
-    joined
 }
 
 /// The paths in a list that was cut at every comma. A comma after a backslash is a part of a name.
@@ -245,31 +197,32 @@ impl Moment {
     }
 }
 
-/// All commands, in the order of the help text.
+/// All commands. The first line of each must fit into 64 columns. `help` assigns them to its headings.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Demonstrate the main features on a temporary database, and detect a changed byte
+    /// Try the main features on a temporary database
     #[command(after_help = "\
 Example:
   blockdb demo
 
-It needs no database and removes its temporary files.")]
+The demo imports sample data, queries it, proves a record, changes a byte in a file, and detects the
+change. It needs no database and removes its temporary files.")]
     Demo,
     /// Create a collection, and the database if it does not exist
     Create(create::Create),
-    /// Change settings of a collection
+    /// Change the settings of a collection
     Configure(configure::Configure),
     /// List the collections
     Collections(collections::Collections),
-    /// Show identity, settings and size of a collection
+    /// Show the identity, settings and size of a collection
     Describe(describe::Describe),
-    /// Drop a collection: hide it and release its name
+    /// Drop a collection, and release its name
     Drop(drop::Drop),
     /// Erase documents for ever, by key or by person
     Erase(erase::Erase),
-    /// Print the positions of erased records, as a file for restore
+    /// List what was erased, so that a restore can erase it again
     Erasures(erasures::Erasures),
-    /// Manage legal holds, and see which records expire soon
+    /// Set legal holds, and see how many records expire soon
     Hold(hold::Hold),
     /// Confirm the clock, and erase expired records now
     Expire(expire::Expire),
@@ -277,27 +230,27 @@ It needs no database and removes its temporary files.")]
     Insert(write::Insert),
     /// Append a revision of a key, or insert the key if it is new
     Put(write::Put),
-    /// Import JSON, CSV and the exports of other databases, also compressed
+    /// Import JSON, CSV and the exports of other databases
     Import(import::Import),
     /// Export records as JSON lines, CSV or Parquet
     Export(export::Export),
     /// Show a record by its key
     Get(read::Get),
-    /// Show who wrote what: the revisions of a key, a collection or the database
+    /// Show who wrote which revisions, and when
     History(read::History),
-    /// Show what changed between two revisions or two moments, field by field
+    /// Show which fields changed between two revisions or moments
     Diff(diff::Diff),
     /// Show records in key order
     Scan(read::Scan),
     /// Show the records that match a filter
     Find(find::Find),
-    /// Count the keys of a collection, or those that match a filter
+    /// Count all records, or those that match a filter
     Count(find::Count),
-    /// Group records, and show counts, sums and other values of each group
+    /// Show counts, sums and other values for groups of records
     Aggregate(aggregate::Aggregate),
     /// Run a query in SQL, or serve the PostgreSQL protocol
     Sql(sql::Sql),
-    /// Print records as they are committed, until interrupted
+    /// Print records as they are committed
     Watch(watch::Watch),
     /// Set or show the JSON Schema that documents must match
     Schema(schema::SchemaCommand),
@@ -307,17 +260,17 @@ It needs no database and removes its temporary files.")]
     Index(index::Index),
     /// Seal pending records into a block now
     Seal(seal::Seal),
-    /// Sign the current state of a collection's log, and print the checkpoint
+    /// Print a signed checkpoint: the size and root hash of a log
     Checkpoint(checkpoint::Checkpoint),
-    /// Write a receipt: a record with the proof that it is in the signed log
+    /// Write a receipt, which proves that a record is in the log
     Prove(prove::Prove),
-    /// Check a receipt offline; only the verifier key is needed
+    /// Check a receipt offline, with only the verifier key
     Check(check::Check),
-    /// Show the content of a receipt, or split it into files for third-party tools
+    /// Show a receipt, or split it into files for third-party tools
     Receipt(receipt::Receipt),
     /// Print the public keys that auditors need
     VerifierKey(verifier_key::VerifierKey),
-    /// List, rotate or revoke the signing keys of the database
+    /// List, rotate or revoke signing keys; rotate the master key
     Key(key::Key),
     /// Encrypt the files of the database
     Encrypt(encrypt::Encrypt),
@@ -327,24 +280,24 @@ It needs no database and removes its temporary files.")]
     Role(access::Role),
     /// Manage tenants, which have their own collections and limits
     Tenant(access::Tenant),
-    /// Create certificates for servers, nodes and clients
+    /// Create TLS certificates for servers, nodes and clients
     #[cfg(feature = "server")]
     Certs(crate::commands::protection::certs::Certs),
-    /// Export a collection's log to a folder for transparency-log tools
+    /// Export a log to a folder for transparency-log tools
     ExportTlog(export_tlog::ExportTlog),
-    /// Re-hash all data and compare it with the stored hashes and signatures
+    /// Check all data against its hashes and signatures
     Verify(verify::Verify),
-    /// Rebuild tables, indexes, tiles and rendered files from the ledger
+    /// Rebuild tables, indexes and tiles from the ledger
     Repair(repair::Repair),
-    /// Back up the database to a folder; later backups copy only new data
+    /// Back up the database; later backups copy only new data
     Backup(backup::Backup),
-    /// Create a database from a backup
+    /// Create a database from a backup in a folder or bucket
     Restore(restore::Restore),
     /// Show statistics of the database or of a collection
     Stats(stats::Stats),
     /// Show live statistics of the database in the terminal
     Top(top::Top),
-    /// Measure the performance of this machine with a temporary database
+    /// Measure the speed of BlockDB on this machine
     Bench(bench::Bench),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
@@ -358,25 +311,21 @@ It needs no database and removes its temporary files.")]
     /// Run a cluster on this machine for tests and development
     #[cfg(feature = "server")]
     Dev(crate::commands::servers::dev::Dev),
-    /// Run a witness for logs, or ask witnesses to cosign checkpoints
+    /// Run a witness, or ask witnesses to cosign checkpoints
     #[cfg(feature = "server")]
     Witness(crate::commands::proofs::witness::Witness),
-    /// Verify the logs of a server continuously from another machine, and raise an alarm
+    /// Verify a server from another machine, and raise alarms
     #[cfg(feature = "server")]
     Monitor(crate::commands::monitor::Monitor),
     /// Print a completion script for a shell
     Completions(manual::Completions),
-    /// Print the manual page
+    /// Print a manual page
     Man(manual::Man),
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use clap::FromArgMatches;
-
-    use super::{Cli, WITHOUT_DATABASE, quoted};
+    use super::{Cli, quoted};
 
     #[test]
     fn a_folder_in_an_advised_command_is_one_word() {
@@ -391,77 +340,11 @@ mod tests {
     }
 
     #[test]
-    fn commands_without_a_database_accept_its_options_but_do_not_show_them() {
-        let mut definition = Cli::definition();
-        definition.build();
-        let commands = definition.get_subcommands_mut();
-        for command in commands.filter(|each| WITHOUT_DATABASE.contains(&each.get_name())) {
-            let help = command.render_long_help().to_string();
-            let (help, _) = help.split_once("Example:").unwrap();
-            assert!(help.contains("--output"), "{help}");
-            for option in ["--db", "--token-file", "--ca", "--reads", "--signing-", "--cose-key"] {
-                assert!(!help.contains(option), "{option} in {help}");
-            }
-        }
-        let line = "blockdb man --db elsewhere --signing-key a --cose-key b";
-        let matches = Cli::definition().try_get_matches_from(line.split(' ')).unwrap();
-        assert_eq!(Cli::from_arg_matches(&matches).unwrap().db, Path::new("elsewhere"));
-    }
-
-    #[test]
     fn every_command_that_an_operation_names_exists() {
         let commands = Cli::definition();
         for operation in blockdb::api::catalogue::OPERATIONS {
             let named = operation.command.map(|name| commands.find_subcommand(name).is_some());
             assert_ne!(named, Some(false), "{operation:?}");
-        }
-    }
-
-    #[test]
-    fn every_command_shows_an_example() {
-        for command in Cli::definition().get_subcommands() {
-            assert!(!examples(command).is_empty(), "{} has no example", command.get_name());
-        }
-    }
-
-    /// The example lines in the help text of a command.
-    fn examples(command: &clap::Command) -> String {
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-        let lines = help.lines().skip_while(|line| *line != "Example:").skip(1);
-        lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")
-    }
-
-    #[test]
-    fn the_help_fits_a_terminal_of_80_columns() {
-        let mut commands = vec![Cli::definition()];
-        while let Some(command) = commands.pop() {
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let mut indented = help.lines().filter(|line| line.starts_with(' '));
-            let long = indented.find(|line| line.chars().count() > 80);
-            assert_eq!(long, None, "a line in the help of {} is too long", command.get_name());
-            let torn = help.lines().zip(help.lines().skip(1)).find(|(line, next)| {
-                [line, next].iter().all(|line| !line.is_empty() && !line.starts_with(' '))
-            });
-            assert_eq!(
-                torn,
-                None,
-                "a paragraph in the help of {} has several lines",
-                command.get_name()
-            );
-            commands.extend(command.get_subcommands().cloned());
-        }
-    }
-
-    #[test]
-    fn a_shell_expands_no_variable_in_an_example() {
-        let mut commands = vec![Cli::definition()];
-        while let Some(command) = commands.pop() {
-            let examples = examples(&command);
-            // Every second part is inside single quotes.
-            let unquoted: String = examples.split('\'').step_by(2).collect();
-            assert!(!unquoted.contains(['$', '`', '"']), "{examples}");
-            assert_eq!(examples.matches('\'').count() % 2, 0, "{examples}");
-            commands.extend(command.get_subcommands().cloned());
         }
     }
 }

@@ -16,6 +16,7 @@ mod exit;
 )]
 mod files;
 #[path = "../../libs/transfer/src/input/mod.rs"]
+mod help;
 mod input;
 mod interrupt;
 mod open;

@@ -17,6 +17,8 @@ use crate::exit::Outcome;
 const TABLE_ROWS_MAX: usize = 100;
 /// Maximum length of a document in a row on a terminal, where the row is cut to the width anyway.
 const DOCUMENT_CHARS_MAX: usize = 400;
+/// Width of a terminal that does not report one.
+const COLUMNS_DEFAULT: u16 = 100;
 const WRITE_BYTES: usize = 64 << 10;
 const RECORD_HEADINGS: [&str; 5] = ["key", "seq", "revision", "timestamp", "document"];
 
@@ -138,6 +140,10 @@ impl Output {
         let cut = matches!(arrangement, ContentArrangement::Dynamic);
         let mut table = Table::new();
         table.load_preset(presets::NOTHING).set_content_arrangement(arrangement);
+        // The terminals of `script` and `docker run -t` can have no size.
+        if table.width() == Some(0) {
+            table.set_width(COLUMNS_DEFAULT);
+        }
         if !headings.is_empty() {
             table.set_header(headings);
         }

@@ -72,7 +72,7 @@ writes them in the format of MongoDB, where times have a precision of millisecon
 --format csv writes a table for spreadsheets. Without --fields it has a column for each field, and
 all records are read twice. A text such as =1+1 gets an apostrophe, so that it does not become a
 formula. --format parquet writes typed columns for pandas, Polars and DuckDB, and also reads all
-records twice. docs/guides/import.md describes both tables.
+records twice. docs/guides/export.md describes both tables.
 
 --subject writes the records about one person from all collections whose schema marks a field with
 \"x-subject\": true. The status is 4 if there are none.")]

@@ -113,7 +113,7 @@ Example:
 The input can contain JSON documents in any layout: one per line, printed over several lines, in an
 array, or in concatenated files. It can be a table: CSV, TSV or a dump of PostgreSQL. It can be
 compressed with gzip, zstd, xz, bzip2 or zip. Exports of BlockDB, MongoDB (mongoexport),
-Elasticsearch, CouchDB and DynamoDB, GeoJSON, FHIR bundles and logs of AWS are detected and
+Elasticsearch, CouchDB and DynamoDB, GeoJSON, FHIR bundles and logs of AWS and journald are detected and
 converted. An unreadable input is rejected before anything is stored. The collection and the
 database are created if they do not exist.
 
@@ -160,7 +160,7 @@ pub struct Import {
         value_name = "skip|revise|reject"
     )]
     on_existing: OnExisting,
-    /// Mark records as ended whose keys are not in the input. Needs --on-existing revise and all of the source
+    /// Mark records as ended whose keys are not in the input. Needs --on-existing revise and a complete input
     #[arg(long, conflicts_with = "state")]
     mark_missing: bool,
     /// Number of records that --mark-missing may end. By default half of them, and none if a file is empty

@@ -76,10 +76,10 @@ pub struct Monitor {
     /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
     #[arg(long, value_name = "N", default_value_t = 0)]
     witnesses: usize,
-    /// Folder with the memory of the monitor, created if it is missing
+    /// Folder for the checkpoints, alarms and evidence of the monitor, created if it is missing
     #[arg(long, value_name = "DIR", default_value = "./blockdb-monitor")]
     folder: PathBuf,
-    /// Backup folder for an own copy of the data, which each round extends
+    /// Folder for a backup of the verified data, which each round extends
     #[arg(long, value_name = "DIR")]
     copy: Option<PathBuf>,
     /// Verify once and exit, for cron jobs

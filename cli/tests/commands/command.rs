@@ -273,20 +273,23 @@ fn an_empty_environment_variable_is_like_a_missing_one() {
 fn help_completions_and_manual_come_without_a_database() {
     let shell = Shell::new();
     let help = shell.ok("blockdb --help");
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let commands: Vec<&str> = listed
-        .take_while(|line| !line.is_empty())
-        .filter_map(|line| line.split_whitespace().next())
-        .collect();
-    assert!(commands.len() >= 19, "{commands:?}");
-    for command in commands.iter().filter(|command| **command != "help") {
+    let listed = help.lines().skip_while(|line| *line != "Collections:");
+    let commands: Vec<&str> =
+        listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+    assert!(commands.len() >= 47, "{commands:?}");
+    for command in commands {
         assert!(shell.ok(&format!("blockdb help {command}")).contains("Example:"), "{command}");
         assert!(shell.ok(&format!("blockdb man {command}")).contains(".TH"), "{command}");
     }
     for of_shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
-        assert!(shell.ok(&format!("blockdb completions {of_shell}")).contains("import"));
+        let script = shell.ok(&format!("blockdb completions {of_shell}"));
+        assert!(script.contains("import") && script.contains("token-file"), "{of_shell}");
     }
-    assert!(shell.ok("blockdb man").contains(".TH blockdb 1"));
+    let page = shell.ok("blockdb man");
+    assert!(page.contains(".TH blockdb 1") && page.contains("BLOCKDB_DB"), "{page}");
+    let options = shell.ok("blockdb help options");
+    assert!(options.contains("--db <PATH|URL>") && options.contains("Exit status:"), "{options}");
+    assert!(shell.ok("blockdb options").contains("--db <PATH|URL>"));
     assert_eq!(shell.run("blockdb man nonsense").status, 2);
     assert_eq!(shell.run("blockdb").status, 2);
     assert!(shell.ok("blockdb --version").starts_with("blockdb "));

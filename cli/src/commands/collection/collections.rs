@@ -12,9 +12,10 @@ const HEADINGS: [&str; 7] =
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
+  blockdb collections
   blockdb collections acme.
 
-This lists the collections of the tenant acme, whose names share a prefix.")]
+The second command lists the collections of the tenant acme, whose names share a prefix.")]
 pub struct Collections {
     /// Only collections whose names begin with this prefix
     #[arg(default_value = "", hide_default_value = true)]

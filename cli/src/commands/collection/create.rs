@@ -30,13 +30,13 @@ pub struct Create {
     /// Document field that contains the key
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
-    /// Allow more than one revision per key (see put)
+    /// Allow more than one revision per key; see put
     #[arg(long)]
     revisions: bool,
     /// Let erase remove keys too, for keys such as e-mail addresses
     #[arg(long)]
     personal_keys: bool,
-    /// Number of leaves after which a block is sealed [default: 1024]
+    /// Number of leaves of the log, such as records, after which a block is sealed [default: 1024]
     #[arg(long, value_name = "N")]
     block_records: Option<u64>,
     /// Interval after which pending records are sealed, in milliseconds; 0 disables it [default: 1000]
@@ -49,7 +49,7 @@ pub struct Create {
     /// [default: blockdb.local]
     #[arg(long, value_name = "NAME")]
     log_name: Option<String>,
-    /// Group of a cluster that keeps the collection (see cluster groups)
+    /// Group of a cluster that keeps the collection; see cluster groups
     #[cfg(feature = "server")]
     #[arg(long, value_name = "N")]
     group: Option<u32>,

@@ -24,7 +24,7 @@ Backups keep them until the next backup into the same folder.")]
 pub struct Drop {
     /// Name of the collection
     name: String,
-    /// Confirm the operation
+    /// Drop it now. Without this option, the command only says what it would drop
     #[arg(long)]
     yes: bool,
     /// Delete documents and tables immediately, also of a collection that is already dropped

@@ -40,7 +40,7 @@ indexed. If two records have equal values, creating a unique index fails and nam
         /// Fields to index, in order
         #[arg(value_name = "FIELD,-FIELD", allow_hyphen_values = true)]
         fields: String,
-        /// Reject records with equal values
+        /// Reject a record whose values equal those of another record
         #[arg(long)]
         unique: bool,
         /// Skip records that have none of the fields

@@ -27,8 +27,12 @@ pub struct SchemaCommand {
 
 #[derive(Subcommand, Debug)]
 enum Act {
-    /// Check new documents against the schema in FILE. It is rejected if the newest revision of a record violates it
-    #[command(after_help = "Example:\n  blockdb schema set packages package.schema.json")]
+    /// Set the schema that documents must match
+    #[command(after_help = "\
+Example:
+  blockdb schema set packages package.schema.json
+
+The schema is rejected if the newest revision of an existing record violates it.")]
     Set {
         /// Name of the collection
         name: String,

@@ -45,7 +45,7 @@ pub struct Check {
     /// File that stores the last checkpoint of each log, created if it is missing
     #[arg(long, value_name = "FILE", env = "BLOCKDB_STATE")]
     state: Option<PathBuf>,
-    /// Minimum number of configured witnesses that must have cosigned
+    /// Minimum number of the witnesses in the verifier keys that must have cosigned
     #[arg(long, value_name = "N", default_value_t = 0)]
     witnesses: usize,
     /// PEM file with the certificate of a time-stamping authority, which must confirm when the record existed
@@ -53,10 +53,10 @@ pub struct Check {
     #[arg(long, value_name = "FILE")]
     timestamp_authority: Option<PathBuf>,
     /// Required origin of the log, NAME/DATABASE/COLLECTION
-    #[arg(long, value_name = "O")]
+    #[arg(long, value_name = "ORIGIN")]
     origin: Option<String>,
     /// Required key of the record
-    #[arg(long, value_name = "K")]
+    #[arg(long, value_name = "KEY")]
     key: Option<String>,
 }
 

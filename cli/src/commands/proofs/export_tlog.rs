@@ -20,7 +20,8 @@ The folder contains leaves, tiles and the signed checkpoint in the layout of C2S
 commit to documents but do not contain them. Each leaf is hashed again during the export. A later
 export to the same folder adds new entries. It refuses a folder with another log, or with a history
 that the log does not continue. Pending records are sealed and signed first, as by checkpoint; if
-this is not possible, the last signed state is exported.")]
+this is not possible, the last signed state is exported. The command needs a folder in --db. A server
+offers the same files at /v1/collections/NAME/tlog.")]
 pub struct ExportTlog {
     /// Name of the collection
     name: String,

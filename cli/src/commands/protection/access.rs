@@ -24,8 +24,8 @@ Example:
   blockdb token revoke app
 
 The token is shown only once, when it is created. Programs read it from BLOCKDB_TOKEN or pass it as
-connect(url, token=…). The command needs a server and an administrator's token, or the files of a
-database, also of a shared folder. `blockdb role list` shows the roles.")]
+connect(url, token=…). With a URL in --db, this command needs the token of an administrator. With a
+folder it needs no token, even while a server runs on this folder. `blockdb role list` shows the roles.")]
 pub struct Token {
     #[command(subcommand)]
     act: TokenAct,
@@ -34,6 +34,13 @@ pub struct Token {
 #[derive(Subcommand, Debug)]
 enum TokenAct {
     /// Create a token and print it
+    #[command(after_help = "\
+Example:
+  blockdb token create app --role writer > app.token
+  blockdb token create reports --role reader --on 'acme.*' --expires 90d
+
+The token is shown only once. The built-in roles are reader, writer, auditor, operator, admin and
+eraser; `blockdb role list` shows their permissions.")]
     Create {
         /// Name of the token; records store it as the actor that wrote them
         name: String,
@@ -46,13 +53,15 @@ enum TokenAct {
         /// Tenant that the token belongs to
         #[arg(long)]
         tenant: Option<String>,
-        /// Lifetime, like 12h or 90d; unlimited by default
+        /// Lifetime, such as 12h or 90d; unlimited by default
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         expires: Option<u64>,
     },
-    /// List the tokens
+    /// List the tokens with their state, roles and expiry
+    #[command(after_help = "Example:\n  blockdb token list")]
     List,
     /// Revoke a token; the server rejects it immediately
+    #[command(after_help = "Example:\n  blockdb token revoke app")]
     Revoke {
         /// Name of the token
         name: String,
@@ -75,6 +84,12 @@ pub struct Role {
 #[derive(Subcommand, Debug)]
 enum RoleAct {
     /// Create or replace a role
+    #[command(after_help = "\
+Example:
+  blockdb role set clerk 'read@*' 'write,create@ledger.*'
+
+The permissions are read, follow, prove, write, create, configure, drop, purge, erase, verify, audit,
+backup, operate and grant. A grant without @ applies to all collections.")]
     Set {
         /// Name of the role
         name: String,
@@ -83,8 +98,10 @@ enum RoleAct {
         grants: Vec<String>,
     },
     /// List the roles and their permissions
+    #[command(after_help = "Example:\n  blockdb role list")]
     List,
     /// Remove a role; tokens with this role lose its permissions
+    #[command(after_help = "Example:\n  blockdb role remove clerk")]
     Remove {
         /// Name of the role
         name: String,
@@ -107,6 +124,7 @@ pub struct Tenant {
 #[derive(Subcommand, Debug)]
 enum TenantAct {
     /// Create a tenant, or change its limits; a limit that is not given is removed
+    #[command(after_help = "Example:\n  blockdb tenant set acme --records 1000000 --requests 100")]
     Set {
         /// Name of the tenant
         name: String,
@@ -126,9 +144,11 @@ enum TenantAct {
         #[arg(long, value_name = "N")]
         feeds: Option<u32>,
     },
-    /// List the tenants with their usage
+    /// List the tenants with their usage and limits
+    #[command(after_help = "Example:\n  blockdb tenant list")]
     List,
     /// Remove a tenant; its tokens lose their permissions, and its collections remain
+    #[command(after_help = "Example:\n  blockdb tenant remove acme")]
     Remove {
         /// Name of the tenant
         name: String,

@@ -18,7 +18,8 @@ Example:
 
 The documents are removed from all files of the database. Keys, times and hashes stay, so that all
 receipts and proofs remain valid. The log says what was erased, when, by whom and why. In a
-collection with personal keys (see create), the keys are removed too.
+collection with personal keys (see create), the keys are removed too. If a key has several
+revisions, choose with --revision or --all-revisions.
 
 With --subject, all collections are searched whose schema marks a field with \"x-subject\": true. The
 output is a report. Without --yes it only shows the counts; `blockdb export --subject` shows the
@@ -38,7 +39,7 @@ pub struct Erase {
     subject: Option<String>,
     #[command(flatten)]
     scope: SubjectScope,
-    /// Why; it stays in the log for ever, so it must not name the person
+    /// Reason for the erasure. It stays in the log for ever, so it must not name the person
     #[arg(long, value_name = "TEXT", required_unless_present = "subject")]
     reason: Option<String>,
     /// Erase only this revision of each key
@@ -47,7 +48,7 @@ pub struct Erase {
     /// Erase all revisions of each key; with --subject, also those that do not name the person
     #[arg(long, alias = "all")]
     all_revisions: bool,
-    /// Confirm the operation
+    /// Erase now. Without this option, nothing is changed
     #[arg(long)]
     yes: bool,
 }

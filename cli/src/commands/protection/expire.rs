@@ -12,7 +12,7 @@ Example:
   blockdb expire
   blockdb expire --yes
 
-Records older than retain_max_days are erased by themselves, and dropped collections are purged after
+Records older than retain_max_days are erased automatically, and dropped collections are purged after
 16 days. After a long pause, the database doubts its clock and postpones this, and also the end of
 retain_min_days. --yes confirms that the clock is right, and erases now. Check \"clock at\" first.
 In a cluster, the clocks of most nodes decide.")]

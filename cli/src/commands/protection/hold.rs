@@ -25,9 +25,9 @@ Example:
   blockdb hold release invoices case-7
   blockdb hold due logs --days 30
 
-Nobody can erase a record under a legal hold, or drop its collection. Keys and filters are hidden
-from users who may not read the collection. The settings retain_min_days
-and retain_max_days set how long all records are kept: see `blockdb configure`.")]
+A record under a legal hold cannot be erased, and its collection cannot be dropped. Keys and filters
+are hidden from users who may not read the collection. The settings retain_min_days and
+retain_max_days set how long all records are kept: see `blockdb configure`.")]
 pub struct Hold {
     #[command(subcommand)]
     act: Act,
@@ -42,10 +42,10 @@ enum Act {
         name: String,
         /// Name of the hold
         hold: String,
-        /// Key of a record
+        /// Key of a record to protect; can be repeated
         #[arg(long = "key", value_name = "KEY")]
         keys: Vec<String>,
-        /// Filter for further records; its values stay in the logs for ever
+        /// Also protect the records that match this filter. Its values stay in the logs for ever
         #[arg(long, value_name = "JSON")]
         filter: Option<String>,
     },
@@ -71,7 +71,7 @@ enum Act {
     Due {
         /// Name of the collection
         name: String,
-        /// The period from now on
+        /// Also count the records that expire within this number of days
         #[arg(long, value_name = "N", default_value_t = 0)]
         days: u64,
     },

@@ -38,7 +38,10 @@ split at white space and run without a shell, with two more arguments:
   CMD sign log|cose     reads a message from stdin, and prints its Ed25519
                         signature in base64
 Any other failure, or no answer within 10 s, is reported as unavailable with the first line of
-stderr. Records are still written, and signed later.")]
+stderr. Records are still written, and signed later.
+
+Signing keys are managed with a folder in --db, not with a URL. To rotate or revoke them, stop all
+processes that have the database open.")]
 pub struct Key {
     #[command(subcommand)]
     act: Act,
@@ -46,7 +49,7 @@ pub struct Key {
 
 #[derive(Subcommand, Debug)]
 enum Act {
-    /// List the keys, oldest first
+    /// List the signing keys, oldest first
     #[command(after_help = "\
 Example:
   blockdb key list
@@ -54,7 +57,7 @@ Example:
 The id is that of the checkpoint key. overlap is the time until which it signs together with its
 successor.")]
     List,
-    /// Create new signing keys; the old ones continue to sign for a while
+    /// Create new signing keys, or switch to a new master key
     #[command(after_help = "\
 Example:
   blockdb key rotate
@@ -99,7 +102,7 @@ Example:
 
 The key is the base64 of 32 random bytes. See encrypt.")]
     Master,
-    /// Revoke a key that has been replaced
+    /// Revoke a signing key that has been replaced
     #[command(after_help = "\
 Example:
   blockdb key list

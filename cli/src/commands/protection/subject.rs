@@ -21,7 +21,7 @@ pub struct SubjectScope {
     /// With --subject: search only the collections of this tenant
     #[arg(long, value_name = "NAME", requires = "subject", conflicts_with = "name")]
     tenant: Option<String>,
-    /// With --subject: search only this collection, or those with a prefix such as 'shop.*'
+    /// With --subject: search only this collection, or those with a prefix such as 'shop.*'; can be repeated
     #[arg(long, value_name = "PATTERN", requires = "subject", conflicts_with = "name")]
     on: Vec<String>,
 }

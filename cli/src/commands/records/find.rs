@@ -26,8 +26,9 @@ matches an array that contains it. $key, $seq, $time, $actor, $revision and $tra
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.
 
-A range with a number also matches amounts as text, and {\"$timestamp\": \"2026-03-04T00:00:00Z\"} also
-matches times as text or since 1970. To sort such values, use '$number(FIELD)' or '$time(FIELD)'.")]
+A range with a number also matches amounts that are stored as text, and so does {\"$decimal\": \"12.50\"}.
+{\"$timestamp\": \"2026-03-04T00:00:00Z\"} also matches times that are stored as text or as a number
+since 1970. To sort such values, use '$number(FIELD)' or '$time(FIELD)'.")]
 pub struct Find {
     /// Name of the collection
     name: String,
@@ -97,7 +98,7 @@ pub struct Count {
     name: String,
     /// Count only records that match this JSON object
     filter: Option<String>,
-    /// Search all revisions of each key, not only the newest one
+    /// Count all revisions of each key, not only the newest one
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]

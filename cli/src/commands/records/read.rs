@@ -115,18 +115,18 @@ pub struct Scan {
     /// Name of the collection
     name: String,
     /// Only keys that begin with this prefix
-    #[arg(long, value_name = "P")]
+    #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// First key of the range
-    #[arg(long, value_name = "K")]
+    #[arg(long, value_name = "KEY")]
     start: Option<String>,
     /// End of the range; this key is excluded
-    #[arg(long, value_name = "K")]
+    #[arg(long, value_name = "KEY")]
     end: Option<String>,
     /// At most this many records
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Sort in descending order
+    /// Show the keys in descending order
     #[arg(long)]
     reverse: bool,
     #[command(flatten)]

@@ -32,7 +32,7 @@ pub struct Sql {
     #[arg(value_name = "SQL", required_unless_present = "listen", conflicts_with = "listen")]
     statement: Option<String>,
 
-    /// Print CSV with a heading
+    /// Print CSV with the names of the columns
     #[arg(long, conflicts_with = "listen")]
     csv: bool,
 

@@ -25,8 +25,8 @@ Example:
 
 Output starts with the next committed record, or after the position given by --after: a sequence
 number, a time, or both values of a record, joined by @ (see blockdb export --help). A server sends
-records as soon as they are committed. If --db is a folder, the command reads while another process
-writes, and shows records after that process has sealed them, usually within a second. With
+records as soon as they are committed. If --db is a folder, the command shows records after the writing
+process has sealed them, usually within a second. With
 --until, the command ends at that time.")]
 pub struct Watch {
     /// Name of the collection

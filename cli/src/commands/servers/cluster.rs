@@ -23,10 +23,11 @@ const HEADINGS: [&str; 5] = ["node", "role", "address", "entries behind", "last 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb dev --nodes 3
-  blockdb cluster status --db http://127.0.0.1:7420
+  blockdb --db http://127.0.0.1:7420 cluster status
+  blockdb --db http://127.0.0.1:7420 cluster transfer-leader 2
 
-Each node is a process with its own folder. To turn an existing database into a cluster:
+Each node is a process with its own folder. `blockdb dev` starts a cluster to try these commands. To
+turn an existing database into a cluster:
   blockdb --db ./data cluster init
   blockdb --db ./data serve
   blockdb --db ./second serve --join 127.0.0.1:7421 \\
@@ -41,28 +42,43 @@ enum Action {
     /// Make a database the first node of a new cluster, without copying it
     Init(Init),
     /// Show the nodes, their progress, and problems
+    #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster status")]
     Status,
-    /// Transfer leadership to another node, for example before this one is stopped for long
+    /// Make another node the leader, for example before the leader is stopped
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7420 cluster transfer-leader 2")]
     TransferLeader {
         /// Number of the new leader; any node by default
         node: Option<u64>,
     },
     /// Prepare the node at --db for maintenance: it gives up leadership until it restarts
+    #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster drain")]
     Drain,
     /// Remove a node permanently; its number is not reused
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7420 cluster remove 3
+
+If the node has replicas of further groups, the command waits until they have moved to other nodes.")]
     Remove {
         /// Number of the node
         node: u64,
     },
     /// Remove the node at --db permanently, so that its machine can be reused
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7422 cluster leave
+
+Afterwards, stop the node and delete its folder.")]
     Leave,
     #[command(flatten)]
     OfGroups(groups::Action),
     /// Continue with one stopped node after more than half of the voters are permanently lost
     #[command(after_help = "\
 Example:
-  blockdb --db ./data cluster recover          show the last entry of this node
-  blockdb --db ./data cluster recover --yes    continue with this node alone
+  blockdb --db ./data cluster recover        # show the last entry of this node
+  blockdb --db ./data cluster recover --yes  # continue with this node alone
 
 Run the first command on every remaining node. Run the second one on the node with the highest term,
 or with equal terms on the one with the highest entry. Writes stored only on lost nodes are gone.")]
@@ -74,11 +90,17 @@ or with equal terms on the one with the highest entry. Writes stored only on los
 }
 
 #[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb --db ./data cluster init
+  blockdb --db ./data serve
+
+The database is created if it does not exist. Further nodes join with serve --join.")]
 struct Init {
-    /// Client address of the node
+    /// Address at which clients reach this node
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7420")]
     listen: String,
-    /// Peer address, used by the other nodes
+    /// Address at which the other nodes reach this node
     #[arg(long, value_name = "ADDR", default_value = PEER_ADDRESS_DEFAULT)]
     peer_listen: String,
 }

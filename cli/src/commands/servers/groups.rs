@@ -25,6 +25,10 @@ const NOTE_EVERY: Duration = Duration::from_secs(2);
 #[derive(Subcommand, Debug)]
 pub enum Action {
     /// Show the groups, the collections that move, and problems
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7420 cluster groups
+  blockdb --db http://127.0.0.1:7420 cluster groups events")]
     Groups {
         /// Also show the group of this collection
         collection: Option<String>,
@@ -52,21 +56,32 @@ Groups cannot be removed.")]
         patience: Patience,
     },
     /// Move a collection to another group while it is in use
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7420 cluster move events --to 1
+  blockdb --db http://127.0.0.1:7420 cluster move events --cancel
+
+The cluster continues the move if this command is interrupted.")]
     Move {
         /// Name of the collection
         collection: String,
         /// Number of the group
         #[arg(long, value_name = "N", required_unless_present = "cancel")]
         to: Option<u32>,
-        /// Give up the move that is under way
+        /// Cancel the running move
         #[arg(long, conflicts_with = "to")]
         cancel: bool,
         #[command(flatten)]
         patience: Patience,
     },
     /// Show the steps that the cluster will take, and those that balance would add
+    #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster plan")]
     Plan,
     /// Move replicas until all nodes have equal shares, for example after a node has joined
+    #[command(after_help = "\
+Example:
+  blockdb --db http://127.0.0.1:7420 cluster balance
+  blockdb --db http://127.0.0.1:7420 cluster balance --stop")]
     Balance {
         /// Begin no further moves
         #[arg(long)]
@@ -75,6 +90,7 @@ Groups cannot be removed.")]
         patience: Patience,
     },
     /// Set whether each new collection goes to the group with the fewest collections
+    #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster spread on")]
     Spread {
         /// With off, new collections stay in group 0
         switch: Switch,

@@ -29,6 +29,8 @@ For access from other machines, with TLS and tokens:
   blockdb certs ./certs --host db.example.com
   blockdb --db ./data serve --certs ./certs --auth --listen 0.0.0.0:7420
 
+--db must name the folder of a new database; the default folder is used only if it has a database.
+
 Every setting can also be given as an environment variable: calls_max in [limits] is
 BLOCKDB_LIMITS_CALLS_MAX. SIGTERM shuts the server down cleanly. SIGHUP reloads the configuration.
 On Windows, Ctrl-C shuts it down, and so does the service manager.")]
@@ -62,11 +64,11 @@ pub struct Serve {
     #[arg(long)]
     print_config: bool,
 
-    /// Peer addresses of other nodes, to join their cluster or to copy its data
+    /// Join the cluster of the nodes with these peer addresses, and copy its data
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
     join: Vec<String>,
 
-    /// Peer address of the joining node, used by the other nodes
+    /// With --join: address at which the other nodes reach this node
     #[arg(long, value_name = "ADDR", default_value = PEER_ADDRESS_DEFAULT)]
     peer_listen: String,
 

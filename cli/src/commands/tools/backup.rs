@@ -18,10 +18,12 @@ Example:
   blockdb --db http://127.0.0.1:7420 backup --now
 
 Only blocks that are missing in the folder are copied. Each copy is read back and hashed. If a
-backup is interrupted, the previous backup stays intact. If a server has the database open, use
-`blockdb --db http://… backup DIR`: the server makes the backup while it continues to run, and DIR
-is a folder on its machine. With --now it makes its next scheduled backup at once. The signing keys
-are not copied: store them separately from the backup.")]
+backup is interrupted, the previous backup stays intact. The signing keys are not copied: store them
+separately from the backup.
+
+A server that has the database open continues to run during the backup. With a URL in --db, DIR is
+an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
+in a bucket; --now makes the next one at once.")]
 pub struct Backup {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present = "now")]

@@ -2,11 +2,12 @@
 //! database.
 
 use blockdb::Error;
-use clap::Args;
+use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
+use crate::help;
 use crate::output::Output;
 
 #[derive(Args, Debug)]
@@ -23,7 +24,7 @@ pub struct Completions {
 impl Completions {
     pub fn run(&self, output: &mut Output) -> Outcome {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::definition(), "blockdb", &mut script);
+        clap_complete::generate(self.shell, &mut Cli::command(), "blockdb", &mut script);
         Ok(output.raw(&script)?)
     }
 }
@@ -40,11 +41,11 @@ pub struct Man {
 
 impl Man {
     pub fn run(&self, output: &mut Output) -> Outcome {
-        let mut all = Cli::definition();
-        all.build();
         let shown = match &self.command {
-            None => all,
+            None => help::for_manual(Cli::command()),
             Some(name) => {
+                let mut all = Cli::definition();
+                all.build();
                 let found = all.find_subcommand(name).cloned().ok_or_else(|| {
                     Error::invalid(format!("unknown command {name:?}; see blockdb help"))
                 })?;

@@ -19,7 +19,8 @@ Example:
 
 Tables, indexes, tiles, statistics and rendered files are rebuilt from the ledger. In the ledger
 itself, single wrong bytes are corrected. Larger damage remains, and repair keeps all other records.
-It lists the damaged ones with their keys and sequence numbers, and ends with status 3.")]
+It lists the damaged ones with their keys and sequence numbers, and ends with status 3. The command
+needs the folder, and no other process may have the database open.")]
 pub struct Repair {
     /// Only this collection; all by default
     name: Option<String>,

@@ -21,19 +21,20 @@ Example:
   blockdb --db shop-again restore /mnt/backup/shop --block orders=1200
   blockdb --db shop-again restore s3://backups/shop --at 2026-11-24T05:00:00Z
 
---db names the new database; it must not exist. Every block is hashed again and compared with the
+--db names a new or empty folder. Every block is hashed again and compared with the
 hashes recorded in the backup. Existing receipts remain valid. The logs continue under new origins:
-a client that has seen the restored database rejects the old one from then on.")]
+a client that has seen the restored database rejects the old one from then on. A backup does not
+contain the signing keys. Nothing is signed until you have put them back.")]
 pub struct Restore {
     /// Backup folder, or s3://bucket/prefix
     dir: PathBuf,
-    /// Restore the whole database as the last backup until this time found it
+    /// Restore the last state that was backed up at or before this time
     #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
     at: Option<String>,
     /// Last block to restore of a collection; can be repeated
     #[arg(long = "block", value_name = "NAME=ID", value_parser = parse_block)]
     blocks: Vec<(String, u64)>,
-    /// Erase the records again that this output of `blockdb erasures` lists
+    /// File from `blockdb erasures`; the records that it lists are erased again
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
 }

@@ -1,0 +1,161 @@
+use std::path::Path;
+
+use clap::error::ErrorKind;
+use clap::{Command, CommandFactory, FromArgMatches};
+
+use super::{
+    FIRST_STEPS, HEADINGS, OPTIONS_NOTES, commands_of, examples_and_notes, global_options,
+};
+use crate::args::Cli;
+
+/// A screen and a half. A new command must replace another one, or become a subcommand.
+const OVERVIEW_LINES_MAX: usize = 75;
+const COLUMNS_MAX: usize = 80;
+
+/// All commands and subcommands, each with the words that name it, such as `key rotate`.
+fn all_commands() -> Vec<(String, Command)> {
+    let root = Cli::command();
+    let mut all = Vec::new();
+    for command in root.get_subcommands() {
+        let name = command.get_name();
+        all.push((name.to_owned(), command.clone()));
+        for inner in command.get_subcommands() {
+            assert!(!inner.has_subcommands(), "the help has only two levels");
+            all.push((format!("{name} {}", inner.get_name()), inner.clone()));
+        }
+    }
+    all
+}
+
+/// The help that `blockdb` prints for these arguments.
+fn help(arguments: &str) -> String {
+    let words = ["blockdb"].into_iter().chain(arguments.split(' '));
+    let error = Cli::definition().term_width(COLUMNS_MAX).try_get_matches_from(words).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{arguments}");
+    error.render().to_string()
+}
+
+/// The indented command lines of a help text that call `blockdb`. A line continues after `\` and within single quotes.
+fn command_lines(text: &str) -> Vec<String> {
+    let mut found: Vec<String> = Vec::new();
+    let mut continues = false;
+    for line in text.lines() {
+        let is_call = line.starts_with("  ") && line.contains("blockdb ");
+        match found.last_mut() {
+            Some(last) if continues => *last += &format!("\n{line}"),
+            _ if is_call || line.starts_with("  echo ") => found.push(line.to_owned()),
+            _ => continue,
+        }
+        let last = found.last().unwrap();
+        continues = last.ends_with('\\') || last.matches('\'').count() % 2 == 1;
+    }
+    found
+}
+
+/// Parses the call of `blockdb` in a command line, and returns the words that name its command.
+fn parse(line: &str) -> String {
+    // Every second part is inside single quotes.
+    let unquoted: String = line.split('\'').step_by(2).collect();
+    assert!(!unquoted.contains(['$', '`', '"']), "a shell would change this example:\n{line}");
+    let words = shlex::split(&line.replace("\\\n", " ")).unwrap_or_else(|| panic!("a quote is open:\n{line}"));
+    let call = words.into_iter().skip_while(|word| word != "blockdb");
+    let call = call.take_while(|word| !["|", ">", ">>"].contains(&word.as_str()));
+    let matches = Cli::definition().try_get_matches_from(call);
+    let matches = matches.unwrap_or_else(|error| panic!("{line}\n{error}"));
+    Cli::from_arg_matches(&matches).unwrap();
+    let (name, inner) = matches.subcommand().unwrap();
+    inner.subcommand_name().map_or(name.to_owned(), |inner| format!("{name} {inner}"))
+}
+
+#[test]
+fn the_overview_begins_with_the_first_steps_and_fits_a_screen_and_a_half() {
+    let overview = help("--help");
+    let lines: Vec<&str> = overview.lines().collect();
+    assert_eq!(lines[2], "Start here:");
+    assert!(lines[3].starts_with("  blockdb demo "), "{overview}");
+    assert!(lines.len() <= OVERVIEW_LINES_MAX, "{} lines:\n{overview}", lines.len());
+    assert_eq!(lines.iter().find(|line| line.chars().count() > COLUMNS_MAX), None);
+    assert_eq!([help("-h"), help("help")], [overview.clone(), overview]);
+}
+
+#[test]
+fn every_command_is_under_exactly_one_heading() {
+    let root = Cli::command();
+    let overview = help("--help");
+    for name in root.get_subcommands().map(Command::get_name) {
+        let rows = overview.lines().filter(|line| line.starts_with(&format!("  {name} ")));
+        assert_eq!(rows.count(), 1, "name {name} once in HEADINGS");
+    }
+    for (title, names) in HEADINGS.into_iter().filter(|_| cfg!(feature = "server")) {
+        let count = commands_of(&root, names).count();
+        assert_eq!(count, names.split(' ').count(), "{title} names an unknown command");
+    }
+}
+
+#[test]
+fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
+    let root = Cli::command();
+    let topic = help("help options");
+    let rows: Vec<String> =
+        global_options(&root).map(|option| format!("  --{} <", option.get_long().unwrap())).collect();
+    assert_eq!(rows.iter().find(|row| !topic.contains(*row)), None, "{topic}");
+    for (name, _) in all_commands() {
+        for flag in ["-h", "--help"] {
+            let shown = help(&format!("{name} --db elsewhere --wait 1 --ca ca.crt {flag}"));
+            assert_eq!(rows.iter().find(|row| shown.contains(*row)), None, "{shown}");
+            assert!(shown.contains("blockdb help options"), "{shown}");
+        }
+    }
+    let line = "blockdb man --db elsewhere --signing-key a --cose-key b";
+    let matches = Cli::definition().try_get_matches_from(line.split(' ')).unwrap();
+    assert_eq!(Cli::from_arg_matches(&matches).unwrap().db, Path::new("elsewhere"));
+}
+
+#[test]
+fn the_short_help_has_the_examples_and_the_long_one_also_the_notes() {
+    let [short, long] = ["get -h", "get --help"].map(help);
+    for text in ["--revision <N>", "  blockdb get packages bash\n"] {
+        assert!(short.contains(text) && long.contains(text), "{text}");
+    }
+    assert!(long.contains("exit status 4") && !short.contains("exit status 4"));
+}
+
+#[test]
+fn every_command_has_an_example_and_all_examples_are_valid() {
+    for (name, command) in all_commands() {
+        let text = examples_and_notes(&command);
+        assert!(text.starts_with("Example:\n  "), "{name} has no example");
+        let (examples, notes) = text.split_once("\n\n").unwrap_or((&text, ""));
+        let called: Vec<String> = command_lines(examples).iter().map(|line| parse(line)).collect();
+        let is_own = |called: &String| format!("{called} ").starts_with(&format!("{name} "));
+        assert!(called.iter().any(is_own), "no example of {name} calls it");
+        for line in command_lines(notes) {
+            parse(&line);
+        }
+    }
+    let of_options: Vec<String> =
+        command_lines(OPTIONS_NOTES).iter().map(|line| parse(line)).collect();
+    assert_eq!(of_options, ["get", "collections"]);
+    // A description follows each first step.
+    let steps = FIRST_STEPS.lines().map(|line| parse(line.trim().split("  ").next().unwrap()));
+    assert_eq!(steps.collect::<Vec<_>>(), ["demo", "import", "find"]);
+}
+
+#[test]
+fn examples_fit_a_terminal_of_80_columns() {
+    for (name, command) in all_commands() {
+        let text = examples_and_notes(&command);
+        let mut indented = text.lines().filter(|line| line.starts_with(' '));
+        let long = indented.find(|line| line.chars().count() > COLUMNS_MAX);
+        assert_eq!(long, None, "a line in the help of {name} is too long");
+    }
+}
+
+#[test]
+fn every_command_and_option_has_a_description() {
+    for (name, command) in all_commands() {
+        assert!(command.get_about().is_some(), "{name}");
+        let bare = command.get_arguments().find(|option| option.get_help().is_none());
+        assert_eq!(bare.map(|option| option.get_id().as_str()), None, "{name}");
+    }
+}
