@@ -28,6 +28,7 @@ for (const name of [
   'policy',
   'endpoint',
   'evidence',
+  'timestampAuthority',
 ])
   OPTIONS.set(name, TEXT)
 for (const name of ['asOfSeq', 'revision', 'batch', 'fromBlock', 'witnesses', 'memoryMb'])

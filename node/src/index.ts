@@ -42,7 +42,10 @@ export function connect(
   return connectOn(line, urls, options)
 }
 
-/** Creates a database in a new folder from a backup. */
+/**
+ * Creates a database in a new folder from a backup: a folder, or `s3://bucket/prefix`. The variables of AWS in the
+ * environment say how to reach a bucket.
+ */
 export function restore(
   backup: string,
   folder: string,

@@ -69,7 +69,11 @@ export interface PublishedReport {
 
 /** The result of a restore. */
 export interface RestoreReport {
+  /** The time of the state in the backup that was used. */
+  time: Timestamp
   collections: { name: string; records: number; blocks: number; leaves: number; root: string }[]
+  /** With the option `erasures`: how many records were erased again, and sentences about what was not applied. */
+  erasures?: { records: number; notApplied: string[] }
 }
 
 /** The result of a repair. */

@@ -9,10 +9,9 @@ import { type Answer, type Line, type Mode, type Waiting } from './line.js'
 import { line as direct } from './direct.js'
 import { root } from './native.js'
 import { placeOf } from './queries.js'
-import type { Checked, CheckOptions } from './receipt.js'
+import type { Checked as Verified, CheckOptions as Requirements } from './receipt.js'
 import { type Document, readRecord, type Record } from './records.js'
-
-export type { Checked, CheckOptions } from './receipt.js'
+import { Timestamp } from './timestamp.js'
 
 /** Options for opening an embedded database. */
 export interface OpenOptions {
@@ -162,6 +161,21 @@ export function repairOn<M extends Mode>(
   )
 }
 
+/** Requirements for a receipt. */
+export interface CheckOptions extends Requirements {
+  /**
+   * A PEM file with the certificate of a time-stamping authority. The receipt must have a time stamp of this authority.
+   * Without any time stamp the error is `unverified`, and with an invalid one `integrity_violation`.
+   */
+  timestampAuthority?: string
+}
+
+/** The verified content of a receipt. A receipt never proves that a record is the newest revision of its key. */
+export interface Checked<D extends object = Document> extends Verified<D> {
+  /** With `timestampAuthority`: the earliest time before which, as the authority confirms, the record existed. */
+  existedBefore?: Timestamp
+}
+
 /**
  * Checks a receipt offline against a trusted key, without a database or a network. It takes some hundred microseconds
  * and returns its result directly, in `blockdb` too. An invalid receipt throws `integrity_violation` with the reason.
@@ -179,15 +193,16 @@ export function check<D extends object = Document>(
       throw invalid(`a receipt must be a Buffer or Uint8Array, found ${typeof receipt}`)
     }
     if (options === undefined) throw invalid('check needs options with a verifierKey')
-    checkOptions(options, 'verifierKey', 'since', 'origin', 'key', 'witnesses')
-    const { verifierKey, since, origin, key, witnesses } = options
-    return [receipt, verifierKey, since, origin, key, witnesses]
+    checkOptions(options, 'verifierKey', 'since', 'origin', 'key', 'witnesses', 'timestampAuthority')
+    const { verifierKey, since, origin, key, witnesses, timestampAuthority } = options
+    return [receipt, verifierKey, since, origin, key, witnesses, timestampAuthority]
   }
   return direct.ask({ handle: root, operation: 'check', with: args }, answer => {
     const [origin, size, witnesses, bodyMatches, cose, block, since, replaces] = Array.from(
       { length: 8 },
       () => answer.value(),
     )
+    const time = answer.value() as string | null
     const record = readRecord<D>(answer) as Record<D>
     const checked = {
       origin,
@@ -202,6 +217,7 @@ export function check<D extends object = Document>(
       ...(block !== null && { block }),
       ...(since !== null && { since }),
       ...(replaces !== null && { replaces }),
+      ...(time !== null && { existedBefore: Timestamp.fromText(time) }),
     }
     return { ...checked, ...more } as Checked<D>
   })

@@ -23,7 +23,10 @@ export function open(path: string, options: OpenOptions = {}): Database {
   return openOn(line, path, options)
 }
 
-/** Creates a database in a new folder from a backup. */
+/**
+ * Creates a database in a new folder from a backup: a folder, or `s3://bucket/prefix`. The variables of AWS in the
+ * environment say how to reach a bucket.
+ */
 export function restore(
   backup: string,
   folder: string,

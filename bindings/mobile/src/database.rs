@@ -173,7 +173,15 @@ pub fn restore_database(
         .collect::<Result<_>>()?;
     let time = at.as_deref().map(Timestamp::parse).transpose()?;
     let options = Options::new().apply_erasures(erasures.as_deref());
-    json(&options.restore_given(backup, path, &blocks, time)?)
+    #[cfg(feature = "published")]
+    let report = {
+        let chosen =
+            blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
+        blockdb_storage::restore(&options, backup, path, &chosen)?
+    };
+    #[cfg(not(feature = "published"))]
+    let report = options.restore_given(backup, path, &blocks, time)?;
+    json(&report)
 }
 
 /// Rebuilds everything that is derived from the ledgers. The database in `path` must be closed.

@@ -195,7 +195,9 @@ pub fn restore(
     Style::of(awaited.0).call(py, None, move || {
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
         let options = Options::new().apply_erasures(erasures.0.as_deref());
-        told(&options.restore_given(&backup.0, &path.0, &blocks, time)?)
+        let chosen =
+            blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
+        told(&blockdb_storage::restore(&options, &backup.0, &path.0, &chosen)?)
     })
 }
 

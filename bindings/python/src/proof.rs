@@ -1,14 +1,18 @@
 //! Checks receipts without a database.
 
+use std::path::PathBuf;
+
 use blockdb::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Trust, check_with};
+use blockdb_audit::timestamp::{self, Authority};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::argument::Arg;
 use crate::error::OrRaise;
 use crate::record::Record;
+use crate::value;
 use crate::wait::quick;
 
 /// Parses verifier keys from a single key or a file.
@@ -19,6 +23,7 @@ pub fn keys(verifier_key: &str) -> blockdb::Result<VerifierKeys> {
 
 /// Implements `blockdb.check`. Returns the fields of `Checked`.
 #[pyfunction]
+#[allow(clippy::too_many_arguments, reason = "the arguments of the function in Python")]
 pub fn check<'py>(
     py: Python<'py>,
     receipt: Arg<&[u8]>,
@@ -27,6 +32,7 @@ pub fn check<'py>(
     origin: Arg<Option<&str>>,
     key: Arg<Option<&str>>,
     witnesses: Arg<usize>,
+    timestamp_authority: Arg<Option<PathBuf>>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let options = CheckOptions {
         since: since.0,
@@ -35,9 +41,13 @@ pub fn check<'py>(
         witnesses_min: witnesses.0,
         known: None,
     };
-    let checked = quick(py, || {
+    let (checked, existed_before) = quick(py, || {
         let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), keys)?;
-        check_with(receipt.0, &keys, options)
+        let Some(path) = timestamp_authority.0 else {
+            return Ok((check_with(receipt.0, &keys, options)?, None));
+        };
+        let stamped = timestamp::check(receipt.0, &keys, options, &Authority::from_file(path)?)?;
+        Ok((stamped.checked, Some(stamped.existed_before)))
     })?;
     let fields = PyDict::new(py);
     fields.set_item("collection", checked.collection)?;
@@ -50,6 +60,8 @@ pub fn check<'py>(
     fields.set_item("block", checked.block)?;
     fields.set_item("since", checked.since)?;
     fields.set_item("replaces", checked.replaces.map(|began| began.to_string()))?;
+    let existed_before = existed_before.map(|time| value::datetime(py, time)).transpose()?;
+    fields.set_item("existed_before", existed_before)?;
     Ok(fields)
 }
 

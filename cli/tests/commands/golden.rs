@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use blockdb::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
+use blockdb_storage::runtime::block_on;
+use blockdb_storage::{Place, backup};
 use flate2::read::DeflateDecoder;
 use tokio::runtime::Runtime;
 use zip::ZipArchive;
@@ -153,7 +155,9 @@ fn an_encrypted_database_keeps_its_records_rules_and_erasures_also_after_a_resto
 fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
     for golden in archives() {
         let bucket = golden.0.path("bucket").display().to_string();
-        blockdb_server::jobs::backups::fetch(&bucket, &golden.0.path("fetched")).unwrap();
+        let (place, to) =
+            (Place::open(&bucket, &Default::default()).unwrap(), golden.0.path("fetched"));
+        block_on(|| backup::fetch(&place, &to)).unwrap();
         for backup in ["fetched", "copy"] {
             let db = format!("from-{backup}");
             golden.ok(&db, &format!("blockdb restore {backup}"));

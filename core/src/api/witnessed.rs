@@ -4,12 +4,54 @@
 //! The newest checkpoint of a busy log is rarely cosigned yet. So the caller verifies that checkpoint as usual, and
 //! connects it with the last cosigned one by a consistency proof. The leaves that both contain are witnessed.
 
+use std::time::Duration;
+
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
 use crate::api::trust::Trust;
 use crate::error::{Code, Error, Result};
+use crate::host::Host;
 use crate::proof::history::{compare_in_history, needs_proof};
 use crate::proof::{Checkpoint, ConsistencyProof, VerifiedCheckpoint, VerifierKeys};
+
+/// A server sends a new checkpoint to its witnesses within a second or two.
+const WAIT_US: u64 = 8_000_000;
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Waits for witnesses, with one time limit for all checkpoints that were signed before it began.
+#[derive(Debug)]
+pub struct WitnessWait {
+    host: Host,
+    until_us: u64,
+}
+
+impl WitnessWait {
+    /// Begins the time limit. `is_served` is false if no server runs that would ask the witnesses.
+    pub fn begin(is_served: bool) -> Self {
+        let host = Host::real();
+        let until_us = host.clock.monotonic_us() + if is_served { WAIT_US } else { 0 };
+        WitnessWait { host, until_us }
+    }
+
+    /// Waits until the witnesses that `keys` require have signed all leaves of `checkpoint`.
+    #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
+    pub fn require(
+        &self,
+        collection: &Collection,
+        keys: &VerifierKeys,
+        checkpoint: &Checkpoint,
+    ) -> Result<()> {
+        loop {
+            let is_last = self.host.clock.monotonic_us() >= self.until_us;
+            match require_witnessed(collection, keys, checkpoint) {
+                Err(error) if error.code() == Code::Unverified && !is_last => {
+                    std::thread::sleep(LOOK)
+                }
+                ended => return ended,
+            }
+        }
+    }
+}
 
 /// Checks that as many witnesses as `keys` require have signed all leaves of `verified`, a checkpoint of this collection.
 ///

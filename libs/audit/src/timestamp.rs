@@ -5,11 +5,11 @@
 
 mod algorithms;
 mod message;
+mod receipt;
 
+use std::path::Path;
 use std::time::Duration;
 
-use blockdb::proof::timestamp::{EarlierStamp, is_timestamp};
-use blockdb::proof::{Checkpoint, Note, NoteSignature, TlogProof};
 use blockdb::{Code, Error, Result, Timestamp};
 use cms::cert::x509::Certificate;
 use cms::cert::x509::ext::Extensions;
@@ -25,6 +25,7 @@ use x509_tsp::{Accuracy, MessageImprint, TimeStampReq, TspVersion};
 
 use algorithms::{Original, supported};
 use message::Message;
+pub use receipt::{Stamped, check};
 
 const ID_SHA1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.14.3.2.26");
 const ID_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.1");
@@ -144,6 +145,16 @@ impl Request {
 
 impl Authority {
     /// Reads a PEM file with the certificate of the authority, or of the one that has issued it.
+    #[allow(clippy::disallowed_methods, reason = "a file of the auditor's, not of a database")]
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        let pem = std::fs::read(path).map_err(|error| {
+            Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
+        })?;
+        Authority::from_pem(&pem)
+    }
+
+    /// [`Authority::from_file`] for the content of the file.
     pub fn from_pem(pem: &[u8]) -> Result<Self> {
         let pem = &blockdb::text::decode_pem(pem);
         let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
@@ -167,32 +178,6 @@ impl Authority {
     /// Returns `integrity_violation` with the cause if the token is invalid.
     pub fn verify(&self, token: &[u8], text: &str) -> Result<Timestamp> {
         self.open(token, text.as_bytes()).map(|(time, _)| time)
-    }
-
-    /// Returns the earliest time before which the leaf of `proof` existed, and the name of the authority. The caller must have
-    /// verified the proof. Returns `None` if it has no time stamp, and the error of the first one if none is valid.
-    pub fn existed_before(&self, proof: &TlogProof) -> Result<Option<(Timestamp, String)>> {
-        let note = Note::parse(&proof.checkpoint)?;
-        let shown = Checkpoint::parse_text(note.text())?;
-        let time_of = |line: &NoteSignature| {
-            if is_timestamp(line) {
-                return self.verify(&line.signature, note.text()).map(Some);
-            }
-            let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
-            earlier.check_contains(&shown, proof.index)?;
-            self.verify(&earlier.token, &earlier.text).map(Some)
-        };
-        let (mut times, mut refusal) = (Vec::new(), None);
-        for line in note.signatures() {
-            match time_of(line) {
-                Ok(time) => times.extend(time.map(|time| (time, line.name.clone()))),
-                Err(error) => refusal = refusal.or(Some(error)),
-            }
-        }
-        match (times.into_iter().min_by_key(|(time, _)| time.micros()), refusal) {
-            (None, Some(error)) => Err(error),
-            (earliest, _) => Ok(earliest),
-        }
     }
 
     fn open(&self, token: &[u8], text: &[u8]) -> Result<(Timestamp, Info)> {

@@ -1,5 +1,8 @@
 //! Places outside of a database that keep its checkpoints and backups: a folder, or a bucket of an S3-compatible service.
 //!
+//! [`verify_published`] compares a database with the checkpoints in a place, and [`restore()`] creates one from a backup there.
+//! [`https`] is the client with which all crates of BlockDB reach outsiders.
+//!
 //! A place holds objects: named sequences of bytes. An object is complete or absent, also after a crash.
 //!
 //! ```
@@ -24,6 +27,7 @@ pub mod https;
 mod options;
 mod published;
 mod publishing;
+mod restore;
 pub mod runtime;
 mod s3;
 mod service;
@@ -47,6 +51,7 @@ use folder::Folder;
 pub use options::PlaceOptions;
 pub use published::{Published, PublishedReport, name_of};
 pub use publishing::{latest, publish, publish_copy};
+pub use restore::{RestoreOptions, restore};
 use s3::Bucket;
 
 /// A folder or a part of a bucket. Clones share their connections.

@@ -510,7 +510,7 @@ def restore(
     at: datetime | str | None = None,
     erasures: str | None = None,
 ) -> results.RestoreReport:
-    """Creates a database in the folder `path` from a backup.
+    """Creates a database in the folder `path` from a backup: a folder, or `"s3://bucket/prefix"`.
 
     `blocks` maps collections to the last block to restore. With `at`, the whole database is
     restored as the last backup until this time found it. `erasures` is a text that

@@ -15,6 +15,7 @@ def check(
     origin: str | None = None,
     key: str | None = None,
     witnesses: int = 0,
+    timestamp_authority: str | os.PathLike[str] | None = None,
 ) -> results.Checked:
     """Checks a receipt against trusted keys, and returns the verified content.
 
@@ -22,6 +23,10 @@ def check(
     `BLOCKDB_VERIFIER_KEY`. `since` is a stored checkpoint: the receipt must prove that the log only
     grew since then. `origin` and `key` are the required log and key, and `witnesses` is the minimum
     number of cosignatures.
+
+    `timestamp_authority` is a PEM file with the certificate of a time-stamping authority. The
+    receipt must then have a time stamp of this authority, and `existed_before` has its time.
+    Without any time stamp the error is `Unverified`, and with an invalid one `IntegrityViolation`.
 
     >>> line = db.verifier_key()
     >>> checked = blockdb.check(events.prove("e-1"), verifier_key=line)
@@ -36,7 +41,8 @@ def check(
         verifier_key = os.environ.get("BLOCKDB_VERIFIER_KEY") or None
     trusted = None if verifier_key is None else os.fspath(verifier_key)
     data = receipt.encode() if isinstance(receipt, str) else receipt
-    return results.Checked(**_native.check(data, trusted, since, origin, key, witnesses))
+    fields = _native.check(data, trusted, since, origin, key, witnesses, timestamp_authority)
+    return results.Checked(**fields)
 
 
 def unpack(receipt: bytes) -> dict[str, bytes]:

@@ -9,6 +9,7 @@ use blockdb::proof::CheckOptions;
 use blockdb::{
     ConnectOptions, Durability, MasterKey, Options, Result, Timestamp, Trust, check_with, unpack,
 };
+use blockdb_audit::timestamp::{self, Authority};
 
 use crate::answer::{Answer, Items};
 use crate::operations::{Resource, unknown};
@@ -107,7 +108,14 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
         witnesses_min: ask.optional(Request::number)?.unwrap_or_default() as usize,
         known: None,
     };
-    let checked = check_with(receipt, trust.keys(), options)?;
+    let (checked, existed_before) = match ask.optional(Request::text)? {
+        None => (check_with(receipt, trust.keys(), options)?, None),
+        Some(path) => {
+            let stamped =
+                timestamp::check(receipt, trust.keys(), options, &Authority::from_file(path)?)?;
+            (stamped.checked, Some(stamped.existed_before.to_string()))
+        }
+    };
     let mut items = Items::new()
         .text(&checked.origin)
         .number(checked.size)
@@ -116,7 +124,8 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
         .text(checked.cose)
         .optional(checked.block)
         .optional(checked.since)
-        .optional(checked.replaces.as_ref().map(ToString::to_string));
+        .optional(checked.replaces.as_ref().map(ToString::to_string))
+        .optional(existed_before);
     items.record(Some(&checked.record));
     Ok(items.into())
 }
@@ -129,6 +138,8 @@ fn restore(mut ask: Request<'_>) -> Result<Answer> {
     while ask.has_more() {
         blocks.push((ask.text()?, ask.number()?));
     }
-    let report = options.restore_given(backup, dir, &blocks, time)?;
+    let chosen =
+        blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
+    let report = blockdb_storage::restore(&options, backup, dir, &chosen)?;
     Ok(Items::new().info(&report).into())
 }

@@ -16,8 +16,6 @@ use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::receipt;
 use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
-#[cfg(feature = "server")]
-use crate::files;
 use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
@@ -153,16 +151,7 @@ impl Check {
     #[cfg(feature = "server")]
     fn existed_before(&self, receipt: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
-        let authority = Authority::from_pem(&files::read_all(path)?)?;
-        let proof = TlogProof::parse(&receipt.proof)?;
-        match authority.existed_before(&proof).map_err(Failure::of_receipt)? {
-            Some(confirmed) => Ok(Some(confirmed)),
-            None => {
-                let detail = "the receipt is valid, but it has no time stamp; request a new one after the server has \
-                              received a time stamp";
-                Err(Error::new(Code::Unverified, detail).into())
-            }
-        }
+        Ok(Some(Authority::from_file(path)?.confirm(receipt).map_err(Failure::of_receipt)?))
     }
 
     #[cfg(not(feature = "server"))]

@@ -1,49 +1,8 @@
-//! `--witnesses` of `monitor` and `verify`: waits until the witnesses have signed a checkpoint.
+//! `--witnesses` of `verify`: waits until the witnesses have signed the last checkpoints.
 
-use std::time::Duration;
-
-use blockdb::api::witnessed::require_witnessed;
-use blockdb::host::Host;
-use blockdb::proof::{Checkpoint, VerifiedCheckpoint, VerifierKeys};
-use blockdb::{Code, Collection, Db, Error, Result, VerifyReport};
-
-/// A server sends a new checkpoint to its witnesses within a second or two.
-const WAIT_US: u64 = 8_000_000;
-const LOOK: Duration = Duration::from_millis(200);
-
-/// One time limit for all checkpoints that were signed before it began.
-pub struct Patience {
-    host: Host,
-    until_us: u64,
-}
-
-impl Patience {
-    /// `is_served` is false if no server runs that would ask the witnesses.
-    pub fn begin(is_served: bool) -> Self {
-        let host = Host::real();
-        let until_us = host.clock.monotonic_us() + if is_served { WAIT_US } else { 0 };
-        Patience { host, until_us }
-    }
-
-    /// Waits until the witnesses that `keys` require have signed all leaves of `checkpoint`.
-    #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
-    pub fn require(
-        &self,
-        collection: &Collection,
-        keys: &VerifierKeys,
-        checkpoint: &Checkpoint,
-    ) -> Result<()> {
-        loop {
-            let is_last = self.host.clock.monotonic_us() >= self.until_us;
-            match require_witnessed(collection, keys, checkpoint) {
-                Err(error) if error.code() == Code::Unverified && !is_last => {
-                    std::thread::sleep(LOOK)
-                }
-                ended => return ended,
-            }
-        }
-    }
-}
+use blockdb::api::witnessed::WitnessWait;
+use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
+use blockdb::{Code, Db, Error, Result, VerifyReport};
 
 /// Checks that the witnesses have signed the last checkpoints of the users' collections in `report`.
 pub fn require_all(
@@ -67,7 +26,7 @@ pub fn require_all(
         })?;
         signed.push((collection, VerifiedCheckpoint::verify(&note, keys)?));
     }
-    let patience = Patience::begin(is_served);
+    let wait = WitnessWait::begin(is_served);
     let mut signed = signed.iter();
-    signed.try_for_each(|(collection, note)| patience.require(collection, keys, note.checkpoint()))
+    signed.try_for_each(|(collection, note)| wait.require(collection, keys, note.checkpoint()))
 }

@@ -1,18 +1,13 @@
 //! `restore`: creates a database from a backup, in a folder or in a bucket.
 
-mod download;
-
 use std::path::{Path, PathBuf};
 
-use blockdb::{Code, Error, RestoreReport, Timestamp};
-#[cfg(feature = "server")]
-use blockdb_server::jobs::backups::folder_of;
+use blockdb::{Options, RestoreReport, Timestamp};
 use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
-use download::Download;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -49,22 +44,14 @@ impl Restore {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let to = cli.folder()?;
         let at = self.at.as_deref().map(Timestamp::parse).transpose()?;
-        let address = self.dir.to_str().filter(|address| address.contains("://"));
-        let folder = address.and_then(folder_of);
-        let report = match address.filter(|_| folder.is_none()) {
-            None => self.restore(cli, folder.as_deref().unwrap_or(&self.dir), to, at)?,
-            Some(address) => {
-                let download = Download::begin(to)?;
-                let from = download.backup();
-                let restored =
-                    fetch(address, &from).and_then(|()| self.restore(cli, &from, to, at));
-                let restored = restored.map_err(|error| naming(address, &from, error));
-                match (restored, download.remove()) {
-                    (Err(error), Err(left)) => Err(error.note(left.detail())),
-                    (restored, removed) => removed.and(restored),
-                }?
-            }
-        };
+        let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
+        let erasures = self.erasures.as_ref().map(read).transpose()?;
+        let options = cli.writing()?.apply_erasures(erasures.as_deref());
+        let blocks: Vec<(&str, u64)> =
+            self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
+        let report = restore(&options, &self.dir, to, &blocks, at)?;
+        let (time, place) = (&report.time, self.dir.display());
+        note(cli.output, &format!("restored the state of {time} from {place}"));
         if let Some(keys) = cli.own_keys() {
             let keys = keys.display();
             note(
@@ -86,64 +73,31 @@ impl Restore {
             vec![each.name.clone(), records, blocks, leaves, each.root.clone()]
         })?)
     }
-
-    fn restore(
-        &self,
-        cli: &Cli,
-        from: &Path,
-        to: &Path,
-        at: Option<Timestamp>,
-    ) -> blockdb::Result<RestoreReport> {
-        let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
-        let erasures = self.erasures.as_ref().map(read).transpose()?;
-        let options = cli.writing()?.apply_erasures(erasures.as_deref());
-        let times = options.backup_times(from)?;
-        let blocks: Vec<(&str, u64)> =
-            self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
-        let report = match at {
-            Some(time) => options.restore_at(from, to, time)?,
-            None => options.restore(from, to, &blocks)?,
-        };
-        let is_chosen = |time: &Timestamp| at.is_none_or(|at| time.micros() <= at.micros());
-        if let Some(time) = times.into_iter().rfind(is_chosen) {
-            let place = self.dir.display();
-            note(cli.output, &format!("restored the state of {time} from {place}"));
-        }
-        Ok(report)
-    }
-}
-
-/// Replaces the temporary folder `from` in an error by the address from which it was fetched.
-fn naming(address: &str, from: &Path, error: Error) -> Error {
-    let (folder, address) = (from.display().to_string(), address.trim_end_matches('/'));
-    let place = error.place().filter(|(path, _)| path.starts_with(from));
-    match (error.code(), place) {
-        (Code::Corrupt, Some((path, offset))) => {
-            let path = path.display().to_string().replace(&folder, address);
-            let detail = error.detail().replace(&folder, address);
-            Error::corrupt(Path::new(&path), offset.unwrap_or(0), detail)
-        }
-        (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _)
-            if error.detail().contains(&folder) =>
-        {
-            Error::new(error.code(), error.detail().replace(&folder, address))
-        }
-        // A failure of the local disk concerns the folder.
-        _ => error,
-    }
-}
-
-#[cfg(not(feature = "server"))]
-fn folder_of(_: &str) -> Option<PathBuf> {
-    None
 }
 
 #[cfg(feature = "server")]
-fn fetch(address: &str, folder: &Path) -> blockdb::Result<()> {
-    blockdb_server::jobs::backups::fetch(address, folder)
+fn restore(
+    options: &Options,
+    backup: &Path,
+    to: &Path,
+    blocks: &[(&str, u64)],
+    at: Option<Timestamp>,
+) -> blockdb::Result<RestoreReport> {
+    let chosen = blockdb_storage::RestoreOptions { blocks, at, ..Default::default() };
+    blockdb_storage::restore(options, backup, to, &chosen)
 }
 
 #[cfg(not(feature = "server"))]
-fn fetch(_: &str, _: &Path) -> blockdb::Result<()> {
-    Err(Error::new(Code::Unsupported, "this build of blockdb restores only from folders"))
+fn restore(
+    options: &Options,
+    backup: &Path,
+    to: &Path,
+    blocks: &[(&str, u64)],
+    at: Option<Timestamp>,
+) -> blockdb::Result<RestoreReport> {
+    if backup.to_str().is_some_and(|address| address.contains("://")) {
+        let detail = "this build of blockdb restores only from folders";
+        return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
+    }
+    options.restore_given(backup, to, blocks, at)
 }

@@ -29,6 +29,9 @@ use crate::shard::state::collection_not_found;
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReport {
+    /// The time of the state in the backup that was used, RFC 3339.
+    #[serde(default)]
+    pub time: String,
     /// The live collections, sorted by name.
     pub collections: Vec<RestoredCollection>,
     /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
@@ -196,7 +199,9 @@ impl Options {
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
         target.store(&next, database_id)?;
 
-        let (mut report, mut requested) = (RestoreReport::default(), Vec::new());
+        let time = Timestamp::from_micros(promised.last_time_us).to_string();
+        let (mut report, mut requested) =
+            (RestoreReport { time, ..RestoreReport::default() }, Vec::new());
         for (id, promised) in &promised.collections {
             let from = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.

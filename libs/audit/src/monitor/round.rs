@@ -6,14 +6,13 @@ use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
+use blockdb::api::witnessed::WitnessWait;
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
 use blockdb::database::backup::mirror::Mirror;
 use blockdb::proof::{Progress, VerifierKeys};
 use blockdb::{
     BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,
 };
-
-use crate::commands::proofs::witnessed::Patience;
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;
@@ -100,11 +99,11 @@ impl Running<'_> {
         if let Some(id) = newest.find_map(|observed| observed.checkpoint.newer_key_id()) {
             self.report(Found::NewerKey { id })?;
         }
-        let patience = Patience::begin(true);
+        let wait = WitnessWait::begin(true);
         for (info, observed) in signed {
             let verified = observed.and_then(|observed| {
                 let collection = self.db.collection(&info.name);
-                patience.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())?;
+                wait.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())?;
                 self.verify_leaves(info, &observed)
             });
             let collection = info.name.clone();

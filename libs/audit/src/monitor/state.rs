@@ -1,4 +1,4 @@
-//! The memory of a monitor: the verified size of each log, current failures, and alarms until they are settled. Decisions
+//! The state of a monitor: the verified size of each log, current failures, and alarms until they are settled. Decisions
 //! are functions of this state and a time. The driver in `monitor.rs` does all I/O.
 
 use std::collections::{BTreeMap, BTreeSet};

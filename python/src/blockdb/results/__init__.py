@@ -53,6 +53,7 @@ from blockdb.results.statistics import (
 )
 from blockdb.results.verification import (
     AgainstReport,
+    AppliedErasures,
     BackupReport,
     Checked,
     ConsistencyProof,
@@ -73,6 +74,7 @@ from blockdb.results.verification import (
 
 __all__ = [
     "AgainstReport",
+    "AppliedErasures",
     "BackupReport",
     "BlockInfo",
     "BulkCause",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Literal
 
 from blockdb._native import Record
@@ -17,6 +18,7 @@ from blockdb.results.generated import (
 
 __all__ = [
     "AgainstReport",
+    "AppliedErasures",
     "BackupReport",
     "Checked",
     "ConsistencyProof",
@@ -58,6 +60,8 @@ class Checked:
     """Position of the receipt's checkpoint relative to the caller's checkpoint."""
     replaces: str | None = None
     """Which earlier log of this name the log replaces, and whether it continues it, in words."""
+    existed_before: datetime | None = None
+    """The time that the time-stamping authority confirms. `None` if `check` got no authority."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,10 +140,23 @@ class RestoredCollection:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AppliedErasures:
+    """What a restore has done with the argument `erasures`."""
+
+    records: int
+    """Number of records whose documents were in the backup, and were not restored."""
+    not_applied: list[str]
+    """Sentences that describe which erasures were not applied, and why."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreReport:
     """The result of a restore."""
 
     collections: list[RestoredCollection]
+    time: datetime
+    """The time of the state in the backup that was used."""
+    erasures: AppliedErasures | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,16 +6,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::{Code, Error, Result};
 use blockdb_storage::https::{Sender, Uri, parse_url};
+use blockdb_storage::runtime::block_on;
 use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
-use tokio::runtime::{Builder, Runtime};
 
 /// A web address that receives messages. The URL is often secret, so errors do not contain it.
 #[derive(Debug)]
 pub struct Webhook {
     url: Uri,
-    sender: Sender,
-    runtime: Runtime,
+    timeout: Duration,
 }
 
 impl Webhook {
@@ -24,19 +23,19 @@ impl Webhook {
         let url = parse_url(url).ok_or_else(|| {
             Error::invalid("invalid URL of a webhook: use one like https://example.com/alarms")
         })?;
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| {
-            Error::new(Code::Unavailable, format!("cannot start a runtime: {error}"))
-        })?;
-        let sender = Sender::new(timeout)?.with_authorization(basic_credentials(&url));
-        Ok(Webhook { url, sender, runtime })
+        Ok(Webhook { url, timeout })
     }
 
     /// Sends a message with the HTTP method POST. Returns `unavailable` unless the answer has a status from 200 to 299.
     pub fn post(&self, json: String) -> Result<()> {
-        // Only the status of the answer matters.
-        let exchange = self.sender.exchange(&self.url, "application/json", json.into(), 0);
+        // A connection belongs to the runtime of one message, so it is not kept.
+        let sender = Sender::new(self.timeout)?.with_authorization(basic_credentials(&self.url));
         let failed = |why: String| Error::new(Code::Unavailable, format!("the webhook: {why}"));
-        match self.runtime.block_on(exchange).map_err(failed)? {
+        let exchange = || async move {
+            // Only the status of the answer matters.
+            sender.exchange(&self.url, "application/json", json.into(), 0).await.map_err(failed)
+        };
+        match block_on(exchange)? {
             (200..=299, _) => Ok(()),
             (status, _) => Err(failed(format!("status {status}"))),
         }

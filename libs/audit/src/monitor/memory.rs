@@ -1,0 +1,74 @@
+//! The folder of a monitor: its lock, and the file with its state.
+#![allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
+
+use std::path::{Path, PathBuf};
+
+use blockdb::disk::VfsLock;
+use blockdb::disk::replace::replace_file;
+use blockdb::host::Host;
+use blockdb::{Code, Error, Result};
+
+use super::state::{State, VERSION};
+
+/// The folder of the monitor.
+pub struct Memory {
+    pub host: Host,
+    path: PathBuf,
+    pub state: State,
+    _lock: Box<dyn VfsLock>,
+}
+
+impl Memory {
+    /// Locks the folder, which is created if it is missing, and reads the state.
+    pub fn open(folder: &Path) -> Result<Self> {
+        std::fs::create_dir_all(folder).map_err(|error| {
+            Error::invalid(format!("the folder {} cannot be created: {error}", folder.display()))
+        })?;
+        let (host, path, lock) = (Host::real(), folder.join("monitor.json"), folder.join("lock"));
+        let lock =
+            host.vfs.lock(&lock, "blockdb monitor\n").map_err(|error| match error.kind() {
+                std::io::ErrorKind::WouldBlock => Error::new(
+                    Code::Locked,
+                    format!(
+                        "another monitor uses the folder {}; name another one",
+                        folder.display()
+                    ),
+                ),
+                _ => Error::storage("lock", &lock, error),
+            })?;
+        let state = match path.exists() {
+            true => read(&path)?,
+            false => State::default(),
+        };
+        Ok(Memory { host, path, state, _lock: lock })
+    }
+
+    /// Stores the state durably.
+    pub fn store(&self) -> Result<()> {
+        let mut text = serde_json::to_vec_pretty(&self.state).map_err(|error| {
+            Error::new(Code::Internal, format!("the state of the monitor is not JSON: {error}"))
+        })?;
+        text.push(b'\n');
+        replace_file(&*self.host.vfs, &self.path, &text)
+    }
+
+    pub fn now_us(&self) -> i64 {
+        self.host.clock.wall_us()
+    }
+}
+
+fn read(path: &Path) -> Result<State> {
+    let bytes = std::fs::read(path).map_err(|error| {
+        Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
+    })?;
+    let version = serde_json::from_slice::<serde_json::Value>(&bytes);
+    let version = version.ok().and_then(|state| state["version"].as_u64());
+    if version.is_some_and(|version| version > u64::from(VERSION)) {
+        let detail = format!("{} was written by a newer version of BlockDB", path.display());
+        return Err(Error::new(Code::Unsupported, detail));
+    }
+    serde_json::from_slice(&bytes).map_err(|error| {
+        let what = format!("{error}; if you remove the file, all leaves are verified again");
+        Error::corrupt(path, 0, what)
+    })
+}

@@ -1,0 +1,76 @@
+//! What a monitor verifies, and where it reports.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use blockdb::proof::{Acceptance, LogName, VerifierKeys};
+use blockdb::{ConnectOptions, Error, Result};
+
+/// Options of [`Monitor::open`](super::Monitor::open).
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct MonitorOptions {
+    /// The URL of the server.
+    pub url: String,
+    /// The trusted keys, with their rules about witnesses and accepted logs.
+    pub keys: VerifierKeys,
+    /// The folder with the memory of the monitor. It is created if it is missing.
+    pub folder: PathBuf,
+    /// The token and the certificate authority. The token needs the permissions `read` and `prove`, and `audit` for a copy.
+    /// The monitor sets the verifier keys and the state file.
+    pub connect: ConnectOptions,
+    /// A backup folder for an own copy of the data, which each round extends.
+    pub copy: Option<PathBuf>,
+    /// The time after which a missing server or log is an alarm.
+    pub patience: Duration,
+    /// A URL that receives each alarm as JSON, with the HTTP method POST. It can contain a user and a password.
+    pub webhook: Option<String>,
+    /// Collections, or origins of logs, that were dropped on purpose.
+    pub ignore: Vec<String>,
+}
+
+impl MonitorOptions {
+    /// The default of `patience`, in seconds.
+    pub const PATIENCE_S: u32 = 600;
+
+    /// Options without a copy and without a webhook.
+    pub fn new(url: impl Into<String>, keys: VerifierKeys, folder: impl Into<PathBuf>) -> Self {
+        MonitorOptions {
+            url: url.into(),
+            keys,
+            folder: folder.into(),
+            connect: ConnectOptions::new(),
+            copy: None,
+            patience: Duration::from_secs(Self::PATIENCE_S.into()),
+            webhook: None,
+            ignore: Vec::new(),
+        }
+    }
+
+    pub(super) fn check_url(&self) -> Result<()> {
+        let url = &self.url;
+        match ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
+            true => Ok(()),
+            false => Err(Error::invalid(format!(
+                "invalid URL of a server: {url:?}; it begins with http:// or https://"
+            ))),
+        }
+    }
+
+    /// Accepts the log after each one that was dropped on purpose. It need not continue the dropped one.
+    pub(super) fn accept_successors(&mut self) -> Result<()> {
+        let successors = self.ignored_logs().map(|origin| {
+            let log = LogName::of(origin);
+            LogName { number: log.number.saturating_add(1), ..log }.to_string()
+        });
+        for origin in successors.collect::<Vec<_>>() {
+            self.keys.accept(Acceptance::of(&origin))?;
+        }
+        Ok(())
+    }
+
+    /// The origins among the values of `ignore`. Names of collections have no slashes.
+    pub(super) fn ignored_logs(&self) -> impl Iterator<Item = &String> {
+        self.ignore.iter().filter(|ignored| ignored.contains('/'))
+    }
+}

@@ -1,0 +1,88 @@
+//! The time stamps in a receipt. Each is a signature line of its checkpoint, and confirms this checkpoint or an earlier one
+//! that already contained the record.
+
+use blockdb::proof::timestamp::{EarlierStamp, is_timestamp};
+use blockdb::proof::{
+    CheckOptions, Checkpoint, Note, NoteSignature, Receipt, TlogProof, VerifierKeys,
+};
+use blockdb::{Checked, Code, Error, Result, Timestamp, check_with};
+
+use super::Authority;
+
+/// The facts that a receipt with a time stamp has proven.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Stamped {
+    /// The record and its log.
+    pub checked: Checked,
+    /// The earliest time before which, as the authority confirms, the record existed.
+    pub existed_before: Timestamp,
+}
+
+/// Verifies a receipt like [`check_with`], and also its time stamps. It uses no network.
+///
+/// - `unverified`: the receipt is valid, but it has no time stamp;
+/// - `integrity_violation`: the receipt is invalid, or none of its time stamps is a valid one of `authority`;
+/// - `unsupported`: the authority signs with an unknown or weak algorithm.
+///
+/// ```
+/// # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stamped"))?;
+/// use blockdb::proof::{CheckOptions, VerifierKeys};
+/// use blockdb_audit::timestamp::{self, Authority};
+///
+/// let receipt = std::fs::read("stamped.receipt")?;
+/// let keys = VerifierKeys::from_file("verifier.txt")?;
+/// let authority = Authority::from_file("authority.crt")?;
+/// let stamped = timestamp::check(&receipt, &keys, CheckOptions::default(), &authority)?;
+/// assert_eq!(stamped.checked.record.key, "e-1");
+/// println!("the record existed before {}", stamped.existed_before);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn check(
+    receipt: &[u8],
+    keys: &VerifierKeys,
+    options: CheckOptions<'_>,
+    authority: &Authority,
+) -> Result<Stamped> {
+    let checked = check_with(receipt, keys, options)?;
+    let (existed_before, _) = authority.confirm(&Receipt::read(receipt)?)?;
+    Ok(Stamped { checked, existed_before })
+}
+
+impl Authority {
+    /// The second half of [`check`], for a caller that has verified the receipt. Also returns the name under which the receipt
+    /// lists the authority.
+    pub fn confirm(&self, receipt: &Receipt) -> Result<(Timestamp, String)> {
+        self.existed_before(&TlogProof::parse(&receipt.proof)?)?.ok_or_else(|| {
+            let detail = "the receipt is valid, but it has no time stamp; request a new one after the server has \
+                          received a time stamp";
+            Error::new(Code::Unverified, detail)
+        })
+    }
+
+    /// Returns the earliest time before which the leaf of `proof` existed, and the name of the authority. The caller must have
+    /// verified the proof. Returns `None` if it has no time stamp, and the error of the first one if none is valid.
+    pub fn existed_before(&self, proof: &TlogProof) -> Result<Option<(Timestamp, String)>> {
+        let note = Note::parse(&proof.checkpoint)?;
+        let shown = Checkpoint::parse_text(note.text())?;
+        let time_of = |line: &NoteSignature| {
+            if is_timestamp(line) {
+                return self.verify(&line.signature, note.text()).map(Some);
+            }
+            let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
+            earlier.check_contains(&shown, proof.index)?;
+            self.verify(&earlier.token, &earlier.text).map(Some)
+        };
+        let (mut times, mut refusal) = (Vec::new(), None);
+        for line in note.signatures() {
+            match time_of(line) {
+                Ok(time) => times.extend(time.map(|time| (time, line.name.clone()))),
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        match (times.into_iter().min_by_key(|(time, _)| time.micros()), refusal) {
+            (None, Some(error)) => Err(error),
+            (earliest, _) => Ok(earliest),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Restores a database from a backup in a folder or in a bucket.
+//!
+//! ```text
+//!   s3://bucket/prefix ─▶ fetch ─▶ download: a private folder next to the new database ─▶ the engine restores ─▶ removed
+//! ```
+
+mod download;
+
+use std::path::Path;
+
+use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
+
+use crate::backup::fetch;
+use crate::runtime::block_on;
+use crate::{Place, PlaceOptions, folder_of};
+use download::Download;
+
+/// Options of [`restore`]. By default, the newest state is restored completely.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreOptions<'a> {
+    /// Collections with the last block to restore. Others are restored completely.
+    pub blocks: &'a [(&'a str, u64)],
+    /// Restores the whole database as the last backup until this time found it. It cannot be combined with `blocks`.
+    pub at: Option<Timestamp>,
+    /// How to reach a bucket. By default, the variables of AWS in the environment decide.
+    pub place: PlaceOptions,
+}
+
+/// Creates a database in the new folder `dir` from the backup at `backup`: the path of a folder, `file:///path`, or
+/// `s3://bucket/prefix`. `database` has the keys of the new database, and the erasures to apply again. It blocks until the
+/// restore has ended.
+///
+/// A backup in a bucket is fetched first, so it needs twice its space next to `dir`. The errors are those of
+/// [`blockdb::restore`], and `unavailable` if the bucket cannot be reached.
+///
+/// ```no_run
+/// use blockdb::Options;
+/// use blockdb_storage::{RestoreOptions, restore};
+///
+/// let report = restore(&Options::new(), "s3://backups/shop", "./shop", &RestoreOptions::default())?;
+/// println!("restored the state of {}", report.time);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+pub fn restore(
+    database: &Options,
+    backup: impl AsRef<Path>,
+    dir: impl AsRef<Path>,
+    options: &RestoreOptions<'_>,
+) -> Result<RestoreReport> {
+    let (backup, dir) = (backup.as_ref(), dir.as_ref());
+    let restore = |from: &Path| database.restore_given(from, dir, options.blocks, options.at);
+    let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
+        return restore(backup);
+    };
+    if let Some(folder) = folder_of(address) {
+        return restore(&folder);
+    }
+    let place = Place::open(address, &options.place)?;
+    let download = Download::begin(dir)?;
+    let from = download.backup();
+    let restored = block_on(|| fetch(&place, &from)).and_then(|()| restore(&from));
+    let restored = restored.map_err(|error| naming(address, &from, error));
+    match (restored, download.remove()) {
+        (Err(error), Err(left)) => Err(error.note(left.detail())),
+        (restored, removed) => removed.and(restored),
+    }
+}
+
+/// Replaces the temporary folder `from` in an error by the address from which it was fetched.
+fn naming(address: &str, from: &Path, error: Error) -> Error {
+    let (folder, address) = (from.display().to_string(), address.trim_end_matches('/'));
+    let place = error.place().filter(|(path, _)| path.starts_with(from));
+    match (error.code(), place) {
+        (Code::Corrupt, Some((path, offset))) => {
+            let path = path.display().to_string().replace(&folder, address);
+            let detail = error.detail().replace(&folder, address);
+            Error::corrupt(Path::new(&path), offset.unwrap_or(0), detail)
+        }
+        (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _)
+            if error.detail().contains(&folder) =>
+        {
+            Error::new(error.code(), error.detail().replace(&folder, address))
+        }
+        // A failure of the local disk concerns the folder.
+        _ => error,
+    }
+}
