@@ -1,30 +1,54 @@
-//! Runs the Rust examples of README.md and docs/concepts/transactions.md. The functions contain copies of them, and the test
-//! compares these copies with the pages.
+//! Runs the programs of `core/examples`, and the Rust code of the pages. This file contains copies of that code, and a test
+//! compares them with the pages. The programs are modules here, so that CI need not link each of them with the engine.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads pages and changes its folder.
+
+#[path = "../examples/consumer.rs"]
+mod consumer;
+#[path = "../examples/receipts.rs"]
+mod receipts;
+#[path = "../examples/transfers.rs"]
+mod transfers;
 
 use std::path::Path;
 
 /// The example of README.md.
-#[allow(unused_variables, reason = "the example shows the type of a result that it does not use")]
 fn readme() -> blockdb::Result<()> {
+    use blockdb::proof::VerifierKeys;
     use blockdb::{CollectionOptions, Db, doc};
 
     let db = Db::open("./data")?; // or, with feature `client`: Db::connect("http://127.0.0.1:7420")?
-    let events = db.create_collection("events", CollectionOptions::new().revisions(true))?;
-    events.insert(("e-1", doc! { "user": "u1", "amount_cents": 1200 }))?;
-    events.put("e-1", doc! { "user": "u1", "amount_cents": 1300 }, Some(1))?;
+    let events = db.create_collection("events", CollectionOptions::new().if_not_exists(true))?;
+    let record = events.insert(doc! { "user": "u1", "amount_cents": 1200 })?;
+    let receipt = events.prove(&record.key)?;
+    let keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    db.close()?;
 
-    let found = events.get("e-1")?; // Option<Record>
-    for record in events.scan_prefix("e-").limit(10) {
-        println!("{}", record?.to_json());
-    }
-    events.create_index("by_user", &["user"], Default::default())?;
+    let checked = blockdb::check(&receipt, &keys)?; // anywhere: no database, no network
+    println!("{}", checked.record.to_json());
+    Ok(())
+}
+
+/// The first example of docs/guides/rust.md. The others are parts of the programs.
+fn guide() -> blockdb::Result<()> {
+    use blockdb::{Aggregate, CollectionOptions, Db, IndexOptions, doc};
+
+    let db = Db::open("./data")?;
+    let events = db.create_collection("events", CollectionOptions::new().if_not_exists(true))?;
+    let index = IndexOptions { if_not_exists: true, ..Default::default() };
+    events.create_index("by_user", &["user"], index)?;
+
+    // Without a key, the database creates one. The call returns when the record is on disk.
+    let record = events.insert(doc! { "user": "u1", "cents": 1200 })?;
+    assert_eq!(events.get(&record.key)?.map(|found| found.seq), Some(record.seq));
+
     for record in events.find(doc! { "user": "u1" })?.sort("-$seq")?.limit(50) {
         println!("{}", record?.to_json());
     }
-    let report = db.verify(&Default::default(), &|_, _| {})?;
-    assert!(report.is_clean());
+    for group in events.aggregate(&Aggregate::new().by("user").sum("cents"))? {
+        println!("{}", group.to_json());
+    }
+    db.close()?;
     Ok(())
 }
 
@@ -53,25 +77,49 @@ fn flat(text: &str) -> String {
     text.lines().map(str::trim).collect::<Vec<_>>().join("\n")
 }
 
-#[test]
-fn the_examples_run_as_printed() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let examples: [(&str, Example); 2] =
-        [("README.md", readme), ("docs/concepts/transactions.md", transactions)];
-    for (page, example) in examples {
-        let text = std::fs::read_to_string(root.join(page)).unwrap();
-        let (_, printed) = text.split_once("```rust\n").unwrap();
-        let (printed, _) = printed.split_once("```").unwrap();
-        let is_copied = flat(include_str!("readme.rs")).contains(&flat(printed));
-        assert!(
-            is_copied,
-            "copy the changed example of {page} to core/tests/readme.rs:\n{printed}"
-        );
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
 
+#[test]
+fn the_pages_show_only_code_that_runs_here() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
+    let mut sources = vec![flat(include_str!("readme.rs"))];
+    for program in ["consumer", "receipts", "transfers"] {
+        sources.push(flat(&read(&format!("core/examples/{program}.rs"))));
+    }
+    let programs = std::fs::read_dir(root().join("core/examples")).unwrap().count();
+    assert_eq!(programs, 3, "add each program of core/examples to this file");
+
+    for page in ["README.md", "docs/guides/rust.md", "docs/concepts/transactions.md"] {
+        let text = read(page);
+        assert!(text.contains("```rust\n"), "{page} has no example");
+        for rest in text.split("```rust\n").skip(1) {
+            let (printed, _) = rest.split_once("```").unwrap();
+            let is_copied = sources.iter().any(|source| source.contains(&flat(printed)));
+            assert!(is_copied, "copy the changed example of {page} to {}:\n{printed}", file!());
+        }
+    }
+}
+
+#[test]
+fn the_examples_of_the_pages_run_as_printed() {
+    // The first two must also work with the data of their last run, because readers try them again.
+    let examples: [(Example, usize); 3] = [(readme, 2), (guide, 2), (transactions, 1)];
+    for (example, runs) in examples {
         // The examples write to the current folder.
         let folder = tempfile::tempdir().unwrap();
         std::env::set_current_dir(folder.path()).unwrap();
-        example().unwrap();
+        for _ in 0..runs {
+            example().unwrap();
+        }
+        std::env::set_current_dir(root()).unwrap();
     }
-    std::env::set_current_dir(root).unwrap();
+}
+
+#[test]
+fn the_example_programs_get_the_results_that_they_assert() {
+    consumer::main().unwrap();
+    receipts::main().unwrap();
+    transfers::main().unwrap();
 }

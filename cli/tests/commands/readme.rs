@@ -1,5 +1,6 @@
-//! Runs the shell commands of README.md as printed, in one folder and one shell, as a new user does. Output that the
-//! page shows is compared. The commands of the other pages are only parsed.
+//! Runs the shell commands of README.md and of the tutorial as printed, each page in one folder and one shell, as a new user
+//! does. Output that a page shows is compared. A command must succeed, unless its comment ends with `exit status N`. The
+//! commands of the other pages are only parsed.
 //!
 //! A server listens on 127.0.0.1:7420 by default, and that port may be in use. So the test replaces this address in the
 //! page by one with a free port, and sets `BLOCKDB_SERVER_LISTEN` to it.
@@ -11,6 +12,7 @@
 )]
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::shell::Shell;
 use crate::shell::cluster::free_ports;
@@ -20,10 +22,10 @@ const ADDRESS: &str = "127.0.0.1:7420";
 
 /// The commands of README.md that do not run here, in the order of the page and without comments. All others run.
 const NOT_RUN: &[&str] = &[
-    // These build the command and run all tests, including this one. `command.rs` tests the demonstration.
-    "cargo xtask demo",
-    "cargo xtask test",
+    // These build the command and run all tests, including this one. The demonstration has a test of its own.
     "cargo build --release -p blockdb-cli",
+    "blockdb demo",
+    "cargo xtask test",
     // `cargo xtask test --only network` runs these in a network namespace, because other machines can reach the server.
     "blockdb certs ./certs --host db.example.com",
     "blockdb --db ./data token create app --role writer > app.token",
@@ -35,9 +37,8 @@ const NOT_RUN: &[&str] = &[
     "npm install target/dist/node/*.tgz",
 ];
 
-/// Languages of other examples in README.md. `core/tests/readme.rs`, `python/tests/test_readme.py` and
-/// `node/test/readme.test.mjs` run the first three. DatabaseTest.kt makes the calls of the example in Kotlin.
-const TESTED_ELSEWHERE: [&str; 4] = ["rust", "python", "js", "kotlin"];
+/// Languages of other examples in README.md. The `readme` tests of `core`, `python` and `node` run them.
+const TESTED_ELSEWHERE: [&str; 3] = ["rust", "python", "js"];
 
 /// A command, and the output that the page shows below it.
 struct Step {
@@ -49,6 +50,12 @@ impl Step {
     /// The command without its comment.
     fn plain(&self) -> &str {
         self.command.split("  #").next().unwrap().trim_end()
+    }
+
+    /// The exit status that the comment names, or 0.
+    fn status(&self) -> &str {
+        let comment = &self.command[self.plain().len()..];
+        comment.split_once("exit status ").map_or("0", |(_, status)| status)
     }
 }
 
@@ -79,10 +86,13 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// Whether `output` contains the text that a page shows. `…` stands for any text.
+/// Whether `output` contains the text that a page shows. `…` stands for any text. The amount of white space does not
+/// matter, because the width of a column depends on its values.
 fn shows(output: &str, shown: &str) -> bool {
-    let mut rest = output;
-    shown.trim().split('…').all(|part| match rest.split_once(part) {
+    let flat = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let output = flat(output);
+    let mut rest = output.as_str();
+    flat(shown).split('…').all(|part| match rest.split_once(part) {
         Some((_, after)) => {
             rest = after;
             true
@@ -100,6 +110,38 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
+/// Runs `steps` in a new folder, and compares their exit statuses and outputs. `bash` must run the file `steps.sh`. A server
+/// listens on `address`.
+fn run(steps: &[Step], bash: Command, address: &str) {
+    // A user sees both outputs together. The shell ends its servers, also after a failure.
+    let mut script = "exec 2>&1\ntrap 'kill $(jobs -p) 2> /dev/null; wait' EXIT\n".to_owned();
+    let connects = format!("(: < /dev/tcp/{}) 2> /dev/null", address.replace(':', "/"));
+    for step in steps {
+        script += &format!("{}\n", step.command);
+        if step.plain().ends_with('&') {
+            // A user types more slowly than the server starts.
+            script += &format!("timeout 60 bash -c 'until {connects}; do sleep 0.1; done'\n");
+        }
+        // Zero bytes separate the outputs and the exit statuses.
+        script += "printf '\\0%s\\0' $?\n";
+    }
+    let shell = Shell::new();
+    shell.write("steps.sh", script);
+    let mut bash = shell.prepare(bash);
+    bash.env_remove("BLOCKDB_DB").env("BLOCKDB_SERVER_LISTEN", address).env("NO_COLOR", "1");
+    let ran = bash.output().unwrap();
+
+    let printed = String::from_utf8(ran.stdout).unwrap();
+    let mut parts = printed.split('\0');
+    for step in steps {
+        let Step { command, output: shown } = step;
+        let (output, status) = (parts.next().unwrap_or_default(), parts.next());
+        let errors = String::from_utf8_lossy(&ran.stderr);
+        assert_eq!(status, Some(step.status()), "the exit status of {command}\n{output}{errors}");
+        assert!(shows(output, shown), "{command}\nthe page shows:{shown}\nfound:\n{output}");
+    }
+}
+
 #[test]
 fn the_commands_of_the_readme_run_as_printed() {
     let address = free_ports(1).remove(0);
@@ -109,30 +151,20 @@ fn the_commands_of_the_readme_run_as_printed() {
     let left_out: Vec<&str> = left_out.iter().map(Step::plain).collect();
     assert_eq!(left_out, NOT_RUN, "NOT_RUN must list commands as README.md shows them");
 
-    // The shell ends its servers, also after a failure.
-    let mut script = "trap 'kill $(jobs -p) || true; wait' EXIT\n".to_owned();
-    let connects = format!("(: < /dev/tcp/{}) 2> /dev/null", address.replace(':', "/"));
-    for step in &steps {
-        script += &format!("{}\n", step.command);
-        if step.plain().ends_with('&') {
-            // A user types more slowly than the server starts.
-            script += &format!("timeout 60 bash -c 'until {connects}; do sleep 0.1; done'\n");
-        }
-        // This byte separates the outputs of the commands.
-        script += "printf '\\0'\n";
-    }
-    let shell = Shell::new();
-    shell.write("readme.sh", script);
-    let mut command = shell.prepare(std::process::Command::new("bash"));
-    command.args(["-ex", "readme.sh"]);
-    command.env_remove("BLOCKDB_DB").env("BLOCKDB_SERVER_LISTEN", &address);
-    let ran = command.output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
-    let outputs = String::from_utf8(ran.stdout).unwrap();
-    for (step, output) in steps.iter().zip(outputs.split('\0')) {
-        let Step { command, output: shown } = step;
-        assert!(shows(output, shown), "{command}\nREADME.md shows:{shown}\nfound:\n{output}");
-    }
+    let mut bash = Command::new("bash");
+    bash.arg("steps.sh");
+    run(&steps, bash, &address);
+}
+
+/// The tutorial shows the output on a terminal, which differs from that in a pipe. `script` provides a terminal.
+#[test]
+#[cfg(target_os = "linux")] // Other systems have a `script` with other options.
+fn the_commands_of_the_tutorial_print_what_it_shows() {
+    let steps = steps(&read("docs/start/tutorial.md"));
+    assert!(steps.iter().any(|step| step.status() == "3"), "the tutorial detects a forgery");
+    let mut script = Command::new("script");
+    script.args(["-qec", "stty columns 120 rows 40 && bash steps.sh", "/dev/null"]);
+    run(&steps, script, ADDRESS);
 }
 
 /// Adds `--help` to each command, so that only its arguments are parsed.
@@ -158,4 +190,5 @@ fn the_commands_of_all_pages_have_valid_options() {
 fn shown_output_is_found_with_any_text_in_the_gaps() {
     assert!(shows("{\"key\":\"a\",\"seq\":7,\"n\":1}\n", "\n{\"key\":\"a\",…\"n\":1}"));
     assert!(shows("anything", "") && !shows("a b", "b…a") && !shows("a", "b"));
+    assert!(shows("key  seq\r\np-1  2\r\n", "key seq\np-1    2") && !shows("ab", "a b"));
 }

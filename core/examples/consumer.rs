@@ -1,0 +1,54 @@
+//! Keeps the total of a log of orders up to date. The consumer stores its place in the log together with the total, so
+//! it can stop at any moment, and still counts each order exactly once.
+//!
+//! Run it with `cargo run -p blockdb --example consumer`.
+
+use blockdb::{CollectionOptions, Db, Document, LogBound, Result, doc};
+use serde::{Deserialize, Serialize};
+
+#[derive(Deserialize)]
+struct Order {
+    cents: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Total {
+    cents: i64,
+    /// The place of the last order that `cents` includes. `None` before the first one.
+    place: Option<String>,
+}
+
+/// Adds the orders that were committed since the last call. Returns the new total in cents.
+fn catch_up(db: &Db) -> Result<i64> {
+    let totals = db.collection("totals");
+    let stored = totals.get_or_insert("orders", Document::from_serialize(&Total::default())?)?;
+    let mut total: Total = stored.document.deserialize()?;
+
+    // `changes` ends at the present. `watch` would wait for further records.
+    let after = LogBound::parse_given(total.place.as_deref())?;
+    for record in db.collection("orders").changes(after, None)? {
+        let record = record?;
+        total.cents += record.document.deserialize::<Order>()?.cents;
+        total.place = Some(LogBound::from(&record).to_string());
+    }
+
+    // This fails with `precondition_failed` if another consumer has stored a total meanwhile.
+    totals.put("orders", Document::from_serialize(&total)?, Some(stored.revision))?;
+    Ok(total.cents)
+}
+
+/// Runs the consumer twice, with a new order in between.
+pub fn main() -> Result<()> {
+    let db = Db::open(":memory:")?;
+    let orders = db.create_collection("orders", Default::default())?;
+    db.create_collection("totals", CollectionOptions::new().revisions(true))?;
+
+    orders.insert_many([doc! { "cents": 1200 }, doc! { "cents": 800 }])?;
+    let first = catch_up(&db)?;
+    orders.insert(doc! { "cents": 500 })?;
+    let second = catch_up(&db)?;
+
+    println!("the total was {first} cents, and is now {second}");
+    assert_eq!((first, second), (2000, 2500));
+    db.close()
+}
