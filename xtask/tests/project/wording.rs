@@ -2,8 +2,6 @@
 //! tracked files: comments, messages and pages. The names of Rust and Python tests are read as sentences. Other names
 //! in code do not match, because they are not split at `_`.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
-
 use std::path::Path;
 use std::process::Command;
 
@@ -77,7 +75,8 @@ const ENDINGS: &[&str] = &[
 ];
 
 /// Data, generated code, and this list.
-const LEFT_OUT: &[&str] = &["proto/src/generated/", "tests/golden/", "xtask/tests/wording.rs"];
+const LEFT_OUT: &[&str] =
+    &["proto/src/generated/", "tests/golden/", "xtask/tests/project/wording.rs"];
 
 /// A word with its line number, starting at 1.
 type Word<'t> = (usize, &'t str);

@@ -1,7 +1,5 @@
 //! `docs/concepts/guarantees.md` names a test for each promise: a file in backquotes, and then the names of its tests.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
-
 use std::path::Path;
 
 const PARTS: [&str; 4] = ["**Against:**", "**Needs:**", "**Not covered:**", "**Tests:**"];

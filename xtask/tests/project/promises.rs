@@ -5,8 +5,6 @@
 //! release, run the test with `BLOCKDB_PROMISES_OF=FOLDER`, where the folder has the sources of the release. Then
 //! remove the added names that are internal, such as types that the npm package does not export.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
