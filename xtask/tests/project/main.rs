@@ -4,5 +4,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
 mod guarantees;
+mod pages;
 mod promises;
+mod tree;
 mod wording;

@@ -2,8 +2,7 @@
 //! tracked files: comments, messages and pages. The names of Rust and Python tests are read as sentences. Other names
 //! in code do not match, because they are not split at `_`.
 
-use std::path::Path;
-use std::process::Command;
+use crate::tree::Tree;
 
 /// The phrases and what to write instead.
 const PHRASES: &[(&str, &str)] = &[
@@ -67,16 +66,6 @@ const CORRECT: &[&str] = &[
     // Documented commands select tests by this prefix.
     "writes go on",
 ];
-
-/// The endings of files that contain text.
-const ENDINGS: &[&str] = &[
-    "cts", "go", "kt", "md", "mjs", "mts", "proto", "py", "pyi", "rs", "scenario", "sh", "swift",
-    "toml", "ts", "txt", "xml", "yml",
-];
-
-/// Data, generated code, and this list.
-const LEFT_OUT: &[&str] =
-    &["proto/src/generated/", "tests/golden/", "xtask/tests/project/wording.rs"];
 
 /// A word with its line number, starting at 1.
 type Word<'t> = (usize, &'t str);
@@ -156,23 +145,12 @@ fn search(words: &[Word<'_>], phrases: &[(&'static str, &'static str)]) -> Vec<F
 
 #[test]
 fn the_project_has_no_text_that_readers_must_guess() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    // Without this option, git refuses a checkout that belongs to another user.
-    let list = ["-c", "safe.directory=*", "ls-files", "-z"];
-    let listed = Command::new("git").args(list).current_dir(root).output();
-    let Some(listed) = listed.ok().filter(|listed| listed.status.success()) else {
-        println!("skipped: this copy of the sources is not a git checkout");
-        return;
-    };
+    let Some(mut tree) = Tree::read() else { return };
+    // This file lists the phrases.
+    tree.texts.remove("xtask/tests/project/wording.rs");
     let mut found = Vec::new();
-    for path in String::from_utf8(listed.stdout).unwrap().split_terminator('\0') {
-        let has_text = path.rsplit_once('.').is_some_and(|(_, ending)| ENDINGS.contains(&ending));
-        if !has_text || LEFT_OUT.iter().any(|left_out| path.starts_with(left_out)) {
-            continue;
-        }
-        // A tracked file may have been deleted in this checkout.
-        let Ok(text) = std::fs::read_to_string(root.join(path)) else { continue };
-        for (line, phrase, advice) in faults(&text) {
+    for (path, text) in &tree.texts {
+        for (line, phrase, advice) in faults(text) {
             found.push(format!("{path}:{line}: {phrase:?}; write: {advice}"));
         }
     }
