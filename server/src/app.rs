@@ -1,4 +1,4 @@
-//! The state that all requests share, and their access to the database. `calls.rs` runs their calls.
+//! The state that all requests share, and their access to the database. `requests/calls.rs` runs their calls.
 
 use std::ops::Deref;
 use std::sync::Arc;

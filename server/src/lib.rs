@@ -1,15 +1,19 @@
 //! The BlockDB server. It serves one embedded database over gRPC and HTTP on one port.
 //!
 //! ```text
-//!   listener ─▶ connections ─▶ requests ─▶ router ─┬─ grpc/   the service of proto/blockdb/v1
-//!               (limits,       (request ids,       ├─ http/   /v1 and OpenAPI
-//!                timeouts)      panics, metrics)   ├─ health  /health, /metrics ◀── monitor
-//!                                                  ▼
-//!                                        App: the database, open transactions, feeds
-//!                                                  │ most calls run on threads for blocking work
-//!                                                  ▼
-//!                                          blockdb::Db, the same as embedded
+//!   transport ─▶ requests ─▶ node ─▶ router ─┬─ grpc     the service of proto/blockdb/v1
+//!   (sockets,    (limits,    (in a           ├─ http     /v1 and OpenAPI
+//!    TLS)         access)     cluster)       ├─ health   /health, /metrics
+//!                                            ▼
+//!                                  App: the database, open transactions, feeds
+//!                                            │ most calls run on threads for blocking work
+//!                                            ▼
+//!                                    blockdb::Db, the same as embedded ◀── jobs: backups, witnesses, time stamps
 //! ```
+//!
+//! `process` puts these parts together. A folder uses only those before it in this order: `logs`, `transport`,
+//! `requests`, `http`, `jobs`, `node`, `grpc`, `health`, `process`. All of them use the shared state in `config`, `app`
+//! and `running`, which has a piece of each part.
 //!
 //! The server translates protocols, checks access and enforces limits. The engine makes all decisions about records.
 //! Each request uses bounded memory and time, and a panic ends only the request that caused it. A storage error after
@@ -28,7 +32,6 @@ pub mod process;
 pub mod requests;
 mod running;
 mod transport;
-pub mod witness;
 
 use blockdb::{Options, Result};
 

@@ -1,4 +1,4 @@
-//! Builds responses that are not streamed. Also defines the media types of all responses.
+//! Builds responses that are not streamed. Also has the media types of all responses.
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, LOCATION};
@@ -10,13 +10,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use super::route::Answer;
+pub use crate::requests::problem::EVENTS;
 
 /// A JSON text.
 pub const JSON: &str = "application/json";
 /// JSON texts, one a line.
 pub const NDJSON: &str = "application/x-ndjson";
-/// Server-sent events.
-pub const EVENTS: &str = "text/event-stream";
 /// Lines for people and third-party tools.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 /// A receipt.

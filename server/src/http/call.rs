@@ -24,11 +24,11 @@ use tokio_stream::StreamExt;
 use tower_http::timeout::TimeoutError;
 
 use super::answer::{JSON, NDJSON, json, text_of};
-use super::problem::Problem;
 use super::route::{Answer, Route};
 use super::shared::{Room, Shared};
 use crate::app::App;
 use crate::requests::front::limits;
+use crate::requests::problem::Problem;
 
 /// The default page size.
 const PAGE_RECORDS: u64 = 100;

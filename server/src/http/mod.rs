@@ -19,7 +19,6 @@ mod codings;
 mod lists;
 mod openapi;
 mod page;
-mod problem;
 mod route;
 mod routes;
 mod schema;
@@ -42,13 +41,11 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 use tower_http::decompression::RequestDecompressionLayer;
 
 use crate::app::App;
+use crate::requests::problem::Problem;
 
-pub use self::answer::EVENTS;
 use self::answer::OCTETS;
 use self::call::Call;
-pub use self::problem::{Problem, Refusal};
 use self::route::Route;
-pub use self::routes::feed::error_event;
 use self::shared::Shared;
 
 /// The HTTP interface over `app`. Unknown paths and methods get a problem document. The limits that apply to all

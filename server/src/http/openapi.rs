@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use blockdb::Code;
 use serde_json::{Map, Value, json};
 
-use super::problem::PROBLEM;
 use super::route::{Place, Reply, Route};
 use super::schema;
+use crate::requests::problem::PROBLEM;
 
 /// Errors of HTTP itself for routes with a body.
 const OF_BODIES: [(u16, &str, &str); 2] = [

@@ -6,8 +6,8 @@ use std::fmt::Write;
 use blockdb::Code;
 
 use super::openapi::template;
-use super::problem::title;
 use super::route::Route;
+use crate::requests::problem::title;
 
 const HEAD: &str = r#"<!doctype html>
 <html lang="en">

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::answer::{JSON, NDJSON};
 use super::call::{Call, NAME_BYTES_MAX};
-use super::problem::Problem;
 use super::schema;
+use crate::requests::problem::Problem;
 
 /// A route below a collection.
 macro_rules! on {

@@ -4,6 +4,7 @@
 pub(crate) mod guests;
 pub mod serve;
 pub(crate) mod signals;
+pub mod witness;
 
 use std::path::PathBuf;
 use std::time::Duration;

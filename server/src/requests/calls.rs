@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::app::App;
-use crate::node::cluster::{Written, noted};
+use crate::requests::agreed::{Written, noted};
 use crate::requests::front::deadline;
 use crate::requests::sharing::{Permit, Running, Share, Use};
 

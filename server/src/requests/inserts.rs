@@ -15,7 +15,7 @@ use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 
 use crate::app::App;
-use crate::node::cluster::Written;
+use crate::requests::agreed::Written;
 use crate::requests::sharing::Permit;
 
 /// Inserts in one batch. This is enough to share the cost of one sync, and few enough that no client waits long for the

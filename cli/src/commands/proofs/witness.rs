@@ -99,7 +99,7 @@ impl Witness {
 impl Serve {
     fn run(&self, output: &mut Output) -> Outcome {
         if let (false, Some(logs)) = (self.print_key, &self.logs) {
-            return Ok(blockdb_server::witness::run(&WitnessOptions {
+            return Ok(blockdb_server::process::witness::run(&WitnessOptions {
                 dir: self.dir.clone(),
                 name: self.name.clone(),
                 logs: logs.clone(),

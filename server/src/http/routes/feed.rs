@@ -30,8 +30,8 @@ use tokio_stream::StreamExt;
 use crate::app::App;
 use crate::http::answer::{EVENTS, typed, with};
 use crate::http::call::Call;
-use crate::http::problem::Problem;
 use crate::http::route::Answer;
+use crate::requests::problem::error_event;
 use crate::requests::stream::{Pieces, with_outcome};
 
 /// Interval of comments on an idle feed. Proxies close connections that are silent for longer.
@@ -109,12 +109,6 @@ pub async fn follow(
     let stream = with_outcome(&call.app, unread, running)
         .map(|piece| Ok::<_, Infallible>(piece.unwrap_or_else(error_event)));
     Ok(with(typed(EVENTS, Body::from_stream(stream)), CACHE_CONTROL, "no-store"))
-}
-
-/// The event that tells the client why the feed ends.
-pub fn error_event(error: Error) -> Bytes {
-    let problem = Problem::from(error).to_json();
-    format!("event: error\ndata: {problem}\n\n").into()
 }
 
 struct Feed {

@@ -15,9 +15,9 @@ use crate::app::App;
 use crate::http::answer::{JSON, created, json as json_text};
 use crate::http::call::Call;
 use crate::http::openapi::path_params;
-use crate::http::problem::Problem;
 use crate::http::route::{Answer, Body, Param, Place, Reply, Route};
 use crate::http::schema;
+use crate::requests::problem::Problem;
 
 /// The routes of all operations that `others` do not serve.
 pub fn routes(others: &[Route]) -> Vec<Route> {

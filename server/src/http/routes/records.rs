@@ -19,10 +19,10 @@ use crate::app::App;
 use crate::http::answer::{CBOR, NDJSON, created, json as json_text, page_of, place_of, with};
 use crate::http::call::{Call, parse};
 use crate::http::lists::{Item, Part};
-use crate::http::problem::Problem;
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{self, AS_OF, AS_OF_SEQ, count, flag, list, named, size, text, time};
 use crate::http::stream;
+use crate::requests::problem::Problem;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {

@@ -21,7 +21,7 @@ use blockdb::{Code, Error, Result};
 use serde_json::{Value, json};
 
 use crate::http::call::header_list;
-use crate::http::problem::Problem;
+use crate::requests::problem::Problem;
 
 /// The tag of a record as JSON, before it is compressed.
 pub fn tag_of(version: &Version) -> String {

@@ -13,7 +13,6 @@ use crate::app::App;
 use crate::http::answer::{created, json as json_text, text_of, told};
 use crate::http::call::{Call, parse};
 use crate::http::lists::{Item, Part};
-use crate::http::problem::Problem;
 use crate::http::route::{Answer, Route};
 use crate::http::schema::{
     self, closed, collection_name, count, fields, flag, key, list, named, named_or_null, object,
@@ -21,6 +20,7 @@ use crate::http::schema::{
 };
 use crate::http::spool::Spool;
 use crate::http::stream;
+use crate::requests::problem::Problem;
 use crate::requests::transactions::LEASE;
 
 /// Errors that concurrent transactions can cause.

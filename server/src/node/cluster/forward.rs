@@ -25,8 +25,9 @@ use tokio::time::{Duration, sleep};
 
 use super::origin::{self, Forwarded};
 use super::reading::{self, Wish};
-use super::{Cluster, Leader, agreed};
+use super::{Cluster, Leader};
 use crate::node::groups::{self, Again, Groups};
+use crate::requests::agreed;
 use crate::requests::front::{Endpoint, Outcome, Protocol, refuse};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.

@@ -7,7 +7,6 @@
 //! ```
 
 mod admin;
-mod agreed;
 mod asking;
 mod changes;
 mod comparing;
@@ -63,15 +62,12 @@ use standing::Standing;
 use starting::Common;
 
 pub use admin::{Admin, status_to_json};
-pub use agreed::{Written, noted};
 pub use asking::{Order, Others, Question, ask, ask_as, full_status, order, running_cluster};
 pub use forward::Forwarding;
 pub(crate) use forward::{by_leader, by_root, forward_once, serve};
 pub(crate) use joining::try_copy;
 pub use joining::{copy, join};
 pub use listening::{check_address, check_announced};
-pub use origin::Forwarded;
-pub use reading::Forwardable;
 pub(crate) use reading::{Wish, serve as read};
 
 /// Default address on which nodes listen for each other.

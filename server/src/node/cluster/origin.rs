@@ -1,8 +1,6 @@
 //! The address of the client in requests that a node forwards. Each node signs it with the secret id of the cluster.
 //! Otherwise a client could write invented addresses into the audit log.
 
-use std::net::IpAddr;
-
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Request};
@@ -11,7 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use blockdb::shard::replica::member::Identity;
 use ring::hmac;
 
-use crate::requests::access::From;
+use crate::requests::forwarded::Forwarded;
+use crate::transport::connections::From;
 
 /// The address of the client.
 const FORWARDED: HeaderName = HeaderName::from_static("blockdb-forwarded");
@@ -19,10 +18,6 @@ const FORWARDED: HeaderName = HeaderName::from_static("blockdb-forwarded");
 const SIGNATURE: HeaderName = HeaderName::from_static("blockdb-forwarded-signature");
 /// The client's address, if the connection does not show it.
 const UNKNOWN: &str = "unknown";
-
-/// In the extensions of requests that another node has forwarded. A node never forwards a request twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Forwarded(pub Option<IpAddr>);
 
 fn key(identity: Identity) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, &identity.group)

@@ -16,16 +16,13 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::Cluster;
 use super::forward::by_leader;
+use crate::requests::forwarded::Forwardable;
 use crate::requests::front::{Call, Kind, Outcome, Protocol, refuse};
 
 /// With tokens, no read is answered with data older than this: a token may have been revoked since.
 const TOKENS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a read waits for this node to catch up.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(1);
-
-/// In the extensions of requests that go to the leader if this node refuses them.
-#[derive(Clone, Copy, Debug)]
-pub struct Forwardable;
 
 /// How new the data of a read must be.
 #[derive(Debug, PartialEq, Eq)]

@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep};
 use super::subject::{Held, Subject};
 use super::{Groups, locked};
 use crate::app::{App, Chosen};
-use crate::http::Refusal;
-use crate::node::cluster::{self, Cluster, Forwarded, Wish};
+use crate::node::cluster::{self, Cluster, Wish};
+use crate::requests::forwarded::Forwarded;
 use crate::requests::front::{Protocol, refuse};
+use crate::requests::problem::Refusal;
 
 /// How long a request follows its collection and waits for elections.
 const WITHIN: Duration = Duration::from_secs(8);

@@ -13,7 +13,6 @@ mod logins;
 mod nodes;
 mod web_token;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,14 +30,11 @@ use logins::Logins;
 use web_token::WebTokens;
 
 use crate::config::AuthSettings;
-use crate::node::cluster::{Forwardable, Forwarded};
+use crate::requests::forwarded::{Forwardable, Forwarded};
+use crate::transport::connections::From;
 
 /// How often a node of a cluster checks whether it leads, to create the first administrator.
 const LOOK: Duration = Duration::from_millis(500);
-
-/// The address of the client, in the extensions of its requests.
-#[derive(Clone, Copy, Debug)]
-pub struct From(pub SocketAddr);
 
 /// An authenticated client, in the extensions of its requests.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::TOO_LATE;
 use super::presence::Attended;
-use crate::http::error_event;
+use crate::requests::problem::error_event;
 use crate::transport::connections::Busy;
 
 /// Most responses have no more frames. Only longer ones need to check the token of the caller.

@@ -32,11 +32,11 @@ use tracing::Instrument;
 
 use crate::app::App;
 use crate::config::{Limits, hosts};
-use crate::http::{EVENTS, Problem};
 use crate::requests::access::Caller;
+use crate::requests::problem::{EVENTS, Problem};
 use crate::requests::sharing::BodyForm;
 use crate::running::{Phase, Running, ms};
-use crate::transport::connections::Busy;
+use crate::transport::connections::{Busy, Handler};
 
 pub use answer::Answer;
 use answer::Form;
@@ -69,20 +69,14 @@ pub struct Front {
     bodies: Arc<AtomicU64>,
 }
 
-impl Front {
-    /// Passes requests to `router`.
-    pub fn new(router: Router, running: Arc<Running>) -> Self {
-        let start = running.database().shard.env.host.clock.wall_us() as u64;
-        Front { router, running, start, next: AtomicU64::new(1), bodies: Arc::default() }
-    }
+impl Handler for Front {
+    type Body = Answer;
 
-    /// The server that handles the requests.
-    pub fn running(&self) -> &Arc<Running> {
+    fn running(&self) -> &Arc<Running> {
         &self.running
     }
 
-    /// Answers one request.
-    pub async fn answer(&self, mut request: Request<Body>, busy: Busy) -> Response<Answer> {
+    async fn answer(&self, mut request: Request<Body>, busy: Busy) -> Response<Answer> {
         let begun = Instant::now();
         let call = Call::of(request.method(), request.uri().path(), request.headers());
         let id = self.request_id(request.headers());
@@ -156,6 +150,14 @@ impl Front {
             Protocol::Http => Form::Http,
         };
         response.map(|body| Answer::new(body, (busy, attended), ending, deadline, form))
+    }
+}
+
+impl Front {
+    /// Passes requests to `router`.
+    pub fn new(router: Router, running: Arc<Running>) -> Self {
+        let start = running.database().shard.env.host.clock.wall_us() as u64;
+        Front { router, running, start, next: AtomicU64::new(1), bodies: Arc::default() }
     }
 
     async fn carry_out(&self, mut request: Request<Body>, call: &Call) -> Response<Body> {

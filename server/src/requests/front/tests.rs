@@ -15,7 +15,7 @@ use futures_util::{StreamExt, stream};
 use super::*;
 use crate::app::App;
 use crate::config::Config;
-use crate::transport::connections::Activity;
+use crate::transport::connections::{Activity, Handler};
 use crate::transport::tls::Tls;
 
 struct Asked {

@@ -16,18 +16,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::config::Limits;
-use crate::requests::access::From;
-use crate::requests::front::Front;
-use crate::running::{Phase, ms};
+use crate::running::{Phase, Running, ms};
 use crate::transport::socket::{Listener, Socket};
 use crate::transport::tls::Judged;
 
@@ -41,9 +40,29 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// Bytes of a response that are buffered for each HTTP/2 stream while the client does not read.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
 
+/// The address of the client, in the extensions of its requests.
+#[derive(Clone, Copy, Debug)]
+pub struct From(pub SocketAddr);
+
+/// Answers the requests of all connections.
+pub trait Handler: Send + Sync + 'static {
+    /// The body of its responses.
+    type Body: HttpBody<Data = Bytes, Error = axum::Error> + Send + 'static;
+
+    /// The server whose limits apply to the connections.
+    fn running(&self) -> &Arc<Running>;
+
+    /// Answers one request. Its connection counts as busy until `busy` is dropped.
+    fn answer(
+        &self,
+        request: Request<Body>,
+        busy: Busy,
+    ) -> impl Future<Output = Response<Self::Body>> + Send;
+}
+
 /// Accepts connections until the server ends, then waits until all are closed.
-pub async fn accept(listener: Listener, front: Arc<Front>) {
-    let running = front.running().clone();
+pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
+    let running = handler.running().clone();
     let places = Arc::new(Places::default());
     let (open, mut all_closed) = mpsc::channel::<()>(1);
     let ending = running.reached(Phase::Ending);
@@ -63,9 +82,9 @@ pub async fn accept(listener: Listener, front: Arc<Front>) {
         };
         match places.take(address.ip(), &running.config.load().limits) {
             Ok(place) => {
-                let (front, open) = (front.clone(), open.clone());
+                let (handler, open) = (handler.clone(), open.clone());
                 tokio::spawn(async move {
-                    serve(socket, address, place, front).await;
+                    serve(socket, address, place, handler).await;
                     drop(open);
                 });
             }
@@ -81,19 +100,19 @@ pub async fn accept(listener: Listener, front: Arc<Front>) {
 }
 
 /// Serves one connection to its end.
-async fn serve(socket: Socket, address: SocketAddr, place: Place, front: Arc<Front>) {
-    let running = front.running().clone();
+async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<impl Handler>) {
+    let running = handler.running().clone();
     let shaken = handshake::shake(socket, address, &running).await;
     let Some((socket, mut peer)) = shaken else { return };
     running.metrics.connections.inc();
     let activity = Arc::new(Activity::default());
     let answering = {
         let activity = activity.clone();
-        service_fn(move |request: hyper::Request<Incoming>| {
-            let (front, busy) = (front.clone(), activity.begin());
+        service_fn(move |request: Request<Incoming>| {
+            let (handler, busy) = (handler.clone(), activity.begin());
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(From(address));
-            async move { Ok::<_, Infallible>(front.answer(request, busy).await) }
+            async move { Ok::<_, Infallible>(handler.answer(request, busy).await) }
         })
     };
     let builder = builder(&running.config.load().limits);
@@ -167,7 +186,7 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(ms(limits.idle_ms))
-        // hyper refuses buffers smaller than 8 KiB. `requests` enforces the exact limit.
+        // hyper refuses buffers smaller than 8 KiB. `requests::front` enforces the exact limit.
         .max_buf_size((header_bytes_max as usize).max(8 << 10));
     builder
         .http2()

@@ -11,8 +11,9 @@ use tower::ServiceExt;
 use super::Alone;
 use crate::app::App;
 use crate::http;
+use crate::node::cluster::Leader;
 use crate::node::cluster::forward::by_leader;
-use crate::node::cluster::{Leader, agreed};
+use crate::requests::agreed;
 use crate::requests::front::Protocol;
 
 #[test]

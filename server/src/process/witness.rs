@@ -7,9 +7,9 @@ use blockdb::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::on_runtime;
+use super::signals::{Asked, Signals};
 use crate::config::LogSettings;
-use crate::process::on_runtime;
-use crate::process::signals::{Asked, Signals};
 
 /// How often the file with the logs is checked for changes.
 const LOOK_AT_FILE: Duration = Duration::from_secs(3);

@@ -8,10 +8,13 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use blockdb::api::request::is_name_taken;
 use blockdb::{Code, Error};
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 /// The media type of a problem document.
 pub const PROBLEM: &str = "application/problem+json";
+/// The media type of server-sent events. Their last event can contain a problem document.
+pub const EVENTS: &str = "text/event-stream";
 
 /// An error and its status.
 #[derive(Debug)]
@@ -67,6 +70,12 @@ impl Problem {
         }
         document
     }
+}
+
+/// The event that reports to the client why its feed ends.
+pub fn error_event(error: Error) -> Bytes {
+    let problem = Problem::from(error).to_json();
+    format!("event: error\ndata: {problem}\n\n").into()
 }
 
 /// The title of a code: `duplicate_key` is "Duplicate key".

@@ -1,0 +1,11 @@
+//! The marks that a node of a cluster puts on requests that it has received from another node, or may send to one.
+
+use std::net::IpAddr;
+
+/// In the extensions of requests that another node has forwarded. A node never forwards a request twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Forwarded(pub Option<IpAddr>);
+
+/// In the extensions of requests that go to the leader if this node refuses them.
+#[derive(Clone, Copy, Debug)]
+pub struct Forwardable;
