@@ -7,8 +7,12 @@ use arc_swap::ArcSwap;
 use blockdb::Db;
 use tokio::time::Instant;
 
+use super::cosigning::{Cosigning, Roster};
+use super::driver::drive;
+use super::publishing::{self, Publishing};
+use super::standing::Standing;
+use super::timestamping::{self, Timestamping};
 use crate::config::Config;
-use crate::jobs::{cosigning, publishing, timestamping};
 
 /// The logs of a group, and how the outsiders answer.
 #[derive(Debug)]
@@ -18,32 +22,26 @@ pub struct Attesting {
     /// The configuration in force.
     pub config: Arc<ArcSwap<Config>>,
     /// The configured witnesses, and how they answer.
-    pub witnesses: Arc<cosigning::Standing>,
+    pub witnesses: Arc<Roster>,
     /// The place for copies of checkpoints, and when it was reached.
-    pub published: Arc<publishing::Standing>,
+    pub published: Arc<Standing<publishing::Findings>>,
     /// Whether the time-stamping authority answers.
-    pub timestamping: timestamping::Standing,
+    pub timestamping: Standing<timestamping::Findings>,
 }
 
 impl Attesting {
     /// Begins before anyone was asked.
     pub fn new(db: Db, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
         let (witnesses, published) = (Arc::default(), Arc::default());
-        Arc::new(Attesting {
-            db,
-            config,
-            witnesses,
-            published,
-            timestamping: timestamping::Standing::default(),
-        })
+        Arc::new(Attesting { db, config, witnesses, published, timestamping: Standing::default() })
     }
 
     /// Asks the outsiders until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            cosigning::run(self.clone()),
-            publishing::run(self.clone()),
-            timestamping::run(self)
+            drive::<Cosigning>(&self),
+            drive::<Publishing>(&self),
+            drive::<Timestamping>(&self)
         );
     }
 

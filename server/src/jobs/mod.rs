@@ -1,7 +1,13 @@
-//! Work that the server does without a request: scheduled backups, and three jobs that ask outsiders to attest its logs.
+//! Work that the server does without a request.
+//!
+//! `backups` follows a schedule. Three jobs ask outsiders to attest the logs: `cosigning` (witnesses), `publishing` (a
+//! place for copies of checkpoints) and `timestamping` (an authority). `driver` runs each of the three, `standing`
+//! records how an outsider answers, and `attesting` combines them for one group.
 
 pub(crate) mod attesting;
 pub mod backups;
-pub mod cosigning;
+pub(crate) mod cosigning;
+mod driver;
 pub(crate) mod publishing;
-pub mod timestamping;
+pub(crate) mod standing;
+pub(crate) mod timestamping;

@@ -22,7 +22,9 @@ use prometheus_client::registry::Registry;
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{Alert, Check, OldestCheck, Sample};
-use crate::jobs::{cosigning, publishing};
+use crate::jobs::cosigning::Roster;
+use crate::jobs::publishing;
+use crate::jobs::standing::Standing;
 use crate::node::cluster::Cluster;
 use crate::node::groups::Replicas;
 use crate::requests::front::{Call, Kind, Outcome};
@@ -116,7 +118,7 @@ impl Metrics {
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,
-        (witnesses, published): (&Arc<cosigning::Standing>, &Arc<publishing::Standing>),
+        (witnesses, published): (&Arc<Roster>, &Arc<Standing<publishing::Findings>>),
         cluster: Option<&Arc<Cluster>>,
         replicas: &Replicas,
     ) -> Self {

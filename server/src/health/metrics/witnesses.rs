@@ -9,11 +9,11 @@ use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
 
 use super::engine::Page;
-use crate::jobs::cosigning::{Asked, Standing};
+use crate::jobs::cosigning::{Asked, Roster};
 
 /// Reads the metrics at each scrape.
 #[derive(Debug)]
-pub struct Figures(pub Arc<Standing>);
+pub struct Figures(pub Arc<Roster>);
 
 impl Collector for Figures {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -25,10 +25,10 @@ impl Collector for Figures {
         let each = |value: fn(&Asked, Instant) -> u64| {
             all.iter().map(move |one| ([("witness", one.name())], value(one, now) as f64))
         };
-        let cosigned = each(|one, _| one.cosigned());
+        let cosigned = each(|one, _| one.standing.successes());
         let about = "Checkpoints that a witness has cosigned";
         page.family("witness_cosignatures", about, MetricType::Counter, cosigned)?;
-        let failed = each(|one, _| one.failed());
+        let failed = each(|one, _| one.standing.failures());
         let about = "Refusals and missing answers of a witness";
         page.family("witness_failures", about, MetricType::Counter, failed)?;
         let failing = each(|one, now| one.complaint(now).is_some().into());

@@ -19,6 +19,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use blockdb::database::Database;
 use blockdb::database::backup::schedule::BackupSchedule;
+use blockdb::host::backoff::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;
@@ -31,9 +32,8 @@ use plan::{Plan, Stored};
 
 /// How often the schedule is looked at.
 const LOOK: Duration = Duration::from_secs(1);
-/// Pause after a failure, and the longest one. Each failure doubles it.
-const PAUSE_US_MIN: i64 = 10 * 1_000_000;
-const PAUSE_US_MAX: i64 = 900 * 1_000_000;
+/// The pauses after failures.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
 /// Time that each node of a cluster leaves to the one before it.
 const TURN_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
@@ -73,7 +73,7 @@ pub struct State {
     pub failed: u64,
     /// The schedule makes no attempt before this time.
     again_us: i64,
-    pause_us: i64,
+    pause: Option<Duration>,
 }
 
 /// The state for `/health/ready`.
@@ -265,7 +265,7 @@ impl State {
             Ok((report, time_us)) => {
                 self.began_us = Some(began_us);
                 self.note_last(plan, Some(time_us), now_us);
-                (self.failure, self.again_us, self.pause_us) = (None, 0, 0);
+                (self.failure, self.again_us, self.pause) = (None, 0, None);
                 self.made += 1;
                 Ok(report)
             }
@@ -279,13 +279,14 @@ impl State {
     fn note_failure(&mut self, error: &Error, now_us: i64) {
         if error.code() == Code::Locked {
             // Another node is making the backup.
-            self.again_us = now_us.saturating_add(PAUSE_US_MIN);
+            self.again_us = now_us.saturating_add(PAUSES.after(None).as_micros() as i64);
             return;
         }
         self.failed += 1;
         self.failure = Some(error.to_string());
-        self.pause_us = (self.pause_us * 2).clamp(PAUSE_US_MIN, PAUSE_US_MAX);
-        self.again_us = now_us.saturating_add(self.pause_us);
+        let pause = PAUSES.after(self.pause);
+        self.pause = Some(pause);
+        self.again_us = now_us.saturating_add(pause.as_micros() as i64);
     }
 
     /// A message for operators if the next backup is late by more than `minutes_max`.

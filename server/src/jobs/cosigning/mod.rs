@@ -9,12 +9,11 @@
 //! Nothing waits for a witness, and no witness waits for another one. One that does not answer is asked again after a
 //! pause. Only the leader of a cluster asks.
 
+mod findings;
 pub mod settings;
-mod standing;
 mod targets;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::api::witness::{Exchange, store};
@@ -28,18 +27,16 @@ use blockdb_storage::https::Sender;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
-use crate::config::WitnessSettings;
-use crate::jobs::attesting::Attesting;
+use super::attesting::Attesting;
+use super::driver::{Job, blocking};
+use crate::config::{Config, WitnessSettings};
 use crate::running::ms;
-pub use standing::Asked;
-use standing::Request;
+pub use findings::Asked;
+use findings::Request;
 use targets::Targets;
 
-/// How often new checkpoints are looked for.
-const LOOK: Duration = Duration::from_secs(1);
-
 /// The witnesses of a running server.
-pub type Standing = ArcSwap<Vec<Arc<Asked>>>;
+pub type Roster = ArcSwap<Vec<Arc<Asked>>>;
 
 /// The witnesses, and how to reach them.
 #[derive(Debug)]
@@ -60,41 +57,47 @@ impl Witnesses {
     }
 }
 
-/// Asks the configured witnesses about each new checkpoint, until the future is dropped.
-pub async fn run(group: Arc<Attesting>) {
-    let mut settings = WitnessSettings::default();
-    let (mut witnesses, mut targets) = (None, Targets::default());
-    // Dropping it ends all requests.
-    let mut requests = JoinSet::new();
-    loop {
-        crate::beat::next(LOOK).await;
-        let now = group.config.load().witness.clone();
-        if now != settings {
-            witnesses = match Witnesses::new(&now) {
-                Ok(witnesses) => Some(Arc::new(witnesses)),
-                Err(error) => {
-                    tracing::error!(%error, "no witness is asked");
-                    None
-                }
-            };
-            let all = witnesses.as_ref().map(|witnesses| witnesses.all.clone());
-            group.witnesses.store(Arc::new(all.unwrap_or_default()));
-            (settings, targets, requests) = (now, Targets::default(), JoinSet::new());
-        }
+/// Asks the configured witnesses about each new checkpoint.
+#[derive(Debug)]
+pub struct Cosigning {
+    witnesses: Arc<Witnesses>,
+    targets: Targets,
+    /// Dropping it ends all requests.
+    requests: JoinSet<()>,
+}
+
+impl Job for Cosigning {
+    type Settings = WitnessSettings;
+
+    fn settings(config: &Config) -> &WitnessSettings {
+        &config.witness
+    }
+
+    fn start(group: &Attesting, settings: &WitnessSettings) -> Option<Self> {
+        let witnesses = Witnesses::new(settings);
+        let witnesses =
+            witnesses.inspect_err(|error| tracing::error!(%error, "no witness is asked")).ok();
+        let all = witnesses.as_ref().map(|witnesses| witnesses.all.clone());
+        group.witnesses.store(Arc::new(all.unwrap_or_default()));
+        let witnesses = Arc::new(witnesses.filter(|witnesses| !witnesses.all.is_empty())?);
+        Some(Cosigning { witnesses, targets: Targets::default(), requests: JoinSet::new() })
+    }
+
+    fn prepare(&mut self, _: &Attesting) -> bool {
         // Remove the requests that have ended.
-        while requests.try_join_next().is_some() {}
-        let Some(witnesses) = witnesses.as_ref().filter(|witnesses| !witnesses.all.is_empty())
-        else {
-            continue;
-        };
-        if group.leads() {
-            targets = refreshed(witnesses, &group.db, targets).await;
-            ask_all(witnesses, &group.db, &mut targets, &mut requests);
-        } else {
-            // The new leader asks, and reports failures.
-            witnesses.all.iter().for_each(|witness| witness.retain(|_| false));
-            targets = Targets::default();
-        }
+        while self.requests.try_join_next().is_some() {}
+        true
+    }
+
+    async fn ask(&mut self, group: &Attesting) {
+        let Cosigning { witnesses, targets, requests } = self;
+        *targets = refreshed(witnesses, &group.db, std::mem::take(targets)).await;
+        ask_all(witnesses, &group.db, targets, requests);
+    }
+
+    fn stand_by(&mut self, _: &Attesting) {
+        self.witnesses.all.iter().for_each(|witness| witness.retain(|_| false));
+        self.targets = Targets::default();
     }
 }
 
@@ -149,7 +152,7 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
     // The semaphore is never closed.
     let Ok(_permit) = witness.requests.acquire().await else { return };
     // Another request may have failed meanwhile.
-    if witness.is_paused(Instant::now()) {
+    if witness.standing.is_paused(Instant::now()) {
         return;
     }
     let text = note.lock().to_string();
@@ -173,7 +176,10 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
         }
     };
     let shared = witnesses.clone();
-    let stored = blocking(move || store(&collection, &text, &shared.keys, shared.needed)).await;
+    let stored = blocking("asking a witness", move || {
+        store(&collection, &text, &shared.keys, shared.needed)
+    })
+    .await;
     match stored {
         Ok(_) => witness.note_cosigned(id, signed),
         Err(error) => {
@@ -184,11 +190,4 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
             witness.note_failure(id, &collection_name, signed, &error, Instant::now());
         }
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    act: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let ended = spawn_blocking(act).await;
-    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "asking a witness panicked")))
 }

@@ -9,7 +9,7 @@ use blockdb::proof::{Checkpoint, Note};
 use blockdb::shard::signing::signed::Signed;
 use blockdb::{Db, Result};
 
-use super::standing::Asked;
+use super::findings::Asked;
 
 /// A checkpoint that witnesses have to cosign.
 #[derive(Debug)]

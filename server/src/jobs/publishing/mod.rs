@@ -4,7 +4,7 @@
 //! for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of a cluster
 //! publishes.
 
-mod standing;
+mod findings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,14 @@ use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::config::PublishSettings;
-use crate::jobs::attesting::Attesting;
+use super::attesting::Attesting;
+use super::driver::{Job, LOOK, blocking};
+use crate::config::{Config, PublishSettings};
 use crate::running::ms;
-pub use standing::Standing;
+pub use findings::Findings;
 
-/// How often the settings are read.
-const LOOK: Duration = Duration::from_secs(1);
 /// Checkpoints that are sent at the same time.
 const SENT_AT_ONCE: usize = 8;
 
@@ -50,33 +48,46 @@ pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
     place.map(Some).map_err(|error| Error::invalid(format!("publish.place: {}", error.detail())))
 }
 
-/// Publishes new checkpoints at each interval, until the future is dropped.
-pub async fn run(group: Arc<Attesting>) {
-    let mut settings = PublishSettings::default();
-    let (mut place, mut sent, mut began) = (None, Sent::new(), None::<Instant>);
-    loop {
-        match place {
-            Some(_) => sleep(LOOK.min(ms(settings.interval_ms))).await,
-            None => crate::beat::next(LOOK).await,
+/// Publishes new checkpoints at each interval.
+#[derive(Debug)]
+pub struct Publishing {
+    place: Place,
+    interval: Duration,
+    sent: Sent,
+    /// When the last round began.
+    began: Option<Instant>,
+}
+
+impl Job for Publishing {
+    type Settings = PublishSettings;
+
+    fn settings(config: &Config) -> &PublishSettings {
+        &config.publish
+    }
+
+    fn start(group: &Attesting, settings: &PublishSettings) -> Option<Self> {
+        let place = open(settings).unwrap_or_else(|error| {
+            tracing::error!(%error, "no checkpoint is published");
+            None
+        });
+        group.published.begin(place.as_ref().map(Place::to_string));
+        let interval = ms(settings.interval_ms);
+        Some(Publishing { place: place?, interval, sent: Sent::new(), began: None })
+    }
+
+    fn until_next_turn(&self) -> Duration {
+        LOOK.min(self.interval)
+    }
+
+    async fn ask(&mut self, group: &Attesting) {
+        if self.began.is_none_or(|began| began.elapsed() >= self.interval) {
+            self.began = Some(Instant::now());
+            round(group, &self.place, &mut self.sent).await;
         }
-        let now = group.config.load().publish.clone();
-        if now != settings {
-            place = open(&now).unwrap_or_else(|error| {
-                tracing::error!(%error, "no checkpoint is published");
-                None
-            });
-            group.published.begin(place.as_ref().map(Place::to_string));
-            (settings, sent, began) = (now, Sent::new(), None);
-        }
-        let Some(place) = &place else { continue };
-        if !group.leads() {
-            group.published.note_complete();
-            continue;
-        }
-        if began.is_none_or(|began| began.elapsed() >= ms(settings.interval_ms)) {
-            began = Some(Instant::now());
-            round(&group, place, &mut sent).await;
-        }
+    }
+
+    fn stand_by(&mut self, group: &Attesting) {
+        group.published.note_complete();
     }
 }
 
@@ -121,11 +132,11 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
 }
 
 async fn sign(db: Db) -> Result<()> {
-    let signed = spawn_blocking(move || {
+    let signed = blocking("signing the logs", move || {
         let shard = &db.database().shard;
         shard.signing.sign_unsigned(shard, u64::MAX)
     });
-    signed.await.map_err(|_| Error::new(Code::Internal, "signing the logs panicked"))?
+    signed.await
 }
 
 /// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
@@ -144,8 +155,7 @@ fn changed(db: &Db, sent: &mut Sent) -> Vec<(CollectionId, Signed, String)> {
 /// Publishes the checkpoint `signed` or a newer one. Returns false if none of them can be read yet.
 async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool> {
     let collection = db.collection(name);
-    let read = spawn_blocking(move || collection.last_checkpoint()).await;
-    let read = read.map_err(|_| Error::new(Code::Internal, "reading a checkpoint panicked"))?;
+    let read = blocking("reading a checkpoint", move || collection.last_checkpoint()).await;
     let Some(note) = read? else { return Ok(false) };
     let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
     if checkpoint.size < signed.size {
@@ -170,7 +180,7 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
 /// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
 async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
     let (name, published) = (name.to_owned(), published.clone());
-    let compared = spawn_blocking(move || {
+    let compared = blocking("comparing a checkpoint", move || {
         let (database, shard) = (db.database(), &db.database().shard);
         let compare = || -> Result<Option<String>> {
             let view = shard.snapshot().by_name(&name)?.clone();
@@ -195,5 +205,5 @@ async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Opt
         shard.write_blocks()?;
         compare()
     });
-    compared.await.map_err(|_| Error::new(Code::Internal, "comparing a checkpoint panicked"))?
+    compared.await
 }

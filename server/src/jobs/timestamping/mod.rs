@@ -8,7 +8,7 @@
 //!
 //! Nothing waits for the authority. If it does not answer, it is asked again after a pause. Only the leader of a cluster asks.
 
-mod standing;
+mod findings;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,17 +22,15 @@ use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_audit::timestamp::{Authority, Request};
 use blockdb_storage::https::{Sender, Uri, parse_url};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::config::{TimestampSettings, read_file};
-use crate::jobs::attesting::Attesting;
-use crate::jobs::cosigning;
+use super::attesting::Attesting;
+use super::cosigning;
+use super::driver::{Job, blocking};
+use crate::config::{Config, TimestampSettings, read_file};
 use crate::running::ms;
-pub use standing::Standing;
+pub use findings::Findings;
 
-/// How often new checkpoints are looked for.
-const LOOK: Duration = Duration::from_secs(1);
 /// A new time stamp whose time differs more from the clock of this machine raises the alert.
 const CLOCKS_APART_S_MAX: u64 = 600;
 /// Limit for an answer. A token with its certificates has some kilobytes.
@@ -49,18 +47,15 @@ struct Asked {
 }
 
 impl Asked {
-    /// Reads the settings. `None` if they name no authority.
-    fn new(settings: &TimestampSettings) -> Result<Option<Self>> {
-        if settings.url.is_empty() {
-            return Ok(None);
-        }
+    /// Reads the certificate of the authority that the settings name.
+    fn new(settings: &TimestampSettings) -> Result<Self> {
         let url = url_of(settings)?;
         let pem = read_file("timestamp.certificate", &settings.certificate)?;
         let authority = Authority::from_pem(&pem).map_err(|error| {
             Error::invalid(format!("timestamp.certificate: {}", error.detail()))
         })?;
         let name = url.host().unwrap_or_default().to_owned();
-        Ok(Some(Asked { url, name, authority, sender: Sender::new(ms(settings.timeout_ms))? }))
+        Ok(Asked { url, name, authority, sender: Sender::new(ms(settings.timeout_ms))? })
     }
 
     /// Requests a time stamp for the text of a checkpoint.
@@ -103,42 +98,56 @@ struct Known {
     stamped_at: Option<Instant>,
 }
 
-/// Requests time stamps for new checkpoints, until the future is dropped.
-pub async fn run(group: Arc<Attesting>) {
-    let standing = &group.timestamping;
-    let mut settings = TimestampSettings::default();
-    let (mut asked, mut known) = (None, HashMap::new());
-    loop {
-        crate::beat::next(LOOK).await;
-        let now = group.config.load().timestamp.clone();
-        if now != settings {
-            (settings, asked) = (now, None);
-            known.clear();
-            standing.reset();
+/// Requests time stamps for new checkpoints.
+#[derive(Debug)]
+pub struct Timestamping {
+    settings: TimestampSettings,
+    /// `None` while the file with the certificate has to be read.
+    asked: Option<Asked>,
+    known: HashMap<CollectionId, Known>,
+}
+
+impl Job for Timestamping {
+    type Settings = TimestampSettings;
+
+    fn settings(config: &Config) -> &TimestampSettings {
+        &config.timestamp
+    }
+
+    fn start(group: &Attesting, settings: &TimestampSettings) -> Option<Self> {
+        group.timestamping.reset(Findings::default());
+        let settings = Some(settings.clone()).filter(|settings| !settings.url.is_empty())?;
+        Some(Timestamping { settings, asked: None, known: HashMap::new() })
+    }
+
+    fn prepare(&mut self, group: &Attesting) -> bool {
+        if group.timestamping.is_paused(Instant::now()) {
+            return false;
         }
-        if settings.url.is_empty() || standing.is_paused(Instant::now()) {
-            continue;
+        // Followers read the certificate too, so that an operator sees a wrong file before this node leads.
+        if self.asked.is_none() {
+            let opened = Asked::new(&self.settings);
+            group.timestamping.note_settings(opened.as_ref().err());
+            self.asked = opened.ok();
         }
-        if asked.is_none() {
-            let opened = Asked::new(&settings);
-            standing.note_settings(opened.as_ref().err());
-            asked = opened.unwrap_or_default();
-        }
-        let Some(authority) = &asked else { continue };
-        if !group.leads() {
-            // The new leader asks, and reports failures.
-            known.clear();
-            standing.reset();
-            continue;
-        }
-        let interval = Duration::from_secs(u64::from(settings.interval_s));
-        standing.begin_round(Instant::now(), interval);
-        let done = round(&group, authority, interval, &mut known).await;
-        standing.end_round(&done, Instant::now());
+        self.asked.is_some()
+    }
+
+    async fn ask(&mut self, group: &Attesting) {
+        let Some(asked) = &self.asked else { return };
+        let interval = Duration::from_secs(u64::from(self.settings.interval_s));
+        group.timestamping.begin_round(Instant::now(), interval);
+        let done = round(group, asked, interval, &mut self.known).await;
+        group.timestamping.end_round(&done, Instant::now());
         if done.is_err() {
             // The operator may replace the file with the certificate meanwhile.
-            asked = None;
+            self.asked = None;
         }
+    }
+
+    fn stand_by(&mut self, group: &Attesting) {
+        self.known.clear();
+        group.timestamping.reset(Findings::default());
     }
 }
 
@@ -191,7 +200,7 @@ async fn stamp_newest(
 ) -> Result<Option<u64>> {
     let (db, collection) = (group.db.clone(), name.to_owned());
     let authority = is_first.then(|| asked.authority.clone());
-    let newest = blocking(move || {
+    let newest = blocking("keeping a time stamp", move || {
         if let Some(authority) = authority {
             keep_stored(&db, &collection, &authority)?;
         }
@@ -212,7 +221,7 @@ async fn stamp_newest(
     let line = timestamp_line(&asked.name, token)?;
     let (db, name) = (group.db.clone(), name.to_owned());
     let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
-    blocking(move || {
+    blocking("keeping a time stamp", move || {
         db.database().keep_timestamp(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
         note.put(line)?;
@@ -243,11 +252,4 @@ fn difference(authority: &str, time: Timestamp, now: Timestamp) -> Option<String
              this clock, or use another authority"
         )
     })
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let ended = spawn_blocking(work).await;
-    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "keeping a time stamp panicked")))
 }

@@ -1,27 +1,21 @@
 //! When checkpoints were published, for the alert and the metrics.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::{Code, Error, Timestamp};
 use tokio::time::Instant;
+
+use crate::jobs::standing::{Standing, overdue_s};
 
 /// Time without success that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The place for copies, and the results so far.
 #[derive(Debug, Default)]
-pub struct Standing {
-    stored: AtomicU64,
-    failed: AtomicU64,
-    last_us: AtomicI64,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
+pub struct Findings {
+    /// When the last copy was stored, in microseconds since 1970; 0 if there was none since the start.
+    last_us: i64,
     /// The address of the place; `None` if nothing is published.
     place: Option<String>,
     /// Since when a checkpoint waits for its copy.
@@ -33,81 +27,64 @@ struct State {
     contradictions: BTreeMap<String, String>,
 }
 
-impl Standing {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is complete, so a panic elsewhere leaves a valid state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
+impl Standing<Findings> {
     /// Whether checkpoints are published.
     pub fn is_used(&self) -> bool {
-        self.state().place.is_some()
-    }
-
-    /// Copies since the start.
-    pub fn stored(&self) -> u64 {
-        self.stored.load(Ordering::Relaxed)
-    }
-
-    /// Failures since the start.
-    pub fn failed(&self) -> u64 {
-        self.failed.load(Ordering::Relaxed)
+        self.findings().place.is_some()
     }
 
     /// When the last copy was stored, in microseconds since 1970; 0 if there was none since the start.
     pub fn last_us(&self) -> i64 {
-        self.last_us.load(Ordering::Relaxed)
+        self.findings().last_us
     }
 
     /// Begins with another place.
     pub fn begin(&self, place: Option<String>) {
-        *self.state() = State { place, ..State::default() };
+        self.reset(Findings { place, last_us: self.last_us(), ..Findings::default() });
     }
 
     /// Notes that checkpoints wait for their copies.
     pub fn note_waiting(&self, now: Instant) {
-        self.state().waiting.get_or_insert(now);
+        self.findings().waiting.get_or_insert(now);
     }
 
     /// Notes that no checkpoint waits.
     pub fn note_complete(&self) {
-        self.state().waiting = None;
+        self.findings().waiting = None;
     }
 
     /// Notes a copy.
     pub fn note_stored(&self, now_us: i64) {
-        self.stored.fetch_add(1, Ordering::Relaxed);
-        self.last_us.store(now_us, Ordering::Relaxed);
+        self.count_success();
+        self.findings().last_us = now_us;
     }
 
     /// Notes a failure.
     pub fn note_failure(&self, collection: &str, error: &Error) {
-        self.failed.fetch_add(1, Ordering::Relaxed);
-        let (mut state, why) = (self.state(), error.detail().to_owned());
+        self.count_failure();
+        let (mut findings, why) = (self.findings(), error.detail().to_owned());
         if error.code() == Code::IntegrityViolation {
-            state.contradictions.insert(collection.to_owned(), why.clone());
+            findings.contradictions.insert(collection.to_owned(), why.clone());
         }
-        state.why = why;
+        findings.why = why;
     }
 
     /// A message for operators if the place has another history, or if copies have been missing for long.
     pub fn complaint(&self, now: Instant) -> Option<String> {
-        let state = self.state();
-        if let Some((collection, why)) = state.contradictions.first_key_value() {
+        let findings = self.findings();
+        if let Some((collection, why)) = findings.contradictions.first_key_value() {
             return Some(format!("{collection:?}: {why}"));
         }
-        let (place, waiting) = (state.place.as_ref()?, now.duration_since(state.waiting?));
-        let last = match self.last_us() {
+        let place = findings.place.as_ref()?;
+        let seconds = overdue_s(findings.waiting?, now, SILENCE_MAX)?;
+        let last = match findings.last_us {
             0 => "none was stored since the start".to_owned(),
             last_us => format!("the last one was stored at {}", Timestamp::from_micros(last_us)),
         };
-        let why = if state.why.is_empty() { "no answer" } else { &state.why };
-        (waiting > SILENCE_MAX).then(|| {
-            let seconds = waiting.as_secs();
-            format!(
-                "checkpoints have waited {seconds} s for their copies in {place}, {last}: {why}"
-            )
-        })
+        let why = if findings.why.is_empty() { "no answer" } else { &findings.why };
+        Some(format!(
+            "checkpoints have waited {seconds} s for their copies in {place}, {last}: {why}"
+        ))
     }
 }
 
@@ -117,7 +94,7 @@ mod tests {
 
     #[test]
     fn missing_copies_are_reported_after_a_minute_and_another_history_at_once_and_for_good() {
-        let (standing, begin) = (Standing::default(), Instant::now());
+        let (standing, begin) = (Standing::<Findings>::default(), Instant::now());
         standing.begin(Some("s3://audit".to_owned()));
         standing.note_waiting(begin);
         standing.note_failure("orders", &Error::new(Code::Unavailable, "no route"));
@@ -136,6 +113,9 @@ mod tests {
         assert_eq!(standing.complaint(begin).unwrap(), "\"orders\": another root");
         standing.begin(Some("s3://another".to_owned()));
         assert_eq!(standing.complaint(begin), None);
-        assert_eq!((standing.stored(), standing.failed(), standing.last_us()), (2, 2, 2_000_000));
+        assert_eq!(
+            (standing.successes(), standing.failures(), standing.last_us()),
+            (2, 2, 2_000_000)
+        );
     }
 }

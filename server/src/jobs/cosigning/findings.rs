@@ -2,22 +2,23 @@
 //! the metrics show it.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;
+use blockdb::host::backoff::Backoff;
 use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Error};
 use blockdb_audit::cosigning::Address;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::jobs::standing::{Standing, overdue_s};
+
 /// Time without an answer that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Pause after the first failure of a witness, and the longest one. Each failure doubles it.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pauses of a witness that does not answer.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 /// A witness that refuses a checkpoint is asked about it again after this time. Its operator may have added the log.
 const AGAIN: Duration = Duration::from_secs(60);
 /// Requests that a witness gets at the same time. Others wait, so a slow witness only delays its own signatures.
@@ -30,28 +31,13 @@ pub struct Asked {
     pub address: Address,
     /// Each request needs one permit.
     pub requests: Semaphore,
-    cosigned: AtomicU64,
-    failed: AtomicU64,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    /// Set after the witness has not answered.
-    pause: Option<Pause>,
-    logs: BTreeMap<CollectionId, Log>,
-}
-
-/// A witness that has not answered gets no requests before `until`.
-#[derive(Debug)]
-struct Pause {
-    until: Instant,
-    length: Duration,
+    /// How it answers, with the findings about each log.
+    pub standing: Standing<BTreeMap<CollectionId, Log>>,
 }
 
 /// The log of a collection, as far as the witness is concerned.
 #[derive(Debug, Default)]
-struct Log {
+pub struct Log {
     /// The last checkpoint that the witness has cosigned, as far as this is known.
     last: Option<Signed>,
     /// Whether a request is under way.
@@ -84,7 +70,7 @@ pub struct Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        if let Some(log) = self.witness.state().logs.get_mut(&self.id) {
+        if let Some(log) = self.witness.logs().get_mut(&self.id) {
             log.is_asked = false;
         }
     }
@@ -93,34 +79,17 @@ impl Drop for Request {
 impl Asked {
     /// A witness that was not asked yet.
     pub fn new(address: Address) -> Self {
-        let (cosigned, failed) = (AtomicU64::new(0), AtomicU64::new(0));
         let requests = Semaphore::new(REQUESTS_AT_ONCE);
-        Asked { address, requests, cosigned, failed, state: Mutex::default() }
+        Asked { address, requests, standing: Standing::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is complete, so a panic elsewhere leaves a valid state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn logs(&self) -> MutexGuard<'_, BTreeMap<CollectionId, Log>> {
+        self.standing.findings()
     }
 
     /// The name of the witness.
     pub fn name(&self) -> &str {
         self.address.key.name()
-    }
-
-    /// Cosignatures since the start.
-    pub fn cosigned(&self) -> u64 {
-        self.cosigned.load(Ordering::Relaxed)
-    }
-
-    /// Refusals and missing answers since the start.
-    pub fn failed(&self) -> u64 {
-        self.failed.load(Ordering::Relaxed)
-    }
-
-    /// Whether the witness did not answer the last time, and gets no requests yet.
-    pub fn is_paused(&self, now: Instant) -> bool {
-        self.state().pause.as_ref().is_some_and(|pause| now < pause.until)
     }
 
     /// Whether to ask the witness now about the checkpoint `signed` of the collection `id`.
@@ -130,34 +99,34 @@ impl Asked {
             let is_refused = refused.is_some_and(|(which, until)| which == signed && now < until);
             !log.is_asked && !is_refused && log.last != Some(signed)
         };
-        !self.is_paused(now) && self.state().logs.get(&id).is_none_or(is_due)
+        !self.standing.is_paused(now) && self.logs().get(&id).is_none_or(is_due)
     }
 
     /// Whether a request about the collection `id` is under way.
     pub fn is_asked(&self, id: CollectionId) -> bool {
-        self.state().logs.get(&id).is_some_and(|log| log.is_asked)
+        self.logs().get(&id).is_some_and(|log| log.is_asked)
     }
 
     /// Whether the witness has cosigned the checkpoint `signed` of the collection `id`.
     pub fn has_cosigned(&self, id: CollectionId, signed: Signed) -> bool {
-        self.state().logs.get(&id).is_some_and(|log| log.last == Some(signed))
+        self.logs().get(&id).is_some_and(|log| log.last == Some(signed))
     }
 
     /// The size of the last checkpoint of the collection `id` that it has cosigned, or 0 if this is not known.
     pub fn last_size(&self, id: CollectionId) -> u64 {
-        self.state().logs.get(&id).and_then(|log| log.last).map_or(0, |last| last.size)
+        self.logs().get(&id).and_then(|log| log.last).map_or(0, |last| last.size)
     }
 
     /// Begins a request about the collection `id`.
     pub fn begin(self: &Arc<Self>, id: CollectionId) -> Request {
-        self.state().logs.entry(id).or_default().is_asked = true;
+        self.logs().entry(id).or_default().is_asked = true;
         Request { witness: self.clone(), id }
     }
 
     /// Notes that the database has its cosignature of the checkpoint `signed`.
     pub fn note_stored(&self, id: CollectionId, signed: Signed) {
-        let mut state = self.state();
-        let log = state.logs.entry(id).or_default();
+        let mut logs = self.logs();
+        let log = logs.entry(id).or_default();
         log.failure = None;
         if log.last.is_none_or(|last| last.size <= signed.size) {
             log.last = Some(signed);
@@ -166,9 +135,9 @@ impl Asked {
 
     /// Notes that it has cosigned the checkpoint `signed` of the collection `id`.
     pub fn note_cosigned(&self, id: CollectionId, signed: Signed) {
-        self.cosigned.fetch_add(1, Ordering::Relaxed);
+        self.standing.count_success();
         self.note_stored(id, signed);
-        self.state().pause = None;
+        self.standing.resume();
     }
 
     /// Notes that it has not cosigned the checkpoint `signed` of the collection `id`, which is called `collection`.
@@ -180,19 +149,14 @@ impl Asked {
         error: &Error,
         now: Instant,
     ) {
-        self.failed.fetch_add(1, Ordering::Relaxed);
-        let mut state = self.state();
+        self.standing.count_failure();
         let is_silent = error.code() == Code::Unavailable;
-        state.pause = match state.pause.take() {
-            _ if !is_silent => None,
-            // Another request failed at the same time.
-            Some(pause) if now < pause.until => Some(pause),
-            pause => {
-                let length = pause.map_or(PAUSE_MIN, |pause| (pause.length * 2).min(PAUSE_MAX));
-                Some(Pause { until: now + length, length })
-            }
-        };
-        let log = state.logs.entry(id).or_default();
+        match is_silent {
+            true => self.standing.pause(PAUSES, now),
+            false => self.standing.resume(),
+        }
+        let mut logs = self.logs();
+        let log = logs.entry(id).or_default();
         log.failure = Some(Failure {
             collection: collection.to_owned(),
             why: error.detail().to_owned(),
@@ -205,7 +169,7 @@ impl Asked {
 
     /// Forgets the logs of collections for which `is_live` returns false.
     pub fn retain(&self, is_live: impl Fn(CollectionId) -> bool) {
-        self.state().logs.retain(|id, log| log.is_asked || is_live(*id));
+        self.logs().retain(|id, log| log.is_asked || is_live(*id));
     }
 
     /// A message for operators if the witness has cosigned another history of a log.
@@ -215,8 +179,8 @@ impl Asked {
 
     /// Names the first failure for which `is_meant` returns true, and counts the others.
     fn refusal(&self, is_meant: impl Fn(&Failure) -> bool) -> Option<String> {
-        let state = self.state();
-        let failures = state.logs.values().filter_map(|log| log.failure.as_ref());
+        let logs = self.logs();
+        let failures = logs.values().filter_map(|log| log.failure.as_ref());
         let mut refusals = failures.filter(|failure| is_meant(failure));
         let Failure { collection, why, .. } = refusals.next()?;
         let more = match refusals.count() {
@@ -231,13 +195,11 @@ impl Asked {
         if let Some(refusal) = self.refusal(|failure| failure.is_final) {
             return Some(refusal);
         }
-        let (state, name) = (self.state(), self.name());
-        let failures = || state.logs.values().filter_map(|log| log.failure.as_ref());
-        let Failure { collection, why, since, .. } = failures().min_by_key(|one| one.since)?;
-        let silence = now.duration_since(*since);
-        let seconds = silence.as_secs();
-        (silence > SILENCE_MAX)
-            .then(|| format!("{name} has not cosigned {collection:?} for {seconds} s: {why}"))
+        let (logs, name) = (self.logs(), self.name());
+        let failures = logs.values().filter_map(|log| log.failure.as_ref());
+        let Failure { collection, why, since, .. } = failures.min_by_key(|one| one.since)?;
+        let seconds = overdue_s(*since, now, SILENCE_MAX)?;
+        Some(format!("{name} has not cosigned {collection:?} for {seconds} s: {why}"))
     }
 }
 
@@ -275,12 +237,12 @@ mod tests {
             "{complaint}"
         );
         asked.note_cosigned(ORDERS, signed(5));
-        assert!(!asked.is_paused(begin));
+        assert!(!asked.standing.is_paused(begin));
         // It answers, but it still fails for one log.
         assert!(asked.complaint(now).unwrap().contains("\"events\""));
         asked.note_cosigned(EVENTS, signed(5));
         assert_eq!(asked.complaint(now), None);
-        assert_eq!((asked.cosigned(), asked.failed()), (2, 14));
+        assert_eq!((asked.standing.successes(), asked.standing.failures()), (2, 14));
     }
 
     #[test]

@@ -1,23 +1,21 @@
 //! Whether time stamps arrive, for the alert and for the pauses after failures.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use blockdb::host::backoff::Backoff;
 use blockdb::{Error, Result};
 use tokio::time::Instant;
 
-/// Pause after the first failure, and the longest one. Each failure doubles it.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+use crate::jobs::standing::{Standing, overdue_s};
+
+/// The pauses after rounds that have failed.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 /// Time without a valid time stamp that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The results of the requests for time stamps.
 #[derive(Debug, Default)]
-pub struct Standing(Mutex<Findings>);
-
-#[derive(Debug, Default)]
-struct Findings {
+pub struct Findings {
     /// Why the settings cannot be used.
     unusable: Option<String>,
     failure: Option<Failure>,
@@ -27,25 +25,14 @@ struct Findings {
     wrong_time: Option<String>,
 }
 
-#[derive(Clone, Debug)]
+/// The rounds that have failed since the last success.
+#[derive(Debug)]
 struct Failure {
     since: Instant,
-    until: Instant,
-    pause: Duration,
     why: String,
 }
 
-impl Standing {
-    fn findings(&self) -> MutexGuard<'_, Findings> {
-        // Each change is complete, so a panic elsewhere leaves a valid state.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Forgets all results.
-    pub(super) fn reset(&self) {
-        *self.findings() = Findings::default();
-    }
-
+impl Standing<Findings> {
     /// Notes whether the settings can be used. Logs each cause once.
     pub(super) fn note_settings(&self, error: Option<&Error>) {
         let (mut findings, why) = (self.findings(), error.map(|error| error.detail().to_owned()));
@@ -60,36 +47,30 @@ impl Standing {
         self.findings().wrong_time = wrong_time;
     }
 
-    pub(super) fn is_paused(&self, now: Instant) -> bool {
-        self.findings().failure.as_ref().is_some_and(|failure| now < failure.until)
-    }
-
     /// Notes that a round over all collections begins. It should end within `interval`.
     pub(super) fn begin_round(&self, now: Instant, interval: Duration) {
         self.findings().round_due = Some(now + interval);
     }
 
+    /// Notes the result of a round. A failure begins a pause.
     pub(super) fn end_round(&self, done: &Result<()>, now: Instant) {
+        match done {
+            Ok(()) => self.resume(),
+            Err(_) => self.pause(PAUSES, now),
+        }
         let mut findings = self.findings();
-        let before = findings.failure.take();
+        let since = findings.failure.as_ref().map_or(now, |failure| failure.since);
         findings.round_due = None;
-        findings.failure = done.as_ref().err().map(|error| {
-            let pause = before.as_ref().map_or(PAUSE_MIN, |it| (it.pause * 2).min(PAUSE_MAX));
-            let since = before.map_or(now, |it| it.since);
-            Failure { since, until: now + pause, pause, why: error.detail().to_owned() }
-        });
+        findings.failure =
+            done.as_ref().err().map(|error| Failure { since, why: error.detail().to_owned() });
     }
 
     /// A message for operators if time stamps are missing, late or wrong.
     pub fn complaint(&self, now: Instant) -> Option<String> {
         let findings = self.findings();
-        let late_s = |since: Instant| {
-            Some(now.duration_since(since))
-                .filter(|late| *late > SILENCE_MAX)
-                .map(|late| late.as_secs())
-        };
+        let late_s = |since: Instant| overdue_s(since, now, SILENCE_MAX);
         let unusable = findings.unusable.as_ref().map(|why| format!("no time stamps: {why}"));
-        let failed = findings.failure.as_ref().and_then(|Failure { since, why, .. }| {
+        let failed = findings.failure.as_ref().and_then(|Failure { since, why }| {
             Some(format!("no time stamps for {} s: {why}", late_s(*since)?))
         });
         let overdue = findings.round_due.and_then(late_s).map(|seconds| {
@@ -108,7 +89,7 @@ mod tests {
 
     #[test]
     fn time_stamps_that_fail_or_are_overdue_are_reported_until_a_round_succeeds() {
-        let (standing, begin) = (Standing::default(), Instant::now());
+        let (standing, begin) = (Standing::<Findings>::default(), Instant::now());
         let after = |seconds| begin + Duration::from_secs(seconds);
         standing.begin_round(begin, Duration::from_secs(60));
         assert_eq!(standing.complaint(after(90)), None);

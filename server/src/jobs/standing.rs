@@ -1,0 +1,85 @@
+//! How one outsider answers: counts for the metrics, the pause after failures, and the findings for the alert.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use blockdb::host::backoff::Backoff;
+use tokio::time::Instant;
+
+/// The standing of a witness, a place for copies, or a time-stamping authority. Each job has its own findings `F`, and
+/// adds the methods that record and report them.
+#[derive(Debug, Default)]
+pub struct Standing<F> {
+    successes: AtomicU64,
+    failures: AtomicU64,
+    pause: Mutex<Option<Pause>>,
+    findings: Mutex<F>,
+}
+
+/// An outsider that has failed gets no requests before `until`.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    until: Instant,
+    length: Duration,
+}
+
+impl<F> Standing<F> {
+    /// Checkpoints that the outsider has attested since the start.
+    pub fn successes(&self) -> u64 {
+        self.successes.load(Ordering::Relaxed)
+    }
+
+    /// Refusals and missing answers since the start.
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Whether the outsider has failed, and gets no requests yet.
+    pub fn is_paused(&self, now: Instant) -> bool {
+        lock(&self.pause).is_some_and(|pause| now < pause.until)
+    }
+
+    pub(super) fn findings(&self) -> MutexGuard<'_, F> {
+        lock(&self.findings)
+    }
+
+    pub(super) fn count_success(&self) {
+        self.successes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_failure(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Begins the next of `pauses`. A failure during a pause does not extend it, because that request began earlier.
+    pub(super) fn pause(&self, pauses: Backoff, now: Instant) {
+        let mut pause = lock(&self.pause);
+        if pause.is_none_or(|pause| pause.until <= now) {
+            let length = pauses.after(pause.map(|pause| pause.length));
+            *pause = Some(Pause { until: now + length, length });
+        }
+    }
+
+    /// Ends the pause. The next one is the shortest again.
+    pub(super) fn resume(&self) {
+        *lock(&self.pause) = None;
+    }
+
+    /// Replaces the findings and ends the pause. The counts remain, because metrics must not decrease.
+    pub(super) fn reset(&self, findings: F) {
+        *self.findings() = findings;
+        self.resume();
+    }
+}
+
+/// The seconds from `since` to `now`, if they are more than `silence_max`. Shorter troubles raise no alert.
+pub(super) fn overdue_s(since: Instant, now: Instant, silence_max: Duration) -> Option<u64> {
+    let silence = now.duration_since(since);
+    (silence > silence_max).then_some(silence.as_secs())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Each change is complete, so a panic elsewhere leaves a valid state.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
