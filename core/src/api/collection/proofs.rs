@@ -1,0 +1,104 @@
+//! The calls of a collection that end blocks, sign its log, and return or export proofs.
+
+use std::path::Path;
+
+use super::Collection;
+use crate::api::embedded::proofs;
+use crate::api::info::BlockInfo;
+use crate::api::operation::proofs::{Block, Checkpoint, Origin, Seal, path_between, prove};
+use crate::api::witness::{Cosigned, Witness};
+use crate::database::Database;
+use crate::database::proofs::ProveOptions;
+use crate::database::proofs::export_tlog::TlogExport;
+use crate::error::{Code, Error, Result};
+use crate::proof::ConsistencyProof;
+
+impl Collection {
+    /// Seals pending records and waits until their block is in the ledger. Returns the newest block, or
+    /// `None` if the collection has no block.
+    pub fn seal(&self) -> Result<Option<BlockInfo>> {
+        self.perform(&Seal { collection: self.name.clone() }).map(|sealed| sealed.block)
+    }
+
+    /// Returns the header of block `id`; `not_found` if the block does not exist.
+    pub fn block(&self, id: u64) -> Result<BlockInfo> {
+        self.perform(&Block { collection: self.name.clone(), block: id })
+    }
+
+    /// Ends the current block, signs the log and returns the checkpoint, a C2SP signed note. If the database
+    /// was opened read-only, returns the last signed checkpoint.
+    pub fn checkpoint(&self) -> Result<String> {
+        let signed = self.perform(&Checkpoint { collection: self.name.clone(), last: false })?;
+        signed.note.ok_or_else(|| Error::new(Code::NotFound, "there is no signed checkpoint yet"))
+    }
+
+    /// Returns the last signed checkpoint, without signing a new one.
+    pub fn last_checkpoint(&self) -> Result<Option<String>> {
+        self.perform(&Checkpoint { collection: self.name.clone(), last: true })
+            .map(|signed| signed.note)
+    }
+
+    /// Returns the origin of the collection's log: `<name>/<database id>/<collection>`. Checkpoints and tools
+    /// identify the log by it.
+    pub fn origin(&self) -> Result<String> {
+        self.perform(&Origin { collection: self.name.clone() }).map(|name| name.origin)
+    }
+
+    /// Returns the receipt of the newest revision of a key, in CBOR. [`check`](crate::check) needs only the
+    /// receipt and a verifier key. If the record is not in a signed block yet, the call waits for one.
+    /// Errors: `not_found` if the key does not exist.
+    pub fn prove(&self, key: &str) -> Result<Vec<u8>> {
+        self.prove_with(key, &ProveOptions::default())
+    }
+
+    /// [`Collection::prove`] with options: for an earlier revision, with a consistency proof from a
+    /// checkpoint that the verifier has, with the block's header, or with a COSE receipt.
+    pub fn prove_with(&self, key: &str, options: &ProveOptions) -> Result<Vec<u8>> {
+        prove(&*self.engine, &self.name, key, options)
+    }
+
+    /// Returns the proof that the log of `to_size` leaves extends the log of `from_size` leaves (RFC 9162,
+    /// section 2.1.4). Both sizes must be in the ledger.
+    pub fn consistency(&self, from_size: u64, to_size: u64) -> Result<ConsistencyProof> {
+        let path = path_between(&*self.engine, &self.name, from_size, to_size)?;
+        Ok(ConsistencyProof { held_size: from_size, path })
+    }
+
+    /// Asks witnesses to cosign the log. See [`Witness::ask_all`].
+    pub fn ask_witnesses(&self, witnesses: &[Witness], witnesses_min: usize) -> Result<Cosigned> {
+        Witness::ask_all(self, witnesses, witnesses_min)
+    }
+
+    /// Signs the log as [`Collection::checkpoint`] does, and writes it into the folder `dir` in the C2SP
+    /// tlog-tiles layout, which third-party tools can read. If the folder has an earlier export, only missing
+    /// files are added. `progress` is called with the number of leaves done and the total.
+    pub fn export_tlog(
+        &self,
+        dir: impl AsRef<Path>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<TlogExport> {
+        let export =
+            |database: &Database| proofs::export_tlog(database, &self.name, dir.as_ref(), progress);
+        if let Some(database) = self.engine.embedded() {
+            return export(database);
+        }
+        // The owner of a shared folder signs. This process writes the export, with its own rights.
+        match self.engine.shared_folder() {
+            Some(open_files) => {
+                self.checkpoint()?;
+                // The files name a new collection only after the system collection has ended its block.
+                let collection = crate::collection::SYSTEM_NAME.to_owned();
+                self.perform(&Checkpoint { collection, last: false })?;
+                export(&*open_files()?)
+            }
+            None => Err(Error::new(
+                Code::Unsupported,
+                format!(
+                    "a server cannot export a log to a folder; third-party tools can read the log at \
+                     /v1/collections/{}/tlog",
+                    self.name
+                ),
+            )),
+        }
+    }
+}

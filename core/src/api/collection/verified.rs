@@ -1,0 +1,127 @@
+//! Verified reads: the calls of a collection that check each answer with the keys that the caller trusts.
+
+use super::Collection;
+use crate::api::engine::Records;
+use crate::api::leaves::VerifiedLeaves;
+use crate::api::record::Record;
+use crate::api::trust::Observed;
+use crate::api::trust::against::AgainstReport;
+use crate::api::witnessed;
+use crate::error::Result;
+use crate::host::suspension;
+use crate::proof::{self, Note, VerifiedCheckpoint};
+
+impl Collection {
+    /// Returns the newest revision of `key` after verifying that it is in the log. A log cannot prove that a
+    /// revision is the newest one. If the record is not in a signed block yet, the call waits for one.
+    ///
+    /// Errors: `unverified` if no verifier key is configured (`Options::verifier_key`,
+    /// `BLOCKDB_VERIFIER_KEY`); `not_found` if the key does not exist; `integrity_violation` if the proof is
+    /// invalid, or if the log contradicts the remembered checkpoint.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// use blockdb::{Db, Options, doc};
+    ///
+    /// # let path = dir.path().join("data");
+    /// # let db = Db::open(&path)?;
+    /// # db.create_collection("events", Default::default())?.insert(("e-1", doc! { "n": 1 }))?;
+    /// # let line = db.verifier_key()?;
+    /// # db.close()?;
+    /// let db = Options::new().verifier_key(&line).state(dir.path().join("seen")).open(&path)?;
+    /// let record = db.collection("events").get_verified("e-1")?;
+    /// assert_eq!(record.key, "e-1");
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn get_verified(&self, key: &str) -> Result<Record> {
+        self.trust.require_key()?;
+        let record = self.engine.get_verified(&self.name, key, &self.trust)?;
+        if self.trust.keys().witnesses_min() > 0 {
+            suspension::blocking(|| witnessed::require_leaf(self, &self.trust, record.seq))?;
+        }
+        Ok(record)
+    }
+
+    /// Signs the log as [`Collection::checkpoint`] does, and verifies the checkpoint with the keys in this
+    /// client's configuration. The log must continue the largest checkpoint that was verified before, which the
+    /// state file remembers. Errors are those of [`Trust::observe`](crate::Trust::observe) and
+    /// [`Trust::require_log`](crate::Trust::require_log).
+    pub fn checkpoint_verified(&self) -> Result<Observed> {
+        self.trust.require_key()?;
+        let note = self.checkpoint()?;
+        // Only the first request of a call can wait without a thread.
+        suspension::blocking(|| self.observe(&note))
+    }
+
+    /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
+    fn observe(&self, note: &str) -> Result<Observed> {
+        let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
+        self.trust.require_log(&origin, &self.name)?;
+        self.compare(&origin, note)
+    }
+
+    /// Like [`Collection::observe`], also for a checkpoint of an earlier log of this collection.
+    fn compare(&self, origin: &str, note: &str) -> Result<Observed> {
+        self.trust.observe(origin, note, |held_size, shown_size| {
+            let (from_size, to_size) = (held_size.min(shown_size), held_size.max(shown_size));
+            self.consistency(from_size, to_size).map(|proof| proof.path)
+        })
+    }
+
+    /// Checks that the log contains everything that `note` has signed: a checkpoint of this log from another place, such as
+    /// a published one. The log must also continue the checkpoint that this client remembers.
+    ///
+    /// Errors: `unverified` if no verifier key is configured, or if the keys accept a break after the log of `note`;
+    /// `invalid_argument` if it is of another collection; `integrity_violation` if its signature is invalid, or if the log
+    /// was rolled back or rewritten. With a state file, both signed notes are then kept next to it.
+    ///
+    /// ```
+    /// use blockdb::{Db, doc};
+    ///
+    /// let db = Db::open(":memory:")?;
+    /// let events = db.create_collection("events", Default::default())?;
+    /// events.insert(("e-1", doc! { "n": 1 }))?;
+    /// let published = events.checkpoint()?;
+    /// events.insert(("e-2", doc! { "n": 2 }))?;
+    /// assert!(events.verify_against(&published)?.log_size > 2);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn verify_against(&self, note: &str) -> Result<AgainstReport> {
+        self.trust.require_key()?;
+        let given = VerifiedCheckpoint::verify(note, self.trust.keys())?;
+        let own = self.checkpoint_verified()?.checkpoint;
+        let report = AgainstReport::new(given.checkpoint(), own.checkpoint(), self.trust.keys())?;
+        suspension::blocking(|| self.compare(&given.checkpoint().origin, note))?;
+        Ok(report)
+    }
+
+    /// Returns the records with sequence numbers after `after` and up to `until`, in order, each of them
+    /// verified. Without `until`, the range ends at the present. The range is complete, because sequence
+    /// numbers have no gaps and every leaf is verified, including leaves that are not records. Errors are
+    /// those of [`Collection::get_verified`], and `precondition_failed` if `after` is beyond the end of the log.
+    /// The iterator ends after the first error. A record is left out only if a verified erasure leaf names it. Any other
+    /// missing document is an `integrity_violation`. To find such a leaf, a client reads the log after the record, also
+    /// beyond `until`.
+    pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Result<Records> {
+        self.trust.require_key()?;
+        let keys = self.trust.keys();
+        if keys.witnesses_min() == 0 {
+            return self.engine.scan_verified(&self.name, after, until, &self.trust);
+        }
+        suspension::blocking(|| {
+            let newest = self.checkpoint_verified()?.checkpoint;
+            let last = witnessed::last_of_scan(self, keys, newest.checkpoint(), until)?;
+            let records = self.engine.scan_verified(&self.name, after, Some(last), &self.trust)?;
+            // The scan could have read a later log than the one that the witnesses have signed.
+            self.trust.require_log(&newest.checkpoint().origin, &self.name).map(|()| records)
+        })
+    }
+
+    /// Returns the leaves of a server's log from `first_seq` up to `end_seq` (exclusive), each of them verified. They include
+    /// block headers and changes of settings. A missing document is checked as in [`Collection::scan_verified`]. `end_seq` must not be beyond the end of the log. Errors are those of
+    /// [`Collection::get_verified`], and `unsupported` for a database folder.
+    pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Result<VerifiedLeaves> {
+        self.trust.require_key()?;
+        self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)
+    }
+}
