@@ -1,15 +1,13 @@
-//! Each module of the engine uses only modules that are listed before it, so that it can be understood, tested and
-//! built without the later ones.
+//! The layout of the sources. Each module of the engine and of the server uses only modules that are listed before it,
+//! so that it can be understood and tested without the later ones. No folder has more files than a reader can survey.
 
 #![allow(clippy::disallowed_methods)] // The test reads the project's own sources.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The modules in order. `error` and `limits` are files that all modules may use. `host` and `disk` use each other,
-/// because a host includes a file system.
-const MODULES: [&str; 15] = [
-    "error",
-    "limits",
+/// The modules of `core/src` in order. All of them may use the files `error.rs` and `limits.rs`.
+const ENGINE: [&str; 17] = [
+    "text",
     "document",
     "proof",
     "host",
@@ -23,66 +21,150 @@ const MODULES: [&str; 15] = [
     "database",
     "access",
     "cluster",
+    "api",
+    "groups",
+    "schedules",
 ];
 
-fn check(module: &str, file: &Path, faults: &mut Vec<String>) {
-    let text = std::fs::read_to_string(file).expect("a source file can be read");
-    let own = MODULES.iter().position(|name| *name == module).unwrap_or(MODULES.len());
-    for (number, line) in text.lines().enumerate() {
+/// The folders of `server/src` in order. All of them may use the files next to them, which hold the shared state.
+const SERVER: [&str; 10] = [
+    "config",
+    "logs",
+    "transport",
+    "requests",
+    "http",
+    "jobs",
+    "node",
+    "grpc",
+    "health",
+    "process",
+];
+
+/// The only use of a later module: a host includes a file system, and a file system uses the host's clock and locks.
+const EXCEPTION: (&str, &str) = ("host", "disk");
+
+const FILES_PER_FOLDER_MAX: usize = 25;
+
+fn project() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core is in the project").to_owned()
+}
+
+/// The files and the subfolders of a folder.
+fn entries(folder: &Path) -> (Vec<PathBuf>, Vec<PathBuf>) {
+    let listed = std::fs::read_dir(folder).expect("a folder can be listed");
+    let paths = listed.map(|entry| entry.expect("a folder can be listed").path());
+    paths.partition(|path| !path.is_dir())
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).expect("the project's names are UTF-8")
+}
+
+/// `folder` and all folders below it.
+fn folders_from(folder: &Path) -> Vec<PathBuf> {
+    let below = entries(folder).1.into_iter().flat_map(|inner| folders_from(&inner));
+    below.chain([folder.to_owned()]).collect()
+}
+
+/// The Rust files of a top-level module: its folder, a file of this name, or both.
+fn files_of(source: &Path, module: &str) -> Vec<PathBuf> {
+    let folder = source.join(module);
+    let folders = if folder.is_dir() { folders_from(&folder) } else { Vec::new() };
+    let mut files: Vec<PathBuf> = folders.iter().flat_map(|folder| entries(folder).0).collect();
+    files.push(folder.with_extension("rs"));
+    files.retain(|file| file.is_file() && name_of(file).ends_with(".rs"));
+    assert!(!files.is_empty(), "{} has no module {module}", source.display());
+    files
+}
+
+/// The first names of the paths that begin with `crate::`, each with the number of its line. Comments are left out.
+fn used_modules(text: &str) -> Vec<(usize, &str)> {
+    let mut used = Vec::new();
+    for (index, line) in text.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
-        for used in code.split("crate::").skip(1) {
-            let used: String =
-                used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            let place = MODULES.iter().position(|name| *name == used);
-            let place = place.or_else(|| (used == "api").then_some(MODULES.len()));
-            // `api` must not use the module after it either.
-            let place = place
-                .or_else(|| (used == "groups" && module != "groups").then_some(MODULES.len() + 1));
-            let neighbours =
-                ["host", "disk"].contains(&module) && ["host", "disk"].contains(&&*used);
-            if place.is_some_and(|place| place > own) && !neighbours {
-                faults.push(format!("{}:{} uses {used}", file.display(), number + 1));
+        for path in code.split("crate::").skip(1) {
+            let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next();
+            used.push((index + 1, name.unwrap_or_default()));
+        }
+    }
+    used
+}
+
+/// Checks that `order` lists all folders of `source`, and that none of them uses a later one.
+fn check_order(source: &Path, order: &[&str]) {
+    let mut faults = Vec::new();
+    for folder in entries(source).1.iter().filter(|folder| !order.contains(&name_of(folder))) {
+        faults.push(format!("{} is not listed in this test", folder.display()));
+    }
+    for (place, module) in order.iter().enumerate() {
+        for file in files_of(source, module) {
+            let text = std::fs::read_to_string(&file).expect("a source file can be read");
+            for (line, used) in used_modules(&text) {
+                if order[place + 1..].contains(&used) && (*module, used) != EXCEPTION {
+                    faults.push(format!("{}:{line} uses the later {used}", file.display()));
+                }
             }
         }
     }
+    assert!(faults.is_empty(), "the modules are not in order:\n{}", faults.join("\n"));
 }
 
-fn walk(module: &str, folder: &Path, faults: &mut Vec<String>) {
-    for entry in std::fs::read_dir(folder).expect("a module is a folder") {
-        let path = entry.expect("a folder can be listed").path();
-        if path.is_dir() { walk(module, &path, faults) } else { check(module, &path, faults) }
+/// The folders `src` of all crates below `folder`, also of other workspaces.
+fn sources_of_crates(folder: &Path) -> Vec<PathBuf> {
+    let is_crate = folder.join("Cargo.toml").is_file();
+    let mut sources = Vec::new();
+    for inner in entries(folder).1 {
+        match name_of(&inner) {
+            "src" if is_crate => sources.push(inner),
+            "target" | "node_modules" => {}
+            name if name.starts_with('.') || inner.is_symlink() => {}
+            _ => sources.extend(sources_of_crates(&inner)),
+        }
     }
+    sources
 }
 
 #[test]
 fn a_module_uses_only_modules_that_are_listed_before_it() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut faults = Vec::new();
-    for module in MODULES.iter().skip(2).chain(&["api"]) {
-        walk(module, &source.join(module), &mut faults);
-    }
-    assert!(faults.is_empty(), "modules use later ones:\n{}", faults.join("\n"));
+    check_order(&project().join("core/src"), &ENGINE);
+}
+
+#[test]
+fn a_folder_of_the_server_uses_only_folders_that_are_listed_before_it() {
+    check_order(&project().join("server/src"), &SERVER);
+}
+
+#[test]
+fn uses_are_found_in_imports_and_expressions_but_not_in_comments() {
+    let text = "use crate::shard::Shard;\n// crate::api\nf(crate::log::A, $crate::table::B); // crate::api";
+    assert_eq!(used_modules(text), [(1, "shard"), (3, "log"), (3, "table")]);
 }
 
 #[test]
 fn proof_and_document_need_nothing_else_of_the_project() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for module in ["proof", "document"] {
-        for other in MODULES.iter().skip(4).chain(&["api"]) {
-            let mut texts = Vec::new();
-            collect(&source.join(module), &mut texts);
-            let arrow = format!("crate::{other}");
-            assert!(!texts.iter().any(|text| text.contains(&arrow)), "{module} uses {other}");
+    let source = project().join("core/src");
+    let later = ENGINE.iter().skip_while(|module| **module != "host");
+    for file in ["proof", "document"].iter().flat_map(|module| files_of(&source, module)) {
+        // Links in comments count too, because `bindings/web` compiles these modules alone.
+        let text = std::fs::read_to_string(&file).expect("a source file can be read");
+        for other in later.clone() {
+            assert!(!text.contains(&format!("crate::{other}")), "{} uses {other}", file.display());
         }
     }
 }
 
-fn collect(folder: &Path, texts: &mut Vec<String>) {
-    for entry in std::fs::read_dir(folder).expect("a module is a folder") {
-        let path = entry.expect("a folder can be listed").path();
-        match path.is_dir() {
-            true => collect(&path, texts),
-            false => texts.push(std::fs::read_to_string(path).expect("a source file can be read")),
+#[test]
+fn no_folder_of_rust_sources_has_more_than_25_files() {
+    let sources = sources_of_crates(&project());
+    for expected in ["core/src", "libs/storage/src", "sql/src"] {
+        assert!(sources.contains(&project().join(expected)), "{expected} was not found");
+    }
+    let mut crowded = Vec::new();
+    for folder in sources.iter().flat_map(|source| folders_from(source)) {
+        let files = entries(&folder).0.len();
+        if files > FILES_PER_FOLDER_MAX {
+            crowded.push(format!("{} has {files} files", folder.display()));
         }
     }
+    assert!(crowded.is_empty(), "group these files into subfolders:\n{}", crowded.join("\n"));
 }
