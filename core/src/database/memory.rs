@@ -62,7 +62,7 @@ impl Database {
     /// Ends a database in memory. Nothing of it remains.
     pub(super) fn discard(&self) {
         self.stop_workers();
-        drop(self.shard.committer.lane().take_log());
+        drop(self.shard.committer.lock_state().take_log());
         self.shard.env.free_memory();
     }
 }

@@ -451,7 +451,7 @@ fn open_log(shard: &Shard, recovered: Option<Recovered>) -> Result<()> {
     };
     let dir = env.dir.join("log");
     let log = LogWriter::open(env.host.vfs.clone(), &dir, options, recovered.as_ref())?;
-    shard.committer.lane().journal = Journal::Own(Box::new(log));
+    shard.committer.lock_state().journal = Journal::Own(Box::new(log));
     Ok(())
 }
 

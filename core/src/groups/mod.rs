@@ -9,16 +9,13 @@
 //!                         lists, backups
 //! ```
 //!
-//! | file | content |
+//! | part | content |
 //! |---|---|
-//! | `messages/hub.rs`, `messages/links.rs`, `messages/calls.rs`, `messages/wire.rs` | calls to the leader of a group |
-//! | `placement/places.rs` | finding a collection in the directory (`shard/placement/directory.rs`) |
-//! | `whole/engine.rs`, `whole/gathering.rs`, `whole/feed.rs`, `whole/backup.rs`, `whole/usage.rs`, `whole/timestamps.rs`, `whole/removed.rs` | operations on the whole database |
-//! | `transactions/coordinator.rs`, `transactions/commit.rs`, `transactions/outcome.rs` | a transaction on the node of its client |
-//! | `transactions/branches.rs`, `transactions/branch_calls.rs`, `transactions/cut.rs`, `transactions/settling.rs` | its parts on the leaders of the groups |
-//! | `placement/mover.rs` | moving a collection (`shard/placement/moving.rs`) |
-//! | `placement/survey.rs`, `placement/plan.rs`, `placement/steward.rs`, `placement/orders.rs` | the leader of group 0 decides where replicas and leaders are |
-//! | `placement/replicas.rs`, `raft.rs` | each node follows these decisions |
+//! | `messages/` | calls to the leader of a group |
+//! | `whole/` | operations on the whole database |
+//! | `transactions/` | a transaction on the node of its client, and its parts on the leaders of the groups |
+//! | `placement/` | finding and moving collections; where replicas and leaders are |
+//! | `raft.rs` | the Raft group of a replica |
 //!
 //! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always read through calls.
 //!

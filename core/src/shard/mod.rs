@@ -11,6 +11,20 @@
 //!                                        └─► restart point ──► log segments recycled
 //! ```
 //!
+//! The files of this folder hold the state of a shard and of its collections. Each subfolder has one job:
+//!
+//! | folder | job |
+//! |---|---|
+//! | `commit/` | the path of a write, from the queue to the published state |
+//! | `read/` | reads and queries of one snapshot |
+//! | `background/` | blocks, tables, indexes and restart points |
+//! | `signing/` | signed and cosigned checkpoints |
+//! | `erasure/` | retention, and removing documents from the files |
+//! | `repair/` | rebuilding derived data from the ledger |
+//! | `replica/` | the shard as one replica of a group |
+//! | `placement/` | the group of each collection, and moves between groups |
+//! | `two_phase/` | transactions over several groups |
+//!
 //! Invariants:
 //! - A block is written to the ledger only after the log frame of its seal is synced.
 //! - A restart point names only durable data. Log segments are recycled only after a restart point covers them.
@@ -21,12 +35,12 @@
 //! 1. key locks (`transaction::locks`)
 //! 2. `admin` or `access_admin`
 //! 3. a collection's lock (`gate`)
-//! 4. the committer's queue, then its lane
+//! 4. the committer's queue, then the commit state
 //! 5. a collection's `progress`
 //! 6. `sealing`, `pending` and `table_work`
 //!
-//! The sealer's lock on the restart point is taken before the committer's lane, never after it. While a thread holds
-//! the committer's lane, it may release key locks, take free ones, and take those of calls that a former leader has
+//! The sealer's lock on the restart point is taken before the commit state, never after it. While a thread holds
+//! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
 //! begun (`two_phase`). It never waits for a key lock.
 
 pub mod background;
@@ -224,13 +238,13 @@ impl Shard {
     /// Registers the collections found when the database is opened. Those named by the restart point are loaded from
     /// disk.
     pub fn register(&self, descriptors: Vec<Descriptor>) -> Result<()> {
-        let mut lane = self.committer.lane();
-        let mut state = ShardState::clone(&lane.state);
+        let mut commit_state = self.committer.lock_state();
+        let mut state = ShardState::clone(&commit_state.state);
         for descriptor in descriptors {
             self.apply_descriptor(&mut state, descriptor)?;
         }
-        lane.state = Arc::new(state);
-        self.state.store(lane.state.clone());
+        commit_state.state = Arc::new(state);
+        self.state.store(commit_state.state.clone());
         Ok(())
     }
 
@@ -272,9 +286,10 @@ impl Shard {
         if self.leads() {
             self.commit(Work::Seal(Vec::new()))?;
         }
-        let lane = self.committer.lane();
-        let (handle, agreement) = (lane.log().map(|log| log.sync_handle()), lane.agreement());
-        drop(lane);
+        let commit_state = self.committer.lock_state();
+        let (handle, agreement) =
+            (commit_state.log().map(|log| log.sync_handle()), commit_state.agreement());
+        drop(commit_state);
         let synced = match (handle, agreement) {
             (Some(handle), _) => handle.sync().map(drop),
             (None, Some(agreement)) => agreement.sync_log(),
@@ -303,19 +318,19 @@ impl Shard {
         }
         // Memtables change only at block boundaries, and only the leader ends blocks. So the memtable is replaced now
         // if the last block has just ended, or else at the next block boundary.
-        let mut lane = self.committer.lane();
+        let mut commit_state = self.committer.lock_state();
         // After a failure, the memtable may contain a part of an entry.
         self.env.check_healthy()?;
-        if let Some(view) = lane.state.collections.get(&id) {
+        if let Some(view) = commit_state.state.collections.get(&id) {
             view.core.rotate_wanted.store(true, Ordering::Relaxed);
         }
-        self.rotate_group(&mut lane, &[id])
+        self.rotate_group(&mut commit_state, &[id])
     }
 
     /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that are still
     /// running change nothing. Must be called before another process can open the folder.
     pub fn end_writes(&self) {
-        drop(self.committer.lane().take_log());
+        drop(self.committer.lock_state().take_log());
         drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));
     }
 

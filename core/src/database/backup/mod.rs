@@ -11,6 +11,9 @@
 //! the log and the secret signing keys are left out. The restart point is replaced last, so an
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
 //! `states.rs` keeps earlier states.
+//!
+//! This folder also has the restore (`restore.rs`), the earlier states in a backup (`states.rs`, `keep.rs`), and backups that
+//! are made from the leaves of a server (`mirror.rs`).
 
 pub(crate) mod copy;
 pub mod keep;

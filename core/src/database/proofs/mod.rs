@@ -3,6 +3,9 @@
 //!
 //! Proofs are made from tiles, which have no checksums. Therefore each proof is checked against the
 //! signed root before it is returned.
+//!
+//! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a receipt
+//! (`cosigned.rs`, `timestamps.rs`), and proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`).
 
 pub(super) mod cosigned;
 pub mod export_tlog;

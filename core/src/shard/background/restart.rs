@@ -137,7 +137,7 @@ impl Sealer {
         };
         let signed = state.collections.iter();
         next.signed = signed.filter_map(|(id, view)| Some((*id, view.signed?))).collect();
-        next.member = cx.committer.lane().member_at(next.applied, state.applied);
+        next.member = cx.committer.lock_state().member_at(next.applied, state.applied);
         next.requests = state.requests.clone();
         let erased = state.collections.iter();
         next.removed =
@@ -185,23 +185,23 @@ impl Sealer {
         restart: &RestartPoint,
     ) -> bool {
         let applied = cx.snapshot().covered();
-        let lane = cx.committer.lane();
-        match lane.journal {
+        let commit_state = cx.committer.lock_state();
+        match commit_state.journal {
             Journal::Agreed(_) => applied > restart.applied,
-            Journal::Own(_) | Journal::Closed => lane.can_retire_log(applied + 1),
+            Journal::Own(_) | Journal::Closed => commit_state.can_retire_log(applied + 1),
         }
     }
 
     fn retire_log(&self, cx: Context<'_>, applied: u64) -> Result<()> {
-        let mut lane = cx.committer.lane();
-        if let Some(agreement) = lane.agreement() {
-            drop(lane);
+        let mut commit_state = cx.committer.lock_state();
+        if let Some(agreement) = commit_state.agreement() {
+            drop(commit_state);
             cx.committer.note_log_bytes(0);
             agreement.covered(applied);
             return Ok(());
         }
-        lane.retire_log(applied + 1)?;
-        if let Some(log) = lane.log() {
+        commit_state.retire_log(applied + 1)?;
+        if let Some(log) = commit_state.log() {
             self.restart_log_bytes.store(log.total_bytes(), Ordering::Relaxed);
             cx.committer.note_log_bytes(log.total_bytes());
         }
@@ -237,7 +237,7 @@ impl Sealer {
         if !env.has_unsynced_ledgers {
             return Ok(());
         }
-        // The caller may hold the committer's lane. No other thread uses the shard yet.
+        // The caller may hold the commit state. No other thread uses the shard yet.
         let mut restart = self.lock();
         let durable = restart.collections.get(&core.id).copied().unwrap_or_default();
         if core.ledger.position().end_seq <= durable.end_seq {
@@ -254,18 +254,18 @@ impl Sealer {
     /// Whether the log has grown enough for the next restart point.
     pub fn restart_point_is_due(&self, cx: Context<'_>) -> bool {
         // The last commit has noted the size. Asking the log itself would wait for the next commit, which locks the
-        // lane while it syncs.
+        // commit state while it syncs.
         let noted_bytes = cx.committer.log_bytes();
         if noted_bytes > 0 && !cx.is_replica() {
             return self.log_has_grown(cx.env, noted_bytes);
         }
-        let lane = cx.committer.lane();
-        if matches!(lane.journal, Journal::Agreed(_)) {
+        let commit_state = cx.committer.lock_state();
+        if matches!(commit_state.journal, Journal::Agreed(_)) {
             // Count only what was applied since the last restart point. The replicated log may be longer, because other
             // nodes may still need its entries.
             return cx.committer.log_bytes() > cx.env.tuning.log_bytes_max / 8;
         }
-        lane.log().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
+        commit_state.log().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
     }
 
     /// Whether the log is almost at its limit and a restart point would free some of it. Writers then wait for the
@@ -298,7 +298,7 @@ impl Sealer {
     /// next start applies the group's log from there.
     pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         shard.close_epoch();
-        shard.committer.lane().journal = Journal::Closed;
+        shard.committer.lock_state().journal = Journal::Closed;
         let (cx, mut restart) = (shard.context(), self.lock());
         self.write_blocks_locked(cx, &mut restart)?;
         self.make_restart_point_until(cx, &mut restart, deadline_us)
@@ -314,13 +314,13 @@ impl Sealer {
         let mut next = restart.clone();
         let is_complete = self.sync_ledgers(&shard.env, &mut next, &state, &dirty, deadline_us)?;
         if is_complete {
-            shard.committer.lane().begin_log_segment()?;
+            shard.committer.lock_state().begin_log_segment()?;
             self.advance(shard.context(), &mut next, &state)?;
         }
         let (log, needed) = {
-            let mut lane = shard.committer.lane();
-            let needed = lane.needed_generation(next.applied + 1);
-            (lane.take_log(), needed)
+            let mut commit_state = shard.committer.lock_state();
+            let needed = commit_state.needed_generation(next.applied + 1);
+            (commit_state.take_log(), needed)
         };
         let Some(mut log) = log else { return Ok(()) };
         next.log_synced = log.end()?;

@@ -270,13 +270,13 @@ impl Sealer {
         self.sync_log(cx, restart)
     }
 
-    /// Syncs everything written to the log. The lane is not locked during the sync, so that writers can continue.
+    /// Syncs everything written to the log. The commit state is not locked during the sync, so that writers can continue.
     pub(in crate::shard) fn sync_log(
         &self,
         cx: Context<'_>,
         restart: &mut RestartPoint,
     ) -> Result<()> {
-        let handle = match cx.committer.lane().log() {
+        let handle = match cx.committer.lock_state().log() {
             Some(log) if log.synced_end() == log.written_end() => {
                 restart.log_synced = restart.log_synced.max(log.synced_end());
                 return Ok(());
@@ -287,7 +287,7 @@ impl Sealer {
         let begun_us = cx.env.host.clock.monotonic_us();
         let synced = handle.sync().inspect_err(|error| cx.env.poison(error))?;
         cx.env.efforts.log_syncs.end(begun_us, &*cx.env.host.clock);
-        if let Some(log) = cx.committer.lane().log_mut() {
+        if let Some(log) = cx.committer.lock_state().log_mut() {
             log.note_synced(synced);
         }
         restart.log_synced = restart.log_synced.max(synced);

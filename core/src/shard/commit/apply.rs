@@ -31,12 +31,14 @@ impl Shard {
     /// Applies a logged group and publishes the result as one snapshot.
     pub(in crate::shard) fn apply_group(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         entries: Vec<Staged>,
     ) -> Result<()> {
         match entries.is_empty() {
             true => Ok(()),
-            false => self.apply_all(lane, ShardState::clone(&lane.state), entries, true),
+            false => {
+                self.apply_all(commit_state, ShardState::clone(&commit_state.state), entries, true)
+            }
         }
     }
 
@@ -48,18 +50,18 @@ impl Shard {
         request: Option<Mark>,
         log_end: crate::log::Position,
     ) -> Result<()> {
-        let mut lane = self.committer.lane();
-        lane.note_generation(log_end.generation, index);
-        let mut state = ShardState::clone(&lane.state);
+        let mut commit_state = self.committer.lock_state();
+        commit_state.note_generation(log_end.generation, index);
+        let mut state = ShardState::clone(&commit_state.state);
         state.applied = index;
-        self.apply_all(&mut lane, state, vec![Staged::of(entry, request, log_end)], false)
+        self.apply_all(&mut commit_state, state, vec![Staged::of(entry, request, log_end)], false)
     }
 
     /// Applies `entries` to `state` and publishes the result. If `counted`, each entry has its own log index, starting
     /// after `state.applied`. Otherwise all entries belong to the index `state.applied`.
     pub(in crate::shard) fn apply_all(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         mut state: ShardState,
         entries: Vec<Staged>,
         counted: bool,
@@ -90,14 +92,14 @@ impl Shard {
         if let Some(act) = self.committer.before_publish.lock().take() {
             act();
         }
-        self.publish(lane, state);
+        self.publish(commit_state, state);
         self.participant().let_go(&ended);
         Ok(())
     }
 
-    pub(in crate::shard) fn publish(&self, lane: &mut CommitState, state: ShardState) {
-        lane.state = Arc::new(state);
-        self.state.store(lane.state.clone());
+    pub(in crate::shard) fn publish(&self, commit_state: &mut CommitState, state: ShardState) {
+        commit_state.state = Arc::new(state);
+        self.state.store(commit_state.state.clone());
         self.env.published.notify();
     }
 
@@ -105,11 +107,11 @@ impl Shard {
     /// seal replaces them.
     pub(in crate::shard) fn rotate_group(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         ids: &[CollectionId],
     ) -> Result<()> {
         for id in ids {
-            let Some(view) = lane.state.collections.get(id) else { continue };
+            let Some(view) = commit_state.state.collections.get(id) else { continue };
             let progress = *view.core.progress.lock();
             let at_a_block = progress.next_seq == progress.unsealed_first;
             if at_a_block && view.core.rotate(progress.next_seq) {

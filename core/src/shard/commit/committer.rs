@@ -3,7 +3,7 @@
 //! completes the next group, or the first one if no more arrive.
 //!
 //! ```text
-//!   writer ──► queue ──► lane: number, time, seal ──► log: one write, one sync ──► apply ──► publish
+//!   writer ──► queue ──► stage: number, time, seal ──► log: one write, one sync ──► apply ──► publish
 //! ```
 //!
 //! The state in memory changes only after the log contains the group. So a failed write has no effect, and in mode
@@ -87,10 +87,10 @@ pub struct Committed {
     pub first_seqs: Vec<u64>,
 }
 
-/// The queue of waiting writers, the lane in which groups are numbered, and the write epoch of this node.
+/// The queue of waiting writers, the state with which groups are numbered, and the write epoch of this node.
 pub(crate) struct Committer {
     queue: Mutex<Queue>,
-    lane: Mutex<CommitState>,
+    commit_state: Mutex<CommitState>,
     /// The epoch in which this node evaluates writes.
     pub(in crate::shard) epoch: OwnEpoch,
     /// Size of the log after the last group or the last recycling, in bytes.
@@ -105,7 +105,7 @@ impl Committer {
     pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
         Committer {
             queue: Mutex::default(),
-            lane: Mutex::new(CommitState::new(state, trail)),
+            commit_state: Mutex::new(CommitState::new(state, trail)),
             epoch: OwnEpoch::default(),
             log_bytes: AtomicU64::new(0),
             #[cfg(test)]
@@ -113,12 +113,12 @@ impl Committer {
         }
     }
 
-    /// Locks the lane.
-    pub fn lane(&self) -> MutexGuard<'_, CommitState> {
-        self.lane.lock()
+    /// Locks the commit state.
+    pub fn lock_state(&self) -> MutexGuard<'_, CommitState> {
+        self.commit_state.lock()
     }
 
-    /// Returns the size of the log as last noted, in bytes, without locking the lane.
+    /// Returns the size of the log as last noted, in bytes, without locking the commit state.
     pub(in crate::shard) fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
@@ -251,11 +251,11 @@ impl Shard {
 
     fn commit_group(&self, works: Vec<Work>) -> Vec<Result<Committed>> {
         let count = works.len();
-        let mut lane = self.committer.lane();
-        let committed = match lane.agreement() {
-            None => self.try_group(&mut lane, works),
+        let mut commit_state = self.committer.lock_state();
+        let committed = match commit_state.agreement() {
+            None => self.try_group(&mut commit_state, works),
             Some(agreement) => {
-                drop(lane);
+                drop(commit_state);
                 self.agree(&*agreement, works)
             }
         };
@@ -268,16 +268,16 @@ impl Shard {
     /// Logs and applies a group. Returns one result per work item. An error applies to all of them.
     fn try_group(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         works: Vec<Work>,
     ) -> Result<Vec<Result<Committed>>> {
-        let (stage, committed) = self.stage_group(lane, works)?;
+        let (stage, committed) = self.stage_group(commit_state, works)?;
         if !stage.entries.is_empty() {
-            self.write_log(lane, &stage)?;
-            lane.note_segment();
+            self.write_log(commit_state, &stage)?;
+            commit_state.note_segment();
         }
-        self.apply_group(lane, stage.entries)
-            .and_then(|()| self.rotate_group(lane, &stage.rotations))
+        self.apply_group(commit_state, stage.entries)
+            .and_then(|()| self.rotate_group(commit_state, &stage.rotations))
             .inspect_err(|error| self.env.poison(error))?;
         Ok(committed)
     }
@@ -286,30 +286,31 @@ impl Shard {
     /// agree.
     pub(in crate::shard) fn stage_group(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         works: Vec<Work>,
     ) -> Result<(Stage, Vec<Result<Committed>>)> {
         self.env.check_healthy()?;
-        if matches!(lane.journal, Journal::Closed) {
+        if matches!(commit_state.journal, Journal::Closed) {
             // The call arrived while the database was being closed.
             return Err(no_log(self.env.read_only));
         }
         // The time must be later than that of every earlier group, because commit times order the entries of all
         // collections. It must not be earlier than a generated key, so that the next opening generates greater keys.
         let clock_us = self.env.times.now_us();
-        let time_us = clock_us.max(lane.state.last_time_us + 1).max(self.env.keys.newest_us());
-        let mut stage = Stage::new(lane, works.len(), time_us);
+        let time_us =
+            clock_us.max(commit_state.state.last_time_us + 1).max(self.env.keys.newest_us());
+        let mut stage = Stage::new(commit_state, works.len(), time_us);
         let mut committed = Vec::with_capacity(works.len());
         for work in works {
             // Staging fails only if the log is already unusable. The contents of its buffer must never be written then.
-            let staged = self.stage(lane, &mut stage, work);
+            let staged = self.stage(commit_state, &mut stage, work);
             committed.push(staged.inspect_err(|error| self.env.poison(error))?);
         }
         Ok((stage, committed))
     }
 
-    fn write_log(&self, lane: &mut CommitState, stage: &Stage) -> Result<()> {
-        let log = lane.log_mut().ok_or_else(|| no_log(self.env.read_only))?;
+    fn write_log(&self, commit_state: &mut CommitState, stage: &Stage) -> Result<()> {
+        let log = commit_state.log_mut().ok_or_else(|| no_log(self.env.read_only))?;
         let bytes_before = log.total_bytes();
         let sync = |log: &mut LogWriter| {
             let begun_us = self.env.host.clock.monotonic_us();

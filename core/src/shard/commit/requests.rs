@@ -41,7 +41,7 @@ pub(in crate::shard) const MARK_BYTES: usize = 36;
 /// A request id with a hash of the request's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// CommitState of the client.
+    /// Lane of the client.
     pub lane: [u8; 16],
     /// Number of the request on its lane.
     pub number: u64,

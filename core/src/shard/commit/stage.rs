@@ -104,16 +104,16 @@ pub(in crate::shard) struct Stage {
 
 impl Stage {
     /// Creates an empty group that follows the applied state. Its records get the time `time_us`.
-    pub fn new(lane: &CommitState, works: usize, time_us: i64) -> Self {
+    pub fn new(commit_state: &CommitState, works: usize, time_us: i64) -> Self {
         Stage {
             entries: Vec::with_capacity(works + 1),
             agreed: Vec::new(),
             collections: Vec::with_capacity(1),
             rotations: Vec::new(),
-            next_index: lane.state.applied + 1,
+            next_index: commit_state.state.applied + 1,
             time_us,
-            last_us: lane.state.last_time_us,
-            two_phase: lane.state.two_phase.clone(),
+            last_us: commit_state.state.last_time_us,
+            two_phase: commit_state.state.two_phase.clone(),
             claimed: Vec::new(),
             built_on: false,
             erases: false,
@@ -122,12 +122,12 @@ impl Stage {
 
     fn collection(
         &mut self,
-        lane: &CommitState,
+        commit_state: &CommitState,
         id: CollectionId,
     ) -> (&Option<Arc<Core>>, &mut Progress) {
         let found = self.collections.iter().position(|(known, ..)| *known == id);
         let at = found.unwrap_or_else(|| {
-            let core = lane.state.collections.get(&id).map(|view| view.core.clone());
+            let core = commit_state.state.collections.get(&id).map(|view| view.core.clone());
             let progress = core.as_ref().map(|core| *core.progress.lock()).unwrap_or_default();
             self.collections.push((id, core, progress));
             self.collections.len() - 1
@@ -137,17 +137,17 @@ impl Stage {
     }
 
     /// Fails if another call has executed the request since it was looked up.
-    pub fn check_request(&self, lane: &CommitState, mark: &Mark) -> Result<()> {
+    pub fn check_request(&self, commit_state: &CommitState, mark: &Mark) -> Result<()> {
         let is_claimed = self.claimed.iter().any(|known| known.lane == mark.lane);
-        match is_claimed || lane.state.requests.find(mark)?.is_some() {
+        match is_claimed || commit_state.state.requests.find(mark)?.is_some() {
             true => Err(executed()),
             false => Ok(()),
         }
     }
 
     /// Notes that the group commits the transaction of a request. Fails if another call has executed the request.
-    pub fn claim_request(&mut self, lane: &CommitState, mark: Mark) -> Result<()> {
-        self.check_request(lane, &mark)?;
+    pub fn claim_request(&mut self, commit_state: &CommitState, mark: Mark) -> Result<()> {
+        self.check_request(commit_state, &mark)?;
         // Coordinators run on several nodes, so a write of the same request can be in this group.
         let is_same = |entry: &Staged| match entry {
             Staged::Batch { request, .. } => request.is_some_and(|known| known.lane == mark.lane),
@@ -168,25 +168,25 @@ impl Stage {
 
     pub fn append(
         &mut self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         shard: u32,
         txn: Option<[u8; 16]>,
         payload: &Bytes,
     ) -> Result<Position> {
-        self.append_named(lane, shard, txn, None, payload)
+        self.append_named(commit_state, shard, txn, None, payload)
     }
 
     /// Writes an entry to the buffer of the shard's own log, or adds it to the batch for the replicas. Returns the end
     /// of its frame in the shard's own log.
     fn append_named(
         &mut self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         shard: u32,
         txn: Option<[u8; 16]>,
         request: Option<Mark>,
         payload: &Bytes,
     ) -> Result<Position> {
-        let log = match &mut lane.journal {
+        let log = match &mut commit_state.journal {
             Journal::Own(log) => log,
             Journal::Agreed(_) => {
                 self.agreed.push(AgreedEntry { request, txn, payload: payload.clone() });
@@ -221,36 +221,38 @@ impl Shard {
     /// Stages one work item. An inner error rejects only this item.
     pub(in crate::shard) fn stage(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         work: Work,
     ) -> Result<Result<Committed>> {
         match work {
-            Work::Write(proposal) => match self.check_proposal(lane, stage, &proposal) {
-                Ok(()) => self.stage_writes(lane, stage, proposal).map(Ok),
+            Work::Write(proposal) => match self.check_proposal(commit_state, stage, &proposal) {
+                Ok(()) => self.stage_writes(commit_state, stage, proposal).map(Ok),
                 Err(refusal) => Ok(Err(refusal)),
             },
             Work::Seal(ids) => {
                 for ids in ids.chunks(SEALS_OF_ENTRY_MAX) {
-                    self.stage_seals(lane, stage, ids)?;
+                    self.stage_seals(commit_state, stage, ids)?;
                 }
-                let next_seq = |id: &CollectionId| stage.collection(lane, *id).1.next_seq;
+                let next_seq = |id: &CollectionId| stage.collection(commit_state, *id).1.next_seq;
                 let first_seqs = ids.iter().map(next_seq).collect();
                 Ok(Ok(Committed { time_us: stage.last_us, first_seqs }))
             }
             Work::Rotate(id) => {
                 // If there is something to seal, applying the seal replaces the memtable. Records that follow in the
                 // same group are in no block yet, so they belong to the next memtable.
-                if let (Some(core), _) = stage.collection(lane, id) {
+                if let (Some(core), _) = stage.collection(commit_state, id) {
                     core.rotate_wanted.store(true, Ordering::Relaxed);
                 }
-                self.stage_seals(lane, stage, &[id])?;
+                self.stage_seals(commit_state, stage, &[id])?;
                 stage.rotations.push(id);
                 Ok(Ok(Committed::default()))
             }
-            Work::TwoPhase(request) => self.participant().stage_request(lane, stage, request),
-            Work::Sign(all) => stage_signed(&self.env, lane, stage, all),
-            Work::Carry(carried) => carried.stage(self, lane, stage),
+            Work::TwoPhase(request) => {
+                self.participant().stage_request(commit_state, stage, request)
+            }
+            Work::Sign(all) => stage_signed(&self.env, commit_state, stage, all),
+            Work::Carry(carried) => carried.stage(self, commit_state, stage),
         }
     }
 
@@ -258,15 +260,15 @@ impl Shard {
     /// looked up.
     fn check_proposal(
         &self,
-        lane: &CommitState,
+        commit_state: &CommitState,
         stage: &mut Stage,
         proposal: &Proposal,
     ) -> Result<()> {
         self.committer.epoch.check(proposal.permit())?;
         match proposal.request() {
             // Coordinators on two nodes can commit the same request at the same time.
-            Some(mark) if proposal.txn().is_some() => stage.claim_request(lane, mark),
-            Some(mark) => stage.check_request(lane, &mark),
+            Some(mark) if proposal.txn().is_some() => stage.claim_request(commit_state, mark),
+            Some(mark) => stage.check_request(commit_state, &mark),
             None => Ok(()),
         }
     }
@@ -274,14 +276,14 @@ impl Shard {
     /// Stages a batch and its successors. The result contains the first sequence numbers of all.
     fn stage_writes(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         mut proposal: Proposal,
     ) -> Result<Committed> {
         let successors = proposal.take_successors();
-        let mut committed = self.stage_write(lane, stage, proposal)?;
+        let mut committed = self.stage_write(commit_state, stage, proposal)?;
         for successor in successors {
-            let next = self.stage_write(lane, stage, successor)?;
+            let next = self.stage_write(commit_state, stage, successor)?;
             committed.first_seqs.extend(next.first_seqs);
         }
         Ok(committed)
@@ -289,12 +291,12 @@ impl Shard {
 
     fn stage_write(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         proposal: Proposal,
     ) -> Result<Committed> {
-        let (committed, full) = self.stage_batch(lane, stage, proposal, stage.time_us)?;
-        self.stage_seals(lane, stage, &full)?;
+        let (committed, full) = self.stage_batch(commit_state, stage, proposal, stage.time_us)?;
+        self.stage_seals(commit_state, stage, &full)?;
         Ok(committed)
     }
 
@@ -302,16 +304,16 @@ impl Shard {
     #[inline]
     pub(in crate::shard) fn stage_batch(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         proposal: Proposal,
         time_us: i64,
     ) -> Result<(Committed, Vec<CollectionId>)> {
         let bytes = proposal.bytes() as u64;
-        let (first_seqs, full) = self.stage_parts(lane, stage, proposal.parts(), bytes);
+        let (first_seqs, full) = self.stage_parts(commit_state, stage, proposal.parts(), bytes);
         let (txn, request) = (proposal.txn(), proposal.request());
         let batch = proposal.number(time_us, &first_seqs);
-        stage.append_named(lane, self.env.shard_number, txn, request, &batch.payload)?;
+        stage.append_named(commit_state, self.env.shard_number, txn, request, &batch.payload)?;
         stage.note_time(time_us);
         stage.erases |= is_erasing(&batch.payload);
         let committed = Committed { time_us, first_seqs };
@@ -322,7 +324,7 @@ impl Shard {
     /// Assigns sequence numbers. Returns the first one of each part, and the collections whose blocks are full.
     pub(in crate::shard) fn stage_parts(
         &self,
-        lane: &CommitState,
+        commit_state: &CommitState,
         stage: &mut Stage,
         parts: impl Iterator<Item = (CollectionId, usize)>,
         bytes: u64,
@@ -330,12 +332,12 @@ impl Shard {
         let mut first_seqs = Vec::with_capacity(1);
         let mut full = Vec::new();
         for (id, count) in parts {
-            let (core, progress) = stage.collection(lane, id);
+            let (core, progress) = stage.collection(commit_state, id);
             first_seqs.push(progress.next_seq);
             progress.next_seq += count as u64;
             progress.unsealed_bytes += bytes;
             let Some(core) = core else { continue };
-            let view = lane.state.collections.get(&id);
+            let view = commit_state.state.collections.get(&id);
             let is_full =
                 |view: &View| core.block_is_full(&self.env, &view.descriptor.settings, progress);
             if view.is_some_and(is_full) {
@@ -348,24 +350,24 @@ impl Shard {
     /// Ends the current blocks of these collections. A block ends only between two entries, never within a transaction.
     pub(in crate::shard) fn stage_seals(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         ids: &[CollectionId],
     ) -> Result<()> {
-        self.stage_seals_at(lane, stage, ids, stage.time_us)
+        self.stage_seals_at(commit_state, stage, ids, stage.time_us)
     }
 
     /// [`Shard::stage_seals`] with the time `time_us`.
     pub(in crate::shard) fn stage_seals_at(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         ids: &[CollectionId],
         time_us: i64,
     ) -> Result<()> {
         let mut seals = Vec::with_capacity(ids.len());
         for id in ids {
-            let (core, progress) = stage.collection(lane, *id);
+            let (core, progress) = stage.collection(commit_state, *id);
             let count = progress.next_seq - progress.unsealed_first;
             let Some(core) = core.as_ref().filter(|_| count > 0) else { continue };
             seals.push(Seal {
@@ -382,8 +384,12 @@ impl Shard {
         if seals.is_empty() {
             return Ok(());
         }
-        let log_end =
-            stage.append(lane, self.env.shard_number, None, &encode_seals(&seals).into())?;
+        let log_end = stage.append(
+            commit_state,
+            self.env.shard_number,
+            None,
+            &encode_seals(&seals).into(),
+        )?;
         stage.note_time(time_us);
         stage.entries.push(Staged::Seals { seals, log_end });
         Ok(())

@@ -1,4 +1,4 @@
-//! The committer's state, called lane: the journal that entries are written to, and the state after the last applied
+//! The commit state: the journal that entries are written to, and the state after the last applied
 //! entry.
 
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ pub struct CommitState {
 }
 
 impl CommitState {
-    /// Creates the lane of a shard in this state. It has no journal yet.
+    /// Creates the commit state of a shard whose published state is `state`. It has no journal yet.
     pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
         CommitState {
             journal: Journal::Closed,

@@ -141,7 +141,7 @@ impl LogCleaner {
     fn erase_now(&self, shard: &Shard) -> Result<bool> {
         // Later notes may concern entries of the new segment.
         let noted = self.noted.load(Ordering::Acquire);
-        let agreement = shard.committer.lane().agreement();
+        let agreement = shard.committer.lock_state().agreement();
         if let Some(agreement) = agreement {
             let begun_us = shard.env.host.clock.monotonic_us();
             let mut agreed = self.agreed.lock();
@@ -154,20 +154,21 @@ impl LogCleaner {
             return Ok(false);
         }
         let first_kept = {
-            let mut lane = shard.committer.lane();
-            lane.begin_log_file().inspect_err(|error| {
-                if lane.log().is_some_and(LogWriter::poisoned) {
+            let mut commit_state = shard.committer.lock_state();
+            commit_state.begin_log_file().inspect_err(|error| {
+                if commit_state.log().is_some_and(LogWriter::poisoned) {
                     shard.env.poison(error);
                 }
             })?;
-            lane.log().map(LogWriter::current_generation)
+            commit_state.log().map(LogWriter::current_generation)
         };
         shard.seal_all()?;
         shard.make_restart_point()?;
         self.handled.store(noted, Ordering::Release);
         // A record that cannot be written to its ledger keeps its segment. A later restart point deletes the segment.
-        let lane = shard.committer.lane();
-        let oldest = lane.log().and_then(|log| log.segments().first().map(|(oldest, _)| *oldest));
+        let commit_state = shard.committer.lock_state();
+        let oldest =
+            commit_state.log().and_then(|log| log.segments().first().map(|(oldest, _)| *oldest));
         Ok(oldest >= first_kept)
     }
 
@@ -182,7 +183,7 @@ impl LogCleaner {
         if self.agreed.lock().is_empty() {
             return Ok(None);
         }
-        let Some(agreement) = shard.committer.lane().agreement() else { return Ok(None) };
+        let Some(agreement) = shard.committer.lock_state().agreement() else { return Ok(None) };
         let last = {
             // No removal begins under this lock, so the answer concerns all of them.
             let mut agreed = self.agreed.lock();

@@ -461,10 +461,10 @@ fn tables_with(
 
 /// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.
 fn forget_requests(shard: &Shard, id: CollectionId, due: &Positions) {
-    let mut lane = shard.committer.lane();
-    let mut requests = lane.state.requests.clone();
+    let mut commit_state = shard.committer.lock_state();
+    let mut requests = commit_state.state.requests.clone();
     if requests.forget(id, due) {
-        let state = ShardState { requests, ..ShardState::clone(&lane.state) };
-        shard.publish(&mut lane, state);
+        let state = ShardState { requests, ..ShardState::clone(&commit_state.state) };
+        shard.publish(&mut commit_state, state);
     }
 }

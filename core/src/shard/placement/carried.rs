@@ -127,7 +127,7 @@ impl Carried {
     pub(in crate::shard) fn stage(
         self,
         shard: &Shard,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
     ) -> Result<Result<Committed>> {
         if let Err(refusal) = shard.committer.epoch.check(self.permit) {
@@ -137,13 +137,13 @@ impl Carried {
             match entry {
                 CarriedEntry::Batch(time_us, proposal) => {
                     // The block ends where it has ended in the other group, regardless of its size.
-                    drop(shard.stage_batch(lane, stage, proposal, time_us)?);
+                    drop(shard.stage_batch(commit_state, stage, proposal, time_us)?);
                 }
                 CarriedEntry::Seal(time_us, id) => {
-                    shard.stage_seals_at(lane, stage, &[id], time_us)?
+                    shard.stage_seals_at(commit_state, stage, &[id], time_us)?
                 }
                 CarriedEntry::Answers(payload, answers) => {
-                    stage.append(lane, shard.env.shard_number, None, &payload)?;
+                    stage.append(commit_state, shard.env.shard_number, None, &payload)?;
                     stage.entries.push(Staged::Answers(answers));
                 }
             }

@@ -99,10 +99,10 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
     let env = &shard.env;
     next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
     *restart = next;
-    let mut lane = shard.committer.lane();
-    let mut state = ShardState::clone(&lane.state);
+    let mut commit_state = shard.committer.lock_state();
+    let mut state = ShardState::clone(&commit_state.state);
     state.collections.remove(&id);
-    shard.publish(&mut lane, state);
+    shard.publish(&mut commit_state, state);
     shard.rendering.note_stale(env, id);
     shard.erasure.note_due();
     Ok(true)

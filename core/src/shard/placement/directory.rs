@@ -304,9 +304,9 @@ impl ShardState {
 
 /// Reads the directory from the system collection while the database is opened.
 pub fn register(shard: &Shard) -> Result<()> {
-    let mut lane = shard.committer.lane();
-    let mut state = ShardState::clone(&lane.state);
-    let system = lane.state.collections[&state.system].clone();
+    let mut commit_state = shard.committer.lock_state();
+    let mut state = ShardState::clone(&commit_state.state);
+    let system = commit_state.state.collections[&state.system].clone();
     for leaf in system.scan(&KeyRange::prefix(PREFIX.as_bytes())) {
         let leaf = leaf?;
         if let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) {
@@ -314,7 +314,7 @@ pub fn register(shard: &Shard) -> Result<()> {
         }
     }
     if state.directory.is_some() {
-        shard.publish(&mut lane, state);
+        shard.publish(&mut commit_state, state);
     }
     Ok(())
 }

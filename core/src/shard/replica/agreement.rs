@@ -42,9 +42,9 @@ use crate::shard::replica::member::{LogPosition, Member};
 use crate::shard::state::ShardState;
 
 /// Returns the state to which the entry at `position` is applied. Returns `None` if this entry was applied before.
-fn next_state(lane: &CommitState, position: LogPosition) -> Option<ShardState> {
-    let is_new = position.index > lane.state.applied;
-    is_new.then(|| ShardState { applied: position.index, ..ShardState::clone(&lane.state) })
+fn next_state(commit_state: &CommitState, position: LogPosition) -> Option<ShardState> {
+    let is_new = position.index > commit_state.state.applied;
+    is_new.then(|| ShardState { applied: position.index, ..ShardState::clone(&commit_state.state) })
 }
 
 /// The group of replicas that a shard belongs to.
@@ -117,20 +117,20 @@ impl Shard {
     /// current state of this shard. Closes the shard's own log. Writes fail until [`Shard::open_epoch`] has succeeded.
     pub fn join(&self, agreement: Arc<dyn Agreement>) -> Result<()> {
         let number: [u8; 8] = self.env.host.random.array();
-        let mut lane = self.committer.lane();
+        let mut commit_state = self.committer.lock_state();
         self.committer.epoch.share();
-        if let Some(log) = lane.take_log() {
+        if let Some(log) = commit_state.take_log() {
             log.close()?;
         }
         let number = u64::from_le_bytes(number);
-        lane.journal = Journal::Agreed(ReplicaGroup { agreement, number });
+        commit_state.journal = Journal::Agreed(ReplicaGroup { agreement, number });
         Ok(())
     }
 
     /// Opens a write epoch for this node if it leads the group. Returns when the entry is applied. Fails with
     /// `not_leader` or `timeout` if it is not.
     pub fn open_epoch(&self) -> Result<()> {
-        let Some(agreement) = self.committer.lane().agreement() else { return Ok(()) };
+        let Some(agreement) = self.committer.lock_state().agreement() else { return Ok(()) };
         let proposed = agreement.propose(self.opening_entry()?);
         match self.permit() {
             Ok(_) => Ok(()),
@@ -144,7 +144,7 @@ impl Shard {
         if bug!("open_not_awaited") {
             self.committer.epoch.begin(self.current().epoch.id, u64::MAX);
         }
-        match &self.committer.lane().journal {
+        match &self.committer.lock_state().journal {
             Journal::Agreed(group) => Ok(encode_opening(group.number)),
             Journal::Own(_) | Journal::Closed => Err(not_leader()),
         }
@@ -153,8 +153,8 @@ impl Shard {
     /// Stops evaluating writes, because another node leads or may lead. Callers of writes in progress still get the
     /// outcome.
     pub fn close_epoch(&self) {
-        let lane = self.committer.lane();
-        if lane.agreement().is_some() {
+        let commit_state = self.committer.lock_state();
+        if commit_state.agreement().is_some() {
             self.committer.epoch.end();
         }
     }
@@ -163,14 +163,14 @@ impl Shard {
     /// before is skipped.
     pub fn apply_agreed(&self, position: LogPosition, entry: &Bytes) -> Result<()> {
         let agreed = Agreed::decode(entry)?;
-        let mut lane = self.committer.lane();
-        let Some(mut state) = next_state(&lane, position) else { return Ok(()) };
+        let mut commit_state = self.committer.lock_state();
+        let Some(mut state) = next_state(&commit_state, position) else { return Ok(()) };
         self.committer.note_agreed_bytes(entry.len() as u64);
         match agreed {
             Agreed::Open(node) => {
                 state.epoch = Epoch { id: position.index, next: 0 };
-                self.pass(&mut lane, position, state, None);
-                match &lane.journal {
+                self.pass(&mut commit_state, position, state, None);
+                match &commit_state.journal {
                     Journal::Agreed(group) if group.number == node => {
                         self.committer.epoch.begin(position.index, position.term);
                         // Wake the workers, because some background work is done only by the leader.
@@ -184,12 +184,13 @@ impl Shard {
                 let AgreedBatch { epoch, number, .. } = batch;
                 let is_next = (epoch, number) == (state.epoch.id, state.epoch.next);
                 if !is_next && !bug!("batch_number_not_checked") {
-                    self.pass(&mut lane, position, state, None);
+                    self.pass(&mut commit_state, position, state, None);
                     return Ok(());
                 }
                 state.epoch.next += 1;
-                let flight =
-                    lane.flight.take_if(|flight| (flight.epoch, flight.number) == (epoch, number));
+                let flight = commit_state
+                    .flight
+                    .take_if(|flight| (flight.epoch, flight.number) == (epoch, number));
                 let is_own = flight.is_some();
                 let staged = match flight {
                     Some(flight) => flight.entries,
@@ -198,16 +199,16 @@ impl Shard {
                         entries.map(AgreedEntry::staged).collect::<Result<_>>()?
                     }
                 };
-                lane.note(position, state.epoch, None);
-                let apply = || self.apply_all(&mut lane, state, staged, false);
+                commit_state.note(position, state.epoch, None);
+                let apply = || self.apply_all(&mut commit_state, state, staged, false);
                 let applied = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
-                    // The lane is still locked, so no other thread has used the incomplete state.
+                    // The commit state is still locked, so no other thread has used the incomplete state.
                     self.env.poison_after_panic();
                     resume_unwind(panic)
                 });
                 applied.inspect_err(|error| self.env.poison(error))?;
                 if is_own {
-                    lane.landed = Some((epoch, number));
+                    commit_state.landed = Some((epoch, number));
                 }
                 Ok(())
             }
@@ -216,20 +217,20 @@ impl Shard {
 
     /// Returns the size of the log on this node, in bytes.
     pub fn log_bytes(&self) -> u64 {
-        let lane = self.committer.lane();
-        let Some(agreement) = lane.agreement() else {
-            return lane.log().map_or(0, |log| log.total_bytes());
+        let commit_state = self.committer.lock_state();
+        let Some(agreement) = commit_state.agreement() else {
+            return commit_state.log().map_or(0, |log| log.total_bytes());
         };
-        drop(lane);
+        drop(commit_state);
         agreement.log_bytes()
     }
 
     /// Returns the last applied entry and the replica's state as of it. Returns `None` if the database is not
     /// replicated.
     pub fn applied_member(&self) -> Option<(LogPosition, Member)> {
-        let lane = self.committer.lane();
-        let index = lane.state.applied;
-        let member = lane.trail.as_ref()?.at_end(index);
+        let commit_state = self.committer.lock_state();
+        let index = commit_state.state.applied;
+        let member = commit_state.trail.as_ref()?.at_end(index);
         Some((LogPosition { term: member.term, index }, member))
     }
 
@@ -242,53 +243,53 @@ impl Shard {
     /// Skips an entry of the replicated log that does not change the shard. `members` is the new membership if the
     /// entry changes it.
     pub fn pass_agreed(&self, position: LogPosition, members: Option<Bytes>) {
-        let mut lane = self.committer.lane();
-        if let Some(state) = next_state(&lane, position) {
-            self.pass(&mut lane, position, state, members);
+        let mut commit_state = self.committer.lock_state();
+        if let Some(state) = next_state(&commit_state, position) {
+            self.pass(&mut commit_state, position, state, members);
         }
     }
 
     fn pass(
         &self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         position: LogPosition,
         state: ShardState,
         members: Option<Bytes>,
     ) {
-        lane.note(position, state.epoch, members);
-        self.publish(lane, state);
+        commit_state.note(position, state.epoch, members);
+        self.publish(commit_state, state);
     }
 
-    /// Proposes a group of work items as one batch, and returns when this node has applied it. The lane is not locked
+    /// Proposes a group of work items as one batch, and returns when this node has applied it. The commit state is not locked
     /// meanwhile. Only the committer proposes batches, so the state does not change before this batch is applied.
     pub(in crate::shard) fn agree(
         &self,
         agreement: &dyn Agreement,
         works: Vec<Work>,
     ) -> Result<Vec<Result<Committed>>> {
-        let mut lane = self.committer.lane();
+        let mut commit_state = self.committer.lock_state();
         self.permit()?;
-        let (stage, committed) = self.stage_group(&mut lane, works)?;
+        let (stage, committed) = self.stage_group(&mut commit_state, works)?;
         if stage.entries.is_empty() {
-            self.rotate_group(&mut lane, &stage.rotations)?;
+            self.rotate_group(&mut commit_state, &stage.rotations)?;
             return Ok(committed);
         }
-        let Epoch { id: epoch, next: number } = lane.state.epoch;
-        lane.flight = Some(Flight { epoch, number, entries: stage.entries });
-        drop(lane);
+        let Epoch { id: epoch, next: number } = commit_state.state.epoch;
+        commit_state.flight = Some(Flight { epoch, number, entries: stage.entries });
+        drop(commit_state);
         let begun_us = self.env.host.clock.monotonic_us();
         let proposed = agreement.propose(encode_batch(epoch, number, &stage.agreed));
         self.env.efforts.agreements.end(begun_us, &*self.env.host.clock);
-        let mut lane = self.committer.lane();
+        let mut commit_state = self.committer.lock_state();
         let is_answered_early = bug!("answer_before_commit") && proposed.is_err();
-        if lane.landed == Some((epoch, number)) || is_answered_early {
-            self.rotate_group(&mut lane, &stage.rotations)
+        if commit_state.landed == Some((epoch, number)) || is_answered_early {
+            self.rotate_group(&mut commit_state, &stage.rotations)
                 .inspect_err(|error| self.env.poison(error))?;
             return Ok(committed);
         }
-        lane.flight = None;
+        commit_state.flight = None;
         // If a newer epoch was opened meanwhile, this batch can never be applied, and the newer epoch must stay open.
-        if lane.state.epoch.id != epoch {
+        if commit_state.state.epoch.id != epoch {
             return Err(not_leader());
         }
         if !bug!("timeout_without_suspending") {

@@ -9,6 +9,9 @@
 //! Two checks are made before a root is signed. It must match the newest block header, because the tiles, from which it
 //! is computed, have no checksums. And the tree must contain the last signed one, so that a history that was rewritten
 //! while the database was closed is not signed.
+//!
+//! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint (`note_file.rs`), and
+//! with the signatures of witnesses (`cosigned.rs`).
 
 pub mod cosigned;
 pub(super) mod note_file;

@@ -55,15 +55,15 @@ impl Signed {
 /// Stages an entry with checkpoints that are about to be signed. The inner error rejects all of them.
 pub(in crate::shard) fn stage_signed(
     env: &Environment,
-    lane: &mut CommitState,
+    commit_state: &mut CommitState,
     stage: &mut Stage,
     mut all: Vec<(CollectionId, Signed)>,
 ) -> Result<Result<Committed>> {
     // A replica may have deleted a collection that has moved meanwhile.
     let is_here = |view: &View| view.descriptor.status != Status::Moved;
-    all.retain(|(id, _)| lane.state.collections.get(id).is_some_and(is_here));
+    all.retain(|(id, _)| commit_state.state.collections.get(id).is_some_and(is_here));
     for (id, next) in &all {
-        let view = lane.state.collections.get(id);
+        let view = commit_state.state.collections.get(id);
         if let Some(last) = view.and_then(|view| view.signed).filter(|last| !last.admits(next)) {
             return Ok(Err(Error::new(
                 Code::IntegrityViolation,
@@ -75,7 +75,7 @@ pub(in crate::shard) fn stage_signed(
             )));
         }
     }
-    stage.append(lane, env.shard_number, None, &encode_signed(&all).into())?;
+    stage.append(commit_state, env.shard_number, None, &encode_signed(&all).into())?;
     // Clients rely on the signature, so the entry must be durable in mode `interval` too.
     stage.built_on = true;
     stage.entries.push(Staged::Signed(all));

@@ -251,9 +251,9 @@ impl Participant<'_> {
     /// recovery, before anything else acquires locks. From then on, a replica acquires the locks of what another
     /// leader prepares when it applies the Prepare, so that it holds them if it leads next.
     pub fn attach_locks(self, keeper: Arc<dyn LockKeeper>) -> Result<()> {
-        let lane = self.shard.committer.lane();
+        let commit_state = self.shard.committer.lock_state();
         let mut owners = self.shard.two_phase.owners.lock();
-        for prepared in lane.state.two_phase.prepared() {
+        for prepared in commit_state.state.two_phase.prepared() {
             if bug!("forget_prepared_locks") {
                 continue;
             }
@@ -267,13 +267,13 @@ impl Participant<'_> {
     /// Checks a request and stages its entry. The inner error rejects the request.
     pub(in crate::shard) fn stage_request(
         self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         request: Request,
     ) -> Result<Result<Committed>> {
         let now_ms = u64::try_from(stage.time_us / 1000).unwrap_or(0);
         match request {
-            Request::Prepare(new) => self.stage_prepare(lane, stage, *new, now_ms),
+            Request::Prepare(new) => self.stage_prepare(commit_state, stage, *new, now_ms),
             Request::Decide { txn, verdict, attempt, shares } => {
                 match stage.two_phase.judge_decide(txn, verdict, attempt, &shares, now_ms) {
                     Err(refusal) => Ok(Err(refusal)),
@@ -282,35 +282,35 @@ impl Participant<'_> {
                         let prepared = stage.two_phase.get(txn);
                         let request = prepared.and_then(|prepared| prepared.request);
                         if let Some(request) = request.filter(|_| verdict == Verdict::Commit)
-                            && let Err(refusal) = stage.claim_request(lane, request)
+                            && let Err(refusal) = stage.claim_request(commit_state, request)
                         {
                             return Ok(Err(refusal));
                         }
                         let time_us = stage.time_us;
                         let decision = Decision { verdict, attempt, time_us, shares };
                         let step = Step::Decide(txn, Arc::new(decision));
-                        self.stage_step(lane, stage, step, None).map(Ok)
+                        self.stage_step(commit_state, stage, step, None).map(Ok)
                     }
                 }
             }
             Request::Resolve { txn, verdict, decided_us } => {
-                self.stage_resolve(lane, stage, txn, verdict, decided_us, now_ms)
+                self.stage_resolve(commit_state, stage, txn, verdict, decided_us, now_ms)
             }
             Request::Acknowledge(txn) => match stage.two_phase.judge_acknowledge(txn) {
                 Err(refusal) => Ok(Err(refusal)),
                 Ok(false) => Ok(Ok(Committed::default())),
                 Ok(true) => {
                     let step = Step::Acknowledge { txn, time_us: stage.time_us };
-                    self.stage_step(lane, stage, step, None).map(Ok)
+                    self.stage_step(commit_state, stage, step, None).map(Ok)
                 }
             },
-            Request::Close(close) => self.stage_close(lane, stage, *close, now_ms),
+            Request::Close(close) => self.stage_close(commit_state, stage, *close, now_ms),
         }
     }
 
     fn stage_prepare(
         self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         new: NewPrepare,
         now_ms: u64,
@@ -320,18 +320,20 @@ impl Participant<'_> {
             return Ok(Err(refusal));
         }
         let judged = stage.two_phase.judge_prepare(&draft, now_ms);
-        match judged.and_then(|logged| check_parts(&lane.state, stage, &draft).map(|()| logged)) {
+        match judged
+            .and_then(|logged| check_parts(&commit_state.state, stage, &draft).map(|()| logged))
+        {
             Err(refusal) => Ok(Err(refusal)),
             Ok(false) => Ok(Ok(Committed::default())),
             Ok(true) => {
                 // The home checks this when it decides. But it may have been another one when the request was executed.
                 if let Some(request) = draft.request.filter(|_| draft.terms.home != draft.terms.own)
-                    && let Err(refusal) = stage.check_request(lane, &request)
+                    && let Err(refusal) = stage.check_request(commit_state, &request)
                 {
                     return Ok(Err(refusal));
                 }
                 let prepared = Arc::new(draft.at(stage.time_us));
-                self.stage_step(lane, stage, Step::Prepare(prepared), Some(holder)).map(Ok)
+                self.stage_step(commit_state, stage, Step::Prepare(prepared), Some(holder)).map(Ok)
             }
         }
     }
@@ -339,7 +341,7 @@ impl Participant<'_> {
     /// Stages the end of a transaction that was decided at `decided_us`. The inner error rejects it.
     pub(super) fn stage_resolve(
         self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         txn: TxnId,
         verdict: Verdict,
@@ -348,7 +350,7 @@ impl Participant<'_> {
     ) -> Result<Result<Committed>> {
         // The time must be later than that of every earlier group. A feed that resumes after a certain time would
         // otherwise miss records of another group with the same time.
-        let time_us = decided_us.max(stage.last_us).max(lane.state.last_time_us + 1);
+        let time_us = decided_us.max(stage.last_us).max(commit_state.state.last_time_us + 1);
         let prepared = match stage.two_phase.judge_resolve(txn, verdict, now_ms) {
             Err(refusal) => return Ok(Err(refusal)),
             Ok(Resolving::Done(committed)) => return Ok(Ok(committed)),
@@ -359,19 +361,19 @@ impl Participant<'_> {
         let (first_seqs, full) = match &landing {
             Some(prepared) => {
                 let bytes = prepared.staged_bytes() as u64;
-                self.shard.stage_parts(lane, stage, prepared.parts(), bytes)
+                self.shard.stage_parts(commit_state, stage, prepared.parts(), bytes)
             }
             None => Default::default(),
         };
         let resolve = Resolve { txn, verdict, time_us, first_seqs };
-        let committed = self.stage_step(lane, stage, Step::Resolve(resolve), None)?;
-        self.shard.stage_seals(lane, stage, &full)?;
+        let committed = self.stage_step(commit_state, stage, Step::Resolve(resolve), None)?;
+        self.shard.stage_seals(commit_state, stage, &full)?;
         Ok(Ok(committed))
     }
 
     pub(super) fn stage_step(
         self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         step: Step,
         holder: Option<Box<dyn LockHolder>>,
@@ -381,7 +383,12 @@ impl Participant<'_> {
             Step::Resolve(resolve) => resolve.first_seqs.clone(),
             _ => Vec::new(),
         };
-        stage.append(lane, self.shard.env.shard_number, Some(step.txn().0), &step.encode())?;
+        stage.append(
+            commit_state,
+            self.shard.env.shard_number,
+            Some(step.txn().0),
+            &step.encode(),
+        )?;
         stage.note_time(time_us);
         stage.built_on = true;
         Arc::make_mut(&mut stage.two_phase).apply(&step)?;

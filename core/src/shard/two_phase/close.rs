@@ -59,7 +59,7 @@ impl Participant<'_> {
     /// Checks a Close and stages its three entries. The inner error rejects it.
     pub(super) fn stage_close(
         self,
-        lane: &mut CommitState,
+        commit_state: &mut CommitState,
         stage: &mut Stage,
         close: NewClose,
         now_ms: u64,
@@ -71,9 +71,9 @@ impl Participant<'_> {
             Ok(Some(committed)) => return Ok(Ok(committed)),
             Ok(None) => {}
         }
-        let checked = check_parts(&lane.state, stage, &draft);
+        let checked = check_parts(&commit_state.state, stage, &draft);
         let claimed = checked.and_then(|()| match draft.request {
-            Some(request) => stage.claim_request(lane, request),
+            Some(request) => stage.claim_request(commit_state, request),
             None => Ok(()),
         });
         if let Err(refusal) = claimed {
@@ -81,9 +81,9 @@ impl Participant<'_> {
         }
         let (txn, attempt, time_us) = (draft.terms.txn, draft.terms.attempt, stage.time_us);
         let prepared = Step::Prepare(Arc::new(draft.at(time_us)));
-        self.stage_step(lane, stage, prepared, Some(holder))?;
+        self.stage_step(commit_state, stage, prepared, Some(holder))?;
         let decision = Decision { verdict: Verdict::Commit, attempt, time_us, shares };
-        self.stage_step(lane, stage, Step::Decide(txn, Arc::new(decision)), None)?;
-        self.stage_resolve(lane, stage, txn, Verdict::Commit, time_us, now_ms)
+        self.stage_step(commit_state, stage, Step::Decide(txn, Arc::new(decision)), None)?;
+        self.stage_resolve(commit_state, stage, txn, Verdict::Commit, time_us, now_ms)
     }
 }

@@ -133,7 +133,7 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     let taken = AtomicU64::new(0);
     // No batch is committed while this lock is held.
-    let lane = db.database().shard.committer.lane();
+    let commit_state = db.database().shard.committer.lock_state();
     let ahead = std::thread::scope(|scope| {
         let insert = scope.spawn(|| {
             let items = (0..12_000).map(|n| {
@@ -149,7 +149,7 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
                 break before;
             }
         };
-        drop(lane);
+        drop(commit_state);
         assert_eq!(insert.join().unwrap().unwrap().inserted, 12_000);
         ahead
     });
@@ -164,7 +164,7 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
     let shard = &db.database().shard;
     let syncs = || shard.env.efforts.log_syncs.stats().count;
     // No batch is committed while this lock is held. All batches fit into the limit of batches ahead.
-    let lane = shard.committer.lane();
+    let commit_state = shard.committer.lock_state();
     let (batches, before) = (8, syncs());
     let taken = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -181,7 +181,7 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
         }
         // The last batch is still on its way to the threads that commit.
         park_timeout(Duration::from_millis(200));
-        drop(lane);
+        drop(commit_state);
         assert_eq!(insert.join().unwrap().unwrap().inserted, batches * 10);
     });
     // Both threads have taken batches before the others were prepared. The sealer may have added a sync.
