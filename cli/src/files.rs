@@ -10,7 +10,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use blockdb::disk::Vfs;
+use blockdb::disk::replace::{Readers, Replacement};
 use blockdb::disk::real::RealVfs;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -106,49 +106,8 @@ pub fn create_folder(dir: &Path) -> Result<()> {
 }
 
 /// Replaces a file atomically and durably, so that a running server never reads a partial file.
-pub fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
-    replace_with(path, bytes, false)
-}
-
-/// Like [`replace`], but only the owner can read the file.
-pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<()> {
-    replace_with(path, bytes, true)
-}
-
-fn replace_with(path: &Path, bytes: &[u8], is_private: bool) -> Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let new = path.with_file_name(name);
-    let write = || {
-        // Delete a leftover temporary file first, because the permissions only apply to a new file.
-        match std::fs::remove_file(&new) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = create_new(&new, is_private)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)?;
-        // Without this, a power failure could bring the earlier file back.
-        RealVfs.sync_dir(path.parent().unwrap_or(Path::new(".")))
-    };
-    write().map_err(|error| Error::storage("write", path, error))
-}
-
-#[cfg(unix)]
-fn create_new(path: &Path, is_private: bool) -> std::io::Result<File> {
-    let mut options = OpenOptions::new();
-    let mode = if is_private { 0o600 } else { 0o644 };
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
-    options.write(true).create_new(true).open(path)
-}
-
-#[cfg(windows)]
-fn create_new(path: &Path, is_private: bool) -> std::io::Result<File> {
-    match is_private {
-        true => blockdb_windows::create_private_file(path),
-        false => OpenOptions::new().write(true).create_new(true).open(path),
-    }
+pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> Result<()> {
+    Replacement::of(path).readers(readers).write(&RealVfs, bytes)
 }
 
 /// Opens a file to append to it. It is created if it is missing.

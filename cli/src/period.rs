@@ -4,6 +4,7 @@
 
 use std::sync::OnceLock;
 
+use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::host::Host;
 use blockdb::{Error, LogBound, Object, Place, Result, Timestamp, Value};
 use clap::Args;
@@ -14,7 +15,6 @@ use crate::args::parsed;
 
 const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
                      2026-03-03, or a time such as 2026-03-03T12:00:00Z";
-const SECOND_US: i64 = 1_000_000;
 /// The length of a day in ISO 8601.
 const DAY_CHARS: usize = 10;
 
@@ -79,20 +79,8 @@ impl When {
 
 /// Parses `2h` or `1h30m`. A day has 24 hours. Capital letters are refused, because `1M` often means a month.
 fn duration_us(text: &str) -> Option<i64> {
-    let mut total: i64 = 0;
-    for part in text.split_inclusive(|char: char| !char.is_ascii_digit()) {
-        let (number, unit) = part.split_at_checked(part.len() - 1)?;
-        let seconds = match unit {
-            "s" => 1,
-            "m" => 60,
-            "h" => 3600,
-            "d" => 24 * 3600,
-            "w" => 7 * 24 * 3600,
-            _ => return None,
-        };
-        total = total.checked_add(number.parse::<i64>().ok()?.checked_mul(seconds * SECOND_US)?)?;
-    }
-    Some(total).filter(|_| !text.is_empty())
+    let time = duration::parse_sum(text, &[SECONDS, MINUTES, HOURS, DAYS, WEEKS])?;
+    time.as_micros().try_into().ok()
 }
 
 impl Period {

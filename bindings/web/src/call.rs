@@ -136,7 +136,7 @@ fn encode(
 fn transaction_id(bytes: &[u8]) -> String {
     match uuid::Uuid::from_slice(bytes) {
         Ok(id) => id.to_string(),
-        Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Err(_) => crate::text::hex(bytes),
     }
 }
 

@@ -31,6 +31,6 @@ mod limits;
 #[path = "../../../core/src/proof/mod.rs"]
 mod proof;
 #[cfg(target_family = "wasm")]
-#[allow(dead_code)]
+#[allow(dead_code, unused_imports)]
 #[path = "../../../core/src/text/mod.rs"]
 mod text;

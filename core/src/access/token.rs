@@ -3,8 +3,8 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::collection::render::hex;
 use crate::host::Random;
+use crate::text::hex;
 
 const PREFIX: &str = "bdb_";
 const ID_DIGITS: usize = 16;

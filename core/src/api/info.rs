@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
-use crate::collection::render::hex;
 use crate::database::model::{IndexProgress, progress_of};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
 use crate::proof::{BlockHeader, Hash};
 use crate::shard::state::View;
+use crate::text::hex;
 
 /// The description of a collection that `describe` and `collections` return.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, JsonSchema)]

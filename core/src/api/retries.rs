@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use crate::api::transaction::is_run_again;
 use crate::error::Code;
+use crate::host::backoff::Backoff;
 use crate::host::real::{RealClock, RealRandom};
 use crate::host::{Background, Clock, Host, Random};
 
-/// Maximum pause before the second attempt, in microseconds. It doubles with each further attempt.
-const PAUSE_US: u64 = 100;
-/// Upper limit of all pauses, in microseconds. Many commits to disk take longer.
-const PAUSE_US_MAX: u64 = 12_800;
+/// The upper limits of the random pauses. Many commits to disk take longer than the last one.
+const PAUSES: Backoff = Backoff::new(Duration::from_micros(100), Duration::from_micros(12_800));
 
 /// The clock and the random source for pauses between attempts.
 #[derive(Clone, Debug)]
@@ -38,10 +37,10 @@ impl Pace {
         Pace { clock, random, background: Background::Threads }
     }
 
-    /// Pauses for a random time below `us_max` microseconds.
-    fn pause(&self, us_max: u64) {
+    /// Pauses for a random time below `longest`.
+    fn pause(&self, longest: Duration) {
         let random: [u8; 8] = self.random.array();
-        let us = u64::from_le_bytes(random) % us_max;
+        let us = u64::from_le_bytes(random) % longest.as_micros() as u64;
         // With manual background work, no other thread makes progress during a pause.
         if self.background == Background::Threads {
             std::thread::park_timeout(Duration::from_micros(us));
@@ -55,6 +54,8 @@ pub struct Retries {
     pace: Pace,
     /// Number of attempts so far, including the current one.
     attempts: u32,
+    /// The upper limit of the pause before the current attempt.
+    pause: Option<Duration>,
     /// Until this time another attempt may begin, in monotonic microseconds.
     until_us: u64,
 }
@@ -63,7 +64,7 @@ impl Retries {
     /// Begins with the first attempt, of a transaction with the timeout `timeout_ms`.
     pub fn begin(pace: Pace, timeout_ms: u64) -> Self {
         let until_us = pace.clock.monotonic_us().saturating_add(timeout_ms.saturating_mul(1000));
-        Retries { pace, attempts: 1, until_us }
+        Retries { pace, attempts: 1, pause: None, until_us }
     }
 
     /// Pauses and returns the state of the next attempt. Returns `None` if the failure with `code` is final.
@@ -74,8 +75,13 @@ impl Retries {
         if !is_run_again(code, counted) {
             return None;
         }
-        self.pace.pause((PAUSE_US << self.attempts.min(16).saturating_sub(1)).min(PAUSE_US_MAX));
-        Some(Retries { attempts: self.attempts.saturating_add(1), ..self.clone() })
+        let pause = PAUSES.after(self.pause);
+        self.pace.pause(pause);
+        Some(Retries {
+            attempts: self.attempts.saturating_add(1),
+            pause: Some(pause),
+            ..self.clone()
+        })
     }
 }
 

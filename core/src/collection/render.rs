@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::document::Timestamp;
+use crate::text::hex;
 
 /// The content of one collection's `metadata.toml`.
 pub fn metadata_toml(descriptor: &Descriptor) -> String {
@@ -66,21 +67,4 @@ fn push_descriptor(text: &mut String, descriptor: &Descriptor, parent: &str) {
 
 fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
-}
-
-/// Lowercase hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Reads a hash of 64 hexadecimal digits.
-pub fn unhex(text: &str) -> Option<[u8; 32]> {
-    let mut hash = [0; 32];
-    if text.len() != 2 * hash.len() || !text.is_ascii() {
-        return None;
-    }
-    for (byte, at) in hash.iter_mut().zip((0..).step_by(2)) {
-        *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
-    }
-    Some(hash)
 }

@@ -23,6 +23,7 @@ pub mod replace;
 pub mod simulated;
 #[cfg(unix)]
 pub mod socket;
+pub(crate) mod varint;
 
 use std::fmt::Debug;
 use std::io;

@@ -1,6 +1,9 @@
-//! Atomic replacement of a small file. After a crash, the file has either its old or its new
-//! content.
+//! Atomic replacement of a file whose content is in memory. Readers find the old or the new content, and never a part.
+//!
+//! The steps are: write a temporary file, sync it, rename it, and sync the folder. Segments of logs and ledgers are
+//! written in pieces while others use them, so their modules take these steps themselves.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Vfs;
@@ -15,44 +18,140 @@ pub fn temporary_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// Writes `bytes` to a temporary file next to `path`, syncs it, renames it to `path`, and syncs the
-/// folder. After an error, the file has either its old or its new content, and this may not be
-/// durable.
+/// Replaces or creates a file durably. After an error, the file has either its old or its new content, and this may not
+/// be durable. [`Replacement`] has options.
 pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Result<()> {
-    replace(vfs, path, bytes, false)?;
-    sync_folder(vfs, path)
+    Replacement::of(path).write(vfs, bytes)
 }
 
-/// [`replace_file`] for content that only the owner and the group of the file may read.
-pub fn replace_hidden_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Result<()> {
-    replace(vfs, path, bytes, true)?;
-    sync_folder(vfs, path)
+/// The users who may read the new file. The permissions are set before the content is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readers {
+    /// All users that the system allows for new files.
+    All,
+    /// The owner and the group of the file.
+    Group,
+    /// Only the owner.
+    Owner,
 }
 
-/// Like [`replace_file`], but does not sync the folder. Until the caller does, a power loss can
-/// bring the old content back.
-pub fn replace_unsynced(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Result<()> {
-    replace(vfs, path, bytes, false)
+/// The data that is durable after the replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Synced {
+    /// The content and the name. A power loss keeps the new content.
+    All,
+    /// The content. Until the caller syncs the folder, a power loss can bring the old content back.
+    Content,
+    /// Nothing. Until the caller syncs the file and the folder, a power loss can leave a damaged file.
+    Nothing,
 }
 
-/// Makes the name of the file in `path` durable.
-fn sync_folder(vfs: &dyn Vfs, path: &Path) -> Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    vfs.sync_dir(folder).during("replace", path)
+/// The replacement of one file. The defaults are [`Readers::All`], [`Synced::All`] and [`temporary_path`].
+#[derive(Clone, Debug)]
+#[must_use = "only `write` changes the file"]
+pub struct Replacement<'a> {
+    path: &'a Path,
+    temporary: PathBuf,
+    readers: Readers,
+    synced: Synced,
 }
 
-fn replace(vfs: &dyn Vfs, path: &Path, bytes: &[u8], is_hidden: bool) -> Result<()> {
-    let temporary = temporary_path(path);
-    let write = || {
-        found(vfs.unlink(&temporary))?;
-        let file = vfs.create(&temporary, false)?;
-        if is_hidden {
-            vfs.hide_from_others(&temporary)?;
+impl<'a> Replacement<'a> {
+    /// Prepares to replace or create the file `path`.
+    pub fn of(path: &'a Path) -> Self {
+        let temporary = temporary_path(path);
+        Replacement { path, temporary, readers: Readers::All, synced: Synced::All }
+    }
+
+    /// Sets who may read the new file.
+    pub fn readers(self, readers: Readers) -> Self {
+        Replacement { readers, ..self }
+    }
+
+    /// Sets what is synced.
+    pub fn synced(self, synced: Synced) -> Self {
+        Replacement { synced, ..self }
+    }
+
+    /// Sets the path of the temporary file, which must be on the same file system.
+    pub fn through(self, temporary: PathBuf) -> Self {
+        Replacement { temporary, ..self }
+    }
+
+    /// Replaces the file. After an error, it has either its old or its new content.
+    pub fn write(&self, vfs: &dyn Vfs, bytes: &[u8]) -> Result<()> {
+        self.take_steps(vfs, bytes).during("replace", self.path)
+    }
+
+    fn take_steps(&self, vfs: &dyn Vfs, bytes: &[u8]) -> io::Result<()> {
+        // A file that a crash has left could have other permissions.
+        found(vfs.unlink(&self.temporary))?;
+        let file = vfs.create(&self.temporary, self.readers == Readers::Owner)?;
+        if self.readers == Readers::Group {
+            vfs.hide_from_others(&self.temporary)?;
         }
         file.write_all_at(bytes, 0)?;
-        file.sync_data()?;
+        if self.synced != Synced::Nothing {
+            file.sync_data()?;
+        }
         drop(file);
-        vfs.rename(&temporary, path)
-    };
-    write().during("replace", path)
+        vfs.rename(&self.temporary, self.path)?;
+        match self.synced {
+            Synced::All => vfs.sync_dir(self.path.parent().unwrap_or(Path::new("."))),
+            Synced::Content | Synced::Nothing => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::disk::simulated::{CrashMode, SimDisk};
+
+    /// Returns a disk with the durable file `d/f`.
+    fn disk() -> SimDisk {
+        let disk = SimDisk::new();
+        disk.write_file("d/f", b"old");
+        disk
+    }
+
+    /// The contents of the file after several power losses, each of them once.
+    fn after_power_loss(disk: &SimDisk) -> Vec<Vec<u8>> {
+        let images = |mode| (0..8).map(move |seed| disk.crash_image(mode, seed));
+        let images = CrashMode::HONEST.into_iter().flat_map(images);
+        let mut contents: Vec<Vec<u8>> = images.map(|image| image.read_file("d/f")).collect();
+        contents.sort();
+        contents.dedup();
+        contents
+    }
+
+    #[test]
+    fn a_power_loss_at_any_step_leaves_the_old_or_the_new_content() {
+        for step in 0.. {
+            let disk = disk();
+            disk.crash_at(disk.ops() + step);
+            let replaced = replace_file(&disk, Path::new("d/f"), b"new content");
+            for content in after_power_loss(&disk) {
+                assert!(content == b"new content" || (content == b"old" && replaced.is_err()));
+            }
+            if replaced.is_ok() {
+                break;
+            }
+        }
+    }
+
+    /// The state file of an import is replaced, and then appended to.
+    #[test]
+    fn lines_that_are_appended_after_a_replacement_are_durable_only_if_its_folder_is_synced() {
+        let contents = |synced| {
+            let (disk, path) = (disk(), Path::new("d/f"));
+            Replacement::of(path).synced(synced).write(&disk, b"new").unwrap();
+            let file = disk.open(path, crate::disk::Access::ReadWrite).unwrap();
+            file.write_all_at(b" line", 3).and_then(|()| file.sync_data()).unwrap();
+            after_power_loss(&disk)
+        };
+        assert_eq!(contents(Synced::All), [b"new line".to_vec()]);
+        assert_eq!(contents(Synced::Content), [b"new line".to_vec(), b"old".to_vec()]);
+    }
 }

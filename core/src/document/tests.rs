@@ -9,10 +9,7 @@ use super::*;
 use crate::cases::sample;
 use crate::doc;
 use crate::limits::KEY_BYTES_MAX;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use crate::text::hex;
 
 fn unhex(text: &str) -> Vec<u8> {
     let text: String = text.split_whitespace().collect();

@@ -41,7 +41,6 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod varint;
 mod verify;
 mod view;
 mod write;

@@ -12,8 +12,9 @@
 //! zero-padded), per restart the u32 offset of its entry, the u32 length of the prefix, and the u32
 //! count of restarts.
 
-use super::varint::{self, get_slice};
+use super::read::{get_slice, get_varint, u32_at};
 use super::{Boundary, EntryRef, Hit, Malformed, Parsed, TABLE_KEY_BYTES_MAX};
+use crate::disk::varint;
 
 /// Length of the data after the arrays.
 const TAIL_BYTES: usize = 8;
@@ -54,7 +55,7 @@ impl BlockBuilder {
         if !rank_is_seq {
             varint::put(&mut self.bytes, entry.rank);
         }
-        varint::put(&mut self.bytes, varint::zigzag(self.last_seq, entry.seq));
+        varint::put(&mut self.bytes, varint::zigzag(entry.seq.wrapping_sub(self.last_seq) as i64));
         self.bytes.extend_from_slice(&entry.key[shared..]);
         self.last_key.truncate(shared);
         self.last_key.extend_from_slice(&entry.key[shared..]);
@@ -131,8 +132,8 @@ impl<'a> Block<'a> {
     pub fn new(bytes: &'a [u8]) -> Parsed<Self> {
         let wrong = Malformed("a block is too short for its restarts");
         let tail = bytes.len().checked_sub(TAIL_BYTES).ok_or(wrong)?;
-        let prefix_bytes = varint::u32_at(bytes, tail)? as usize;
-        let count = varint::u32_at(bytes, tail + 4)? as usize;
+        let prefix_bytes = u32_at(bytes, tail)? as usize;
+        let count = u32_at(bytes, tail + 4)? as usize;
         let arrays = count
             .checked_mul(RESTART_BYTES)
             .and_then(|size| tail.checked_sub(size))
@@ -151,7 +152,7 @@ impl<'a> Block<'a> {
     }
 
     fn restart(&self, number: usize) -> Parsed<usize> {
-        Ok(varint::u32_at(self.restarts, number * 4)? as usize)
+        Ok(u32_at(self.restarts, number * 4)? as usize)
     }
 
     /// The end of the interval of restart `number`.
@@ -167,13 +168,13 @@ impl<'a> Block<'a> {
     #[inline(always)]
     fn decode(&self, at: &mut usize, last_seq: u64) -> Parsed<Raw<'a>> {
         let bytes = self.entries;
-        let head = varint::get(bytes, at)?;
+        let head = get_varint(bytes, at)?;
         if head & 1 != 0 {
             return Err(Malformed("the lowest bit of an entry is not 0"));
         }
-        let suffix_bytes = varint::get(bytes, at)?;
-        let rank = if head & 2 == 0 { Some(varint::get(bytes, at)?) } else { None };
-        let seq = varint::unzigzag(last_seq, varint::get(bytes, at)?);
+        let suffix_bytes = get_varint(bytes, at)?;
+        let rank = if head & 2 == 0 { Some(get_varint(bytes, at)?) } else { None };
+        let seq = last_seq.wrapping_add_signed(varint::unzigzag(get_varint(bytes, at)?));
         let suffix = get_slice(bytes, at, suffix_bytes)?;
         let shared = usize::try_from(head >> 2).map_err(|_| TOO_LONG)?;
         Ok(Raw { shared, suffix, rank: rank.unwrap_or(seq), seq })
@@ -188,7 +189,7 @@ impl<'a> Block<'a> {
         let (mut low, mut high) = (0, self.restart_count());
         while low < high {
             let middle = low + (high - low) / 2;
-            let found = varint::u32_at(self.heads, middle * 4)?;
+            let found = u32_at(self.heads, middle * 4)?;
             let before = found < wanted
                 || found == wanted && {
                     let entry = self.decode(&mut self.restart(middle)?, 0)?;

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use super::frame::checksum;
-use super::varint::{u32_at, u64_at};
+use super::read::{u32_at, u64_at};
 use super::{Malformed, Parsed};
 use crate::disk::fields::Field;
 use crate::error::{Error, Result};

@@ -10,8 +10,9 @@
 //! u32 length of the first key, u32 length of the last key, u32 count of blocks.
 
 use super::block::shared_bytes;
-use super::varint::{self, get_slice};
+use super::read::{get_slice, get_varint, u32_at, u64_at};
 use super::{Boundary, Malformed, Parsed};
+use crate::disk::varint;
 
 const TAIL_BYTES: usize = 12;
 
@@ -114,9 +115,9 @@ impl<'a> Index<'a> {
     pub fn new(bytes: &'a [u8]) -> Parsed<Self> {
         let wrong = Malformed("the index is shorter than its stated length");
         let tail = bytes.len().checked_sub(TAIL_BYTES).ok_or(wrong)?;
-        let first_bytes = varint::u32_at(bytes, tail)? as usize;
-        let last_bytes = varint::u32_at(bytes, tail + 4)? as usize;
-        let count = varint::u32_at(bytes, tail + 8)? as usize;
+        let first_bytes = u32_at(bytes, tail)? as usize;
+        let last_bytes = u32_at(bytes, tail + 4)? as usize;
+        let count = u32_at(bytes, tail + 8)? as usize;
         let offsets = count.checked_mul(4).and_then(|size| tail.checked_sub(size)).ok_or(wrong)?;
         let heads = count.checked_mul(8).and_then(|size| offsets.checked_sub(size)).ok_or(wrong)?;
         let keys = first_bytes.checked_add(last_bytes).filter(|end| *end <= heads).ok_or(wrong)?;
@@ -159,19 +160,19 @@ impl<'a> Index<'a> {
     /// Entry `number`.
     #[inline]
     pub fn entry(&self, number: usize) -> Parsed<IndexEntry<'a>> {
-        let mut at = varint::u32_at(self.offsets, number.saturating_mul(4))? as usize;
-        let suffix_bytes = varint::get(self.bytes, &mut at)?;
+        let mut at = u32_at(self.offsets, number.saturating_mul(4))? as usize;
+        let suffix_bytes = get_varint(self.bytes, &mut at)?;
         let suffix = get_slice(self.bytes, &mut at, suffix_bytes)?;
-        let rank = varint::get(self.bytes, &mut at)?;
-        let offset = varint::get(self.bytes, &mut at)?;
-        let bytes = u32::try_from(varint::get(self.bytes, &mut at)?)
+        let rank = get_varint(self.bytes, &mut at)?;
+        let offset = get_varint(self.bytes, &mut at)?;
+        let bytes = u32::try_from(get_varint(self.bytes, &mut at)?)
             .map_err(|_| Malformed("a block exceeds the maximum length"))?;
         Ok(IndexEntry { suffix, rank, place: Place { offset, bytes } })
     }
 
     /// The first eight bytes of separator `number`, as stored in the array.
     pub(crate) fn head(&self, number: usize) -> Parsed<u64> {
-        varint::u64_at(self.heads, number.saturating_mul(8))
+        u64_at(self.heads, number.saturating_mul(8))
     }
 
     /// The first block whose separator is not before `boundary`; `count` if all are. The boundary

@@ -17,13 +17,15 @@ use std::sync::Arc;
 
 use super::footer::TableMeta;
 use super::frame::checksum;
-use super::varint;
+use super::read::get_varint;
 use super::writer::header_seed;
 use super::{LEVEL_COUNT_MAX, Malformed, Parsed};
 use crate::disk::fields::{Field, fields};
-use crate::disk::found::{found, remove_found};
+use crate::disk::found::found;
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
 use crate::disk::pool::FilePool;
+use crate::disk::replace::{Replacement, Synced};
+use crate::disk::varint;
 use crate::disk::{Access, Vfs};
 use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
@@ -31,7 +33,6 @@ use crate::proof::{ErasureLeaf, Erasures, Positions};
 
 /// The name of the manifest file.
 pub const MANIFEST_NAME: &str = "MANIFEST";
-const TEMPORARY_NAME: &str = "MANIFEST.tmp";
 
 /// Incompatible feature flag of a manifest with indexes.
 const FEATURE_INDEXES: u32 = 1;
@@ -117,7 +118,6 @@ impl Manifest {
 
     /// Replaces the manifest in `dir`. The table files that it names must be durable.
     pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, owner: [u8; 16]) -> Result<()> {
-        let (path, temporary) = (dir.join(MANIFEST_NAME), dir.join(TEMPORARY_NAME));
         let features = if self.indexes.is_empty() { 0 } else { FEATURE_INDEXES }
             | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES }
             | if self.ids_with_all_values().is_empty() {
@@ -128,15 +128,8 @@ impl Manifest {
         let header = header(owner).encode_with(features);
         let mut bytes = header.to_vec();
         self.encode(header_seed(&header), &mut bytes);
-        remove_found(&**vfs, &temporary)?;
-        let file = vfs.create(&temporary, false).during("create", &temporary)?;
-        file.write_all_at(&bytes, 0).during("write", &temporary)?;
-        file.sync_data().during("sync", &temporary)?;
-        vfs.rename(&temporary, &path).during("rename", &path)?;
-        if bug!("skip_dir_sync") {
-            return Ok(());
-        }
-        vfs.sync_dir(dir).during("sync", dir)
+        let synced = if bug!("skip_dir_sync") { Synced::Content } else { Synced::All };
+        Replacement::of(&dir.join(MANIFEST_NAME)).synced(synced).write(&**vfs, &bytes)
     }
 
     fn ids_with_all_values(&self) -> Vec<u32> {
@@ -241,25 +234,25 @@ fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
 
 fn parse_erasures(body: &[u8], at: &mut usize) -> Parsed<Erasures> {
     let invalid = Malformed("the manifest contains invalid erasures");
-    let records = varint::get(body, at)?;
-    let keys = varint::get(body, at)?;
-    let count = varint::get(body, at)? as usize;
+    let records = get_varint(body, at)?;
+    let keys = get_varint(body, at)?;
+    let count = get_varint(body, at)? as usize;
     // Each leaf needs three bytes, and each run two.
     let mut leaves = Vec::with_capacity(count.min(body.len()));
     let mut before = 0u64;
     for _ in 0..count {
-        let seq = before.checked_add(varint::get(body, at)?).ok_or(invalid)?;
-        let last = seq.checked_sub(varint::get(body, at)?).ok_or(invalid)?;
-        let first = last.checked_sub(varint::get(body, at)?).ok_or(invalid)?;
+        let seq = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        let last = seq.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
+        let first = last.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
         leaves.push(ErasureLeaf { seq, first, last });
         before = seq;
     }
-    let count = varint::get(body, at)? as usize;
+    let count = get_varint(body, at)? as usize;
     let mut runs = Vec::with_capacity(count.min(body.len()));
     let mut before = 0u64;
     for _ in 0..count {
-        let first = before.checked_add(varint::get(body, at)?).ok_or(invalid)?;
-        let last = first.checked_add(varint::get(body, at)?).ok_or(invalid)?;
+        let first = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        let last = first.checked_add(get_varint(body, at)?).ok_or(invalid)?;
         runs.push((first, last));
         before = last;
     }

@@ -51,11 +51,11 @@ pub mod manifest;
 pub mod memtable;
 pub mod merge;
 mod presence;
+mod read;
 pub mod reader;
 mod scan;
 pub mod set;
 mod sorter;
-mod varint;
 mod verify;
 pub mod writer;
 

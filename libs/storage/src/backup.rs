@@ -22,6 +22,7 @@ mod sums;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
+use blockdb::text::hex;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -129,7 +130,7 @@ fn damaged(place: &Place, name: &str, what: &str) -> Error {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(digest(&SHA256, bytes).as_ref())
 }
 
 /// A backup folder that is to be stored.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use blockdb::Result;
+use blockdb::text::unhex;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
@@ -204,7 +205,7 @@ impl Signer {
             request.headers_mut().insert(&MODE, HeaderValue::from_static("COMPLIANCE"));
             request.headers_mut().insert(&UNTIL, until(days)?);
         }
-        let digest = request.headers().get(&DIGEST).and_then(|digest| bytes_of(digest.as_bytes()));
+        let digest = request.headers().get(&DIGEST).and_then(|digest| unhex(digest.to_str().ok()?));
         let digest = digest.ok_or_else(|| refuse("the request has no digest".to_owned()))?;
         AwsAuthorizer::new(&self.credentials, "s3", &self.region)
             .try_authorize(request, Some(&digest))
@@ -224,13 +225,6 @@ fn until(days: u32) -> Result<HeaderValue, HttpError> {
 /// An error after which the request is not repeated.
 fn refuse(why: String) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, Failure(why))
-}
-
-/// Decodes hexadecimal digits.
-fn bytes_of(hex: &[u8]) -> Option<Vec<u8>> {
-    let digits = std::str::from_utf8(hex).ok().filter(|text| text.len() % 2 == 0)?;
-    let pairs = (0..digits.len()).step_by(2);
-    pairs.map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 #[cfg(test)]

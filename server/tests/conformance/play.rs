@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb::collection::render::hex;
 use blockdb::proof::VerifierKeys;
+use blockdb::text::hex;
 use blockdb::{
     Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, Find, IndexOptions,
     InsertMany, LogBound, Object, OnError, OperationList, OperationResult, Options, ProveOptions,

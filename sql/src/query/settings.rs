@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::text::duration::{HOURS, MILLISECONDS, MINUTES, SECONDS, from_parts};
 use datafusion::arrow::array::timezone::Tz;
 
 use crate::failure::{Failure, Outcome, state};
@@ -153,12 +154,7 @@ pub fn time_zone(name: &str) -> Option<String> {
 fn duration(text: &str) -> Option<Duration> {
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let unit_ms = match unit.trim() {
-        "" | "ms" => 1,
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit_ms).map(Duration::from_millis)
+    let units = [("", MILLISECONDS.1), MILLISECONDS, SECONDS, ("min", MINUTES.1), HOURS];
+    let time = from_parts(number, unit.trim(), &units)?;
+    u64::try_from(time.as_millis()).is_ok().then_some(time)
 }

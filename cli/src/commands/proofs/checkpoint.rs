@@ -1,6 +1,6 @@
 //! `checkpoint`: signs the current state of a collection's log, and prints the signed note.
 
-use blockdb::collection::render::hex;
+use blockdb::text::hex;
 use blockdb::proof::{Checkpoint as Signed, Note};
 use blockdb::{Db, Result};
 use clap::Args;

@@ -1,5 +1,6 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
+use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::access::{
     AccessRequest, Answer, BUILT_IN, Grant, NewTenant, NewToken, Pattern, Permission, RoleInfo,
     TenantInfo, TokenInfo,
@@ -157,18 +158,10 @@ enum TenantAct {
 
 /// Parses a duration such as `90d` into seconds.
 fn seconds(text: &str) -> Result<u64, String> {
-    let wrong =
-        || format!("invalid duration {text:?}; use a number followed by s, m, h or d, like 90d");
-    let unit = text.chars().last().ok_or_else(wrong)?;
-    let length = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        _ => return Err(wrong()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number.checked_mul(length).filter(|seconds| *seconds > 0).ok_or_else(wrong)
+    let time = duration::parse(text, &[SECONDS, MINUTES, HOURS, DAYS]);
+    time.map(|time| time.as_secs()).filter(|seconds| *seconds > 0).ok_or_else(|| {
+        format!("invalid duration {text:?}; use a number followed by s, m, h or d, like 90d")
+    })
 }
 
 fn patterns(texts: &[String]) -> Result<Vec<Pattern>> {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb::disk::replace::Readers;
 use blockdb::cluster::peer::NODE_NAME;
 use blockdb::host::Host;
 use blockdb::{Error, Result, Timestamp};
@@ -112,8 +113,8 @@ fn authority(folder: &Path, is_own: bool) -> Result<Issuer<'static, KeyPair>> {
     let pair = KeyPair::generate().map_err(failed)?;
     let params = authority_params()?;
     let signed = params.self_signed(&pair).map_err(failed)?;
-    files::replace_private(&key, pair.serialize_pem().as_bytes())?;
-    files::replace(&certificate, signed.pem().as_bytes())?;
+    files::replace(&key, pair.serialize_pem().as_bytes(), Readers::Owner)?;
+    files::replace(&certificate, signed.pem().as_bytes(), Readers::All)?;
     Ok(Issuer::new(params, pair))
 }
 
@@ -137,7 +138,7 @@ impl Certs {
         let issuer = authority(place, is_own)?;
         if !is_own {
             let certificate = files::read_text(&place.join(AUTHORITY[0]))?;
-            files::replace(&self.folder.join(AUTHORITY[0]), certificate.as_bytes())?;
+            files::replace(&self.folder.join(AUTHORITY[0]), certificate.as_bytes(), Readers::All)?;
         }
         for kind in kinds {
             self.sign(kind, &hosts, &issuer)?;
@@ -191,7 +192,7 @@ impl Certs {
         let pair = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&pair, issuer).map_err(failed)?;
         let path = |end: &str| self.folder.join(format!("{kind}.{end}"));
-        files::replace_private(&path("key"), pair.serialize_pem().as_bytes())?;
-        files::replace(&path("crt"), certificate.pem().as_bytes())
+        files::replace(&path("key"), pair.serialize_pem().as_bytes(), Readers::Owner)?;
+        files::replace(&path("crt"), certificate.pem().as_bytes(), Readers::All)
     }
 }

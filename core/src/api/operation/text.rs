@@ -8,10 +8,9 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::collection::render::hex;
-pub use crate::collection::render::unhex;
 use crate::document::{Document, Object, Timestamp};
 use crate::proof::Hash;
+use crate::text::hex;
 
 /// A hash, in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +23,11 @@ pub struct Base64(pub Vec<u8>);
 /// A time in microseconds since the epoch, in RFC 3339 format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Time(pub i64);
+
+/// Reads a hash of 64 hexadecimal digits.
+pub fn unhex(text: &str) -> Option<Hash> {
+    crate::text::unhex(text)?.try_into().ok()
+}
 
 /// Implements the conversions of `$type` to text and from text.
 macro_rules! textual {

@@ -26,6 +26,7 @@ use crate::api::remote::routes::{Destination, Routes};
 use crate::api::remote::security::{Credentials, Security};
 use crate::api::remote::status::error_of;
 use crate::error::{Code, Error, Result};
+use crate::host::backoff::Backoff;
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// The generated client of the gRPC service.
@@ -71,9 +72,9 @@ macro_rules! read {
 }
 pub(super) use read;
 
-/// The first pause before a call is repeated. Each further pause is twice as long, up to `PAUSE_MAX`.
+/// The first pause before a call is repeated.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_millis(500));
 /// How long connecting waits for the other addresses of a client, to compare their databases. Nodes in one place answer
 /// within this time, and a machine that has vanished delays the first call only by this.
 const COMPARED_WITHIN: Duration = Duration::from_millis(100);

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::error::{Error, Result};
+use crate::text::duration::{self, MILLISECONDS, SECONDS};
 
 /// The header with the [`Reads`] of a request. Any node may answer a read that has it.
 pub const READS: &str = "blockdb-reads";
@@ -64,18 +65,14 @@ impl FromStr for Reads {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Reads> {
-        let time = |number: &str, unit_ms: u64| {
-            let ms = number.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-            Some(Reads::Within(Duration::from_millis(ms)))
-        };
         let parsed = match text {
             "linearizable" => Some(Reads::Linearizable),
             "session" => Some(Reads::Session),
             LOCAL => Some(Reads::Local),
-            _ => match text.strip_suffix("ms") {
-                Some(number) => time(number, 1),
-                None => text.strip_suffix('s').and_then(|number| time(number, 1000)),
-            },
+            // The header has the time in milliseconds.
+            _ => duration::parse(text, &[MILLISECONDS, SECONDS])
+                .filter(|time| u64::try_from(time.as_millis()).is_ok())
+                .map(Reads::Within),
         };
         parsed.ok_or_else(|| {
             Error::invalid(format!(

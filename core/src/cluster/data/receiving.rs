@@ -24,7 +24,7 @@ use crate::database::backup::copy::Copy;
 use crate::database::recovery::{COPYING, FOLDERS, SHARD, make_folders, refuse_remains, take_lock};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::found::{found, list_found};
-use crate::disk::replace::replace_hidden_file;
+use crate::disk::replace::{Readers, Replacement};
 use crate::disk::{Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::shard::background::restart::RestartPoint;
@@ -144,7 +144,9 @@ impl ReceivingFolder {
 
 /// Stores the mark of a folder with an incomplete copy.
 fn mark(vfs: &dyn Vfs, dir: &Path, (id, before): &(CollectionId, RestartPoint)) -> Result<()> {
-    replace_hidden_file(vfs, &dir.join(COPYING), &before.encode(*id, SHARD))
+    Replacement::of(&dir.join(COPYING))
+        .readers(Readers::Group)
+        .write(vfs, &before.encode(*id, SHARD))
 }
 
 /// A copy that is being received.

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use super::{FieldPath, IndexFields, Reached, Target};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Result};
+use crate::text::hex;
 
 /// The available values of one record.
 pub trait Source {
@@ -63,7 +64,7 @@ pub enum TransactionId<'a> {
 pub(crate) fn transaction_id(bytes: &[u8]) -> String {
     match uuid::Uuid::from_slice(bytes) {
         Ok(id) => id.to_string(),
-        Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Err(_) => hex(bytes),
     }
 }
 

@@ -11,7 +11,6 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collection::render::hex;
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::backup::copy::{Copy, take_folder};
 use crate::database::backup::states;
@@ -25,6 +24,7 @@ use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::background::restart::{Copied, RestartPoint};
 use crate::shard::state::collection_not_found;
+use crate::text::hex;
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

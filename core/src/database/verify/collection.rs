@@ -2,7 +2,6 @@
 //! tables and indexes.
 
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
-use crate::collection::render::hex;
 use crate::collection::{Descriptor, Status};
 use crate::database::Database;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
@@ -14,6 +13,7 @@ use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
 use crate::shard::state::View;
+use crate::text::hex;
 
 impl Database {
     /// Verifies one collection, and adds its faults to `report`. Calls `progress` with the number of leaves that were read.

@@ -25,6 +25,7 @@ use crate::disk::{Access, Vfs};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Random;
+use crate::text::hex;
 
 /// The name of the file with the keys, and that of its copy.
 pub const KEY_FILES: [&str; 2] = ["encryption", "encryption.copy"];
@@ -113,7 +114,6 @@ impl FolderKeys {
     }
 
     fn encode(&self, master: &Master, random: &dyn Random) -> String {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let mut text = format!("{TITLE}\nfolder {}\n", hex(&self.id));
         if self.has_plain_files {
             text += "has plain files\n";

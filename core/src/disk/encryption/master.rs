@@ -17,6 +17,7 @@ use super::key::{Cipher, DataKey, KEY_BYTES, Secret};
 use crate::disk::{Access, Vfs};
 use crate::error::{Error, Result};
 use crate::host::command::SigningCommand;
+use crate::text::hex;
 
 /// The first bytes of the message whose hash is the id of a master key.
 const ID_DOMAIN: &[u8] = b"blockdb/master-key/v1\n";
@@ -50,7 +51,7 @@ pub(super) struct Master {
 impl Master {
     fn new(secret: &Secret) -> Self {
         let hash = Sha256::new().chain_update(ID_DOMAIN).chain_update(secret.bytes()).finalize();
-        let id = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex(&hash[..8]);
         Master { key: DataKey::new(Cipher::Aes256Gcm, secret), id }
     }
 }

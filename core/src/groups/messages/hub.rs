@@ -13,6 +13,7 @@ use crate::error::{Code, Error, Result};
 use crate::groups::transactions::branches::Branches;
 use crate::groups::transactions::coordinator::Coordinated;
 use crate::groups::whole::usage::Counted;
+use crate::host::backoff::Backoff;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Mutex, RwLock};
 use crate::host::{quick, supervision};
@@ -144,7 +145,8 @@ impl Hub {
         within: Duration,
         mut look: impl FnMut() -> Option<T>,
     ) -> Option<T> {
-        let (end_us, mut pause) = (self.after(within), Duration::from_micros(200));
+        const PAUSES: Backoff = Backoff::new(Duration::from_micros(200), Duration::from_millis(5));
+        let (end_us, mut pause) = (self.after(within), PAUSES.after(None));
         loop {
             let found = look();
             if found.is_some() || self.is_over(end_us) {
@@ -152,7 +154,7 @@ impl Hub {
             }
             supervision::rest();
             self.links.pause(pause);
-            pause = (pause * 2).min(Duration::from_millis(5));
+            pause = PAUSES.after(Some(pause));
         }
     }
 

@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::leaf::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf, is_encodable};
-use crate::ledger::varint;
+use crate::disk::varint;
 use crate::proof::{Hash, LeafKind, LeafRef};
 
 const HAS_KEY: u8 = 1 << 3;

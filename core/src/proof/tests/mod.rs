@@ -20,10 +20,7 @@ mod witnesses;
 
 use super::*;
 use crate::error::{Code, Result};
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use crate::text::hex;
 
 pub(super) fn unhex(text: &str) -> Vec<u8> {
     let text: String = text.split_whitespace().collect();

@@ -13,7 +13,7 @@ use crate::collection::CollectionId;
 use crate::disk::fields::Field;
 use crate::disk::found::remove_found;
 use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
-use crate::disk::replace::replace_unsynced;
+use crate::disk::replace::{Replacement, Synced};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::context::Context;
@@ -112,7 +112,8 @@ impl Statistics {
         let mut last = self.stored.lock();
         if *last != counters {
             let bytes = encode(&counters, cx.env.database_id, cx.env.shard_number);
-            replace_unsynced(&*cx.env.host.vfs, &path(&cx.env.dir, cx.env.shard_number), &bytes)?;
+            let path = path(&cx.env.dir, cx.env.shard_number);
+            Replacement::of(&path).synced(Synced::Content).write(&*cx.env.host.vfs, &bytes)?;
             *last = counters;
         }
         Ok(())

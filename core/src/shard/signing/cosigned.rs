@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use crate::disk::Access;
 use crate::disk::found::{found, read_found};
+use crate::disk::replace::{Replacement, Synced};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -122,15 +123,6 @@ fn current(known: &mut Known, env: &Environment, dir: &Path) -> Result<Option<Ar
 
 /// Replaces the file atomically. The content is synced first, because `verify` would take a torn file for damage.
 fn write(env: &Environment, path: &Path, note: &str) -> Result<()> {
-    let vfs = &*env.host.vfs;
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        found(vfs.unlink(&temporary))?;
-        let file = vfs.create(&temporary, false)?;
-        file.write_all_at((head(note) + note).as_bytes(), 0)?;
-        file.sync_data()?;
-        drop(file);
-        vfs.rename(&temporary, path)
-    };
-    write().during("replace", path)
+    let text = head(note) + note;
+    Replacement::of(path).synced(Synced::Content).write(&*env.host.vfs, text.as_bytes())
 }

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::disk::found::{found, read_found};
+use crate::disk::found::read_found;
+use crate::disk::replace::{Replacement, Synced};
 use crate::disk::{Access, Vfs};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
@@ -27,19 +28,10 @@ pub(in crate::shard) fn store_note(
     syncs: bool,
 ) -> Result<bool> {
     let path = note_path(core);
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        found(vfs.unlink(&temporary))?;
-        let file = vfs.create(&temporary, false)?;
-        file.write_all_at(note.text.as_bytes(), 0)?;
-        if syncs {
-            file.sync_data()?;
-        }
-        let replaces = vfs.open(&path, Access::Read).is_ok();
-        vfs.rename(&temporary, &path)?;
-        Ok(replaces)
-    };
-    write().during("replace", &path)
+    let replaces = vfs.open(&path, Access::Read).is_ok();
+    let synced = if syncs { Synced::Content } else { Synced::Nothing };
+    Replacement::of(&path).synced(synced).write(vfs, note.text.as_bytes())?;
+    Ok(replaces)
 }
 
 /// Reads the note file. Returns `None` if it does not exist.

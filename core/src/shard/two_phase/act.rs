@@ -7,13 +7,12 @@ use std::sync::Arc;
 use super::close::NewClose;
 use super::judge::Resolving;
 use super::locks::{LockHolder, LockKeeper};
-use super::readers::Decider;
 use super::state::{Effect, Standing};
 use super::step::{Draft, Prepared, Resolve, Step};
 use super::terms::{Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, conflict};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
-use crate::host::sync::{Mutex, RwLock};
+use crate::host::sync::Mutex;
 use crate::proof::{Hash, LeafKind};
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
@@ -28,7 +27,6 @@ use crate::shard::state::{ShardState, collection_not_found};
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Machinery {
     owners: Mutex<Owners>,
-    pub(super) decider: RwLock<Option<Arc<dyn Decider>>>,
     /// Notified when a transaction has ended.
     pub(super) ended: Signal,
 }
@@ -135,11 +133,6 @@ impl Participant<'_> {
     /// Whether any transaction is prepared.
     pub fn has_prepared(self) -> bool {
         self.shard.current().two_phase.has_prepared()
-    }
-
-    /// Sets how decisions are fetched.
-    pub fn attach_decider(self, decider: Option<Arc<dyn Decider>>) {
-        *self.shard.two_phase.decider.write() = decider;
     }
 
     /// Prepares evaluated records. They are logged, and durable in mode `interval` too. The exclusive locks of `holder`

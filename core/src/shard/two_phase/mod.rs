@@ -46,7 +46,7 @@
 //! it has begun as a former leader.
 //!
 //! **Readers.** A transaction is committed, and its client informed, when the decision is logged. Some participants
-//! resolve it later. A read that meets one of its keys in between waits, fetches the decision ([`Decider`]), or fails
+//! resolve it later. A read that meets one of its keys in between waits, or fails
 //! with `lock_timeout` (`readers.rs`). Prepared transactions are part of the published state, so a reader checks the
 //! same snapshot that it reads. Reads under locks do not need this check for single keys, because the prepared
 //! transaction holds their locks. They need it for ranges: register the predicate, wait, then take the snapshot.
@@ -76,7 +76,7 @@ mod trail;
 pub use act::{NewPrepare, Participant};
 pub use close::NewClose;
 pub use locks::{LockHolder, LockKeeper};
-pub use readers::{Decider, Reach, Readers};
+pub use readers::{Reach, Readers};
 pub use state::{Effect, Standing, Tombstone, TwoPhase};
 pub use step::{Prepared, Resolve, Step};
 pub use terms::{Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, staged_digest};

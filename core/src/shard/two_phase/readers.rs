@@ -1,9 +1,8 @@
 //! Reading while transactions are prepared. A read that meets data of a prepared transaction waits until the
-//! transaction ends, or fetches its decision. The prepared transactions are part of the snapshot, so no transaction can
+//! transaction ends. The prepared transactions are part of the snapshot, so no transaction can
 //! be missed between the check and the read. If none is prepared, a reader pays for one comparison only.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::state::TwoPhase;
-use super::terms::{PreparedInfo, TxnId, conflict};
+use super::terms::{TxnId, conflict};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -38,14 +37,6 @@ pub enum Reach<'a> {
     Range(&'a KeyRange),
     /// The whole collection.
     Collection,
-}
-
-/// Fetches decisions for readers.
-pub trait Decider: Debug + Send + Sync {
-    /// Called when a reader meets this prepared transaction. Asks its home for the decision and resolves it, now or
-    /// soon. Runs on the reader's thread, which holds no lock of the shard. The implementation must not own the shard,
-    /// because the shard owns it.
-    fn fetch(&self, met: &PreparedInfo);
 }
 
 impl TwoPhase {
@@ -223,7 +214,7 @@ impl Readers<'_> {
         deadline_us: u64,
         look: impl Fn(&Arc<ShardState>) -> Result<Result<T, TxnId>>,
     ) -> Result<T> {
-        let (ended, mut fetched) = (&self.shard.two_phase.ended, Vec::new());
+        let ended = &self.shard.two_phase.ended;
         loop {
             let seen = ended.seen();
             let state = self.shard.snapshot();
@@ -233,16 +224,6 @@ impl Readers<'_> {
             };
             quick::check()?;
             supervision::rest();
-            let decider = self.shard.two_phase.decider.read().clone();
-            if let (Some(decider), Some(met)) = (decider, state.two_phase.get(txn))
-                && !fetched.contains(&txn)
-            {
-                fetched.push(txn);
-                let met = met.info();
-                drop(state);
-                decider.fetch(&met);
-                continue;
-            }
             let left_us = deadline_us.saturating_sub(self.now_us());
             if left_us == 0 || !self.can_end() {
                 let home = state.two_phase.get(txn).map_or(0, |met| met.terms.home);

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use blockdb::disk::Vfs;
-use blockdb::disk::found::{found, read_found};
+use blockdb::disk::found::read_found;
+use blockdb::disk::replace::{Readers, Replacement};
 use blockdb::host::Host;
 use blockdb::proof::WitnessKey;
 use blockdb::{Error, Result};
@@ -44,19 +44,8 @@ pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
     seed.fill(0);
     let key = key?;
     let path = dir.join(NAME);
-    write(&*host.vfs, dir, &path, &key).map_err(|error| Error::storage("write", &path, error))?;
+    let line = [key.to_text().as_bytes(), b"\n"].concat();
+    let file = Replacement::of(&path).through(path.with_extension("tmp"));
+    file.readers(Readers::Owner).write(&*host.vfs, &line)?;
     Ok(key)
-}
-
-/// Writes the key for its owner only. After a crash there is the whole file or none.
-fn write(vfs: &dyn Vfs, dir: &Path, path: &Path, key: &WitnessKey) -> std::io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    found(vfs.unlink(&temporary))?;
-    let file = vfs.create(&temporary, true)?;
-    file.write_all_at(key.to_text().as_bytes(), 0)?;
-    file.write_all_at(b"\n", key.to_text().len() as u64)?;
-    file.sync_data()?;
-    drop(file);
-    vfs.rename(&temporary, path)?;
-    vfs.sync_dir(dir)
 }

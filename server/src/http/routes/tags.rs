@@ -17,6 +17,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use blockdb::api::version::{Expected, Known, Version};
 use blockdb::collection::CollectionId;
+use blockdb::text::hex;
 use blockdb::{Code, Error, Result};
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ use crate::requests::problem::Problem;
 /// The tag of a record as JSON, before it is compressed.
 pub fn tag_of(version: &Version) -> String {
     let Version { collection, incarnation, seq, revision } = version;
-    let collection: String = collection.0.iter().map(|byte| format!("{byte:02x}")).collect();
+    let collection = hex(&collection.0);
     format!("\"{revision}-{seq}-{collection}-{incarnation}-json\"")
 }
 

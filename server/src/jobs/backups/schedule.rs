@@ -1,5 +1,6 @@
 //! When the next backup is due.
 
+use blockdb::text::duration::{self, DAYS, HOURS, MINUTES};
 use blockdb::{Error, Result};
 use jiff::Timestamp;
 use jiff::civil::Time;
@@ -50,11 +51,8 @@ impl Schedule {
         if zone.is_some() {
             return Err(refuse("an interval has no time zone"));
         }
-        let units = [("m", 60), ("h", 3600), ("d", 24 * 3600)];
-        let interval_us = units.iter().find_map(|(unit, seconds)| {
-            let count: u32 = first.strip_suffix(unit)?.parse().ok()?;
-            Some(i64::from(count).saturating_mul(seconds * SECOND_US))
-        });
+        let interval = duration::parse(first, &[MINUTES, HOURS, DAYS]);
+        let interval_us = interval.map(|it| i64::try_from(it.as_micros()).unwrap_or(i64::MAX));
         match interval_us {
             Some(interval_us) if interval_us >= INTERVAL_US_MIN => Ok(Schedule::Every(interval_us)),
             Some(_) => Err(refuse("the interval is too short")),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use blockdb::access::Part;
 use blockdb::cluster::membership::members;
+use blockdb::text::hex;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{
@@ -161,7 +162,7 @@ pub fn status_to_json(status: &StatusResponse) -> Value {
             })
         })
         .collect();
-    let cluster: String = status.cluster.iter().map(|byte| format!("{byte:02x}")).collect();
+    let cluster = hex(&status.cluster);
     json!({
         "cluster": cluster,
         "node": status.node,

@@ -4,12 +4,22 @@ use std::future::Future;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use blockdb::text::duration::{self, Unit};
 use tokio::time::{Instant, timeout_at};
 
 use super::call::{Call, Protocol};
 
 /// By how much the wait for a lock may exceed the deadline.
 const GRACE_MS: u64 = 100;
+/// The units of the header `grpc-timeout` (gRPC over HTTP/2, "Requests").
+const UNITS: [Unit; 6] = [
+    ("H", Duration::from_secs(3600)),
+    ("M", Duration::from_secs(60)),
+    ("S", Duration::from_secs(1)),
+    ("m", Duration::from_millis(1)),
+    ("u", Duration::from_micros(1)),
+    ("n", Duration::from_nanos(1)),
+];
 
 tokio::task_local! {
     /// The deadline of the call that the current task answers.
@@ -20,17 +30,8 @@ tokio::task_local! {
 pub fn of(call: &Call, headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout").filter(|_| call.protocol == Protocol::Grpc)?;
     let text = text.to_str().ok()?;
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let number: u64 = number.parse().ok().filter(|_| number.len() <= 8)?;
-    Some(match unit {
-        "H" => Duration::from_secs(number * 3600),
-        "M" => Duration::from_secs(number * 60),
-        "S" => Duration::from_secs(number),
-        "m" => Duration::from_millis(number),
-        "u" => Duration::from_micros(number),
-        "n" => Duration::from_nanos(number),
-        _ => return None,
-    })
+    // The protocol allows eight digits and the unit.
+    duration::parse(text, &UNITS).filter(|_| text.len() <= 9)
 }
 
 /// Runs `answering` until `deadline`; returns `None` if it is not finished by then. Database calls inside it can read

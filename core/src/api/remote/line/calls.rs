@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use super::{Act, Client, Line, PAUSE_MAX, PAUSE_MIN, Repeat, is_passing};
+use super::{Act, Client, Line, PAUSES, Repeat, is_passing};
 use crate::api::remote::reads::{GROUP, GROUP_LEADER, LEADER};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unsent};
@@ -68,7 +68,7 @@ impl Line {
         ask: &(dyn Fn(Client) -> Act<Result<MetadataMap, Status>> + Send + Sync),
     ) -> Result<()> {
         self.check_open()?;
-        let mut pause = PAUSE_MIN;
+        let mut pause = PAUSES.after(None);
         let mut before: Option<Error> = None;
         loop {
             let (at, client) = self.next(to, Instant::now());
@@ -116,7 +116,7 @@ impl Line {
             if ends >= deadline {
                 return Err(error.note(format!("tried again for {} ms", self.timeout.as_millis())));
             }
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = PAUSES.after(Some(pause));
             before = Some(error);
         }
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::lineage::Lineage;
 use super::{ErasureFile, ListedBlock, ListedCollection};
-use crate::collection::render::{hex, unhex};
 use crate::collection::{CollectionId, Status};
 use crate::error::{Error, Result};
 use crate::proof::Positions;
+use crate::text::{hex, unhex};
 
 const FIRST_LINE: &str = "blockdb erasures 1";
 
@@ -96,7 +96,7 @@ impl ErasureFile {
                 let (hash, runs) = rest.split_once(' ')?;
                 let runs: Option<Vec<(u64, u64)>> = runs.split(',').map(parse_run).collect();
                 let positions = Positions::from_runs(runs?);
-                blocks.push(ListedBlock { id, hash: unhex(hash)?, positions });
+                blocks.push(ListedBlock { id, hash: unhex(hash)?.try_into().ok()?, positions });
             }
             _ => return None,
         }

@@ -12,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::disk::found::{read_found, remove_found};
+use crate::disk::replace::{Replacement, Synced};
 use crate::disk::{Access, DirEntry, Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::limits::NOTE_BYTES_MAX;
@@ -136,15 +137,8 @@ impl<'a> Folder<'a> {
 
     /// Writes a file atomically, through a temporary file and a rename.
     fn write(&mut self, path: &Path, bytes: &[u8]) -> Result<()> {
-        let temporary = self.temporary();
-        let write = || {
-            let file = self.vfs.create(&temporary, false)?;
-            file.write_all_at(bytes, 0)?;
-            file.sync_data()?;
-            drop(file);
-            self.vfs.rename(&temporary, path)
-        };
-        write().during("write", path)?;
+        let file = Replacement::of(path).through(self.temporary());
+        file.synced(Synced::Content).write(self.vfs, bytes)?;
         self.bytes_written += bytes.len() as u64;
         Ok(())
     }

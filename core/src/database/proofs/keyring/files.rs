@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use crate::disk::found::found;
+use crate::disk::replace::{Readers, Replacement};
 use crate::disk::{Access, Vfs};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
@@ -31,19 +32,10 @@ pub(super) fn make_key(host: &Host, path: &Path, name: &str, kind: KeyKind) -> R
     let mut seed = Zeroizing::new([0; 32]);
     host.random.fill(&mut *seed);
     let key = SigningKey::from_seed(name, kind, &seed)?;
-    let (vfs, temporary) = (&*host.vfs, path.with_extension("tmp"));
-    let write = || {
-        found(vfs.unlink(&temporary))?;
-        let file = vfs.create(&temporary, true)?;
-        let text = key.to_text();
-        file.write_all_at(text.as_bytes(), 0)?;
-        file.write_all_at(b"\n", text.len() as u64)?;
-        file.sync_data()?;
-        drop(file);
-        vfs.rename(&temporary, path)?;
-        vfs.sync_dir(path.parent().unwrap_or(Path::new(".")))
-    };
-    write().during("write", path)?;
+    let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
+    // `verify` knows the temporary file by this name.
+    let file = Replacement::of(path).through(path.with_extension("tmp"));
+    file.readers(Readers::Owner).write(&*host.vfs, &line)?;
     Ok(key)
 }
 

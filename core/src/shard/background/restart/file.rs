@@ -25,7 +25,7 @@ use crate::disk::Vfs;
 use crate::disk::fields::{Field, fields};
 use crate::disk::found::read_found;
 use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
-use crate::disk::replace::{replace_file, replace_hidden_file};
+use crate::disk::replace::{Readers, Replacement, replace_file};
 use crate::error::{Error, Result};
 use crate::host::trusted::ClockMark;
 use crate::ledger::LedgerPosition;
@@ -259,7 +259,7 @@ impl RestartPoint {
         let (path, bytes) = (Self::path(dir, shard), self.encode(database_id, shard));
         match self.member {
             // The id of the cluster is a secret of its nodes.
-            Some(_) => replace_hidden_file(vfs, &path, &bytes),
+            Some(_) => Replacement::of(&path).readers(Readers::Group).write(vfs, &bytes),
             None => replace_file(vfs, &path, &bytes),
         }
     }

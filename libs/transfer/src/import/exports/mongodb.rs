@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use blockdb::text::hex;
 use blockdb::document::mistake::explain;
 use blockdb::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::{Error, Result, Timestamp};
@@ -180,8 +181,8 @@ fn bytes(base64: &str, kind: &str) -> String {
     match (kind.as_str(), STANDARD.decode(base64)) {
         (GENERIC, _) => value.to_string(),
         (UUID, Ok(bytes)) if bytes.len() == 16 => {
-            let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let parts = [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| digits[part].concat());
+            let digits = hex(&bytes);
+            let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]);
             json!(parts.join("-")).to_string()
         }
         _ => json!({ "bytes": value, "subType": kind }).to_string(),
