@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 /// The OpenAPI document, which is the same for every server.
 fn document(server: &Server) -> &'static Value {

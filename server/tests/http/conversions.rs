@@ -13,7 +13,7 @@ use blockdb::{CollectionOptions, Document};
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 /// Numbers in the large record. An unoptimised build takes more than 100 ms to convert them. They have one digit,
 /// because sending the text must take much less time than converting it.

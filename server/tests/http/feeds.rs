@@ -10,7 +10,7 @@ use blockdb::proof::VerifierKeys;
 use blockdb::{CollectionOptions, doc};
 use serde_json::Value;
 
-use crate::server::{Answer, Server, read_chunk, read_head};
+use crate::client::{Answer, Server, read_chunk, read_head};
 
 /// A client of an event stream.
 struct Events {

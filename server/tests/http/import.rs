@@ -7,7 +7,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 

@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 const RECORDS: &str = "/v1/collections/events/records";
 const NDJSON: &str = "application/x-ndjson";

@@ -5,7 +5,7 @@ use blockdb::{CollectionOptions, doc};
 use blockdb_server::Config;
 use serde_json::json;
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 /// Follows the cursors from `path`, which must contain a parameter. Returns the names of all items and the number of
 /// pages.

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
+mod client;
 mod collections;
 mod contract;
 mod conversions;
@@ -14,5 +15,4 @@ mod pages;
 mod proofs;
 mod records;
 mod refusals;
-mod server;
 mod transactions;

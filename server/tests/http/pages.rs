@@ -6,7 +6,7 @@ use blockdb::{Collection, doc};
 use blockdb_server::Config;
 use serde_json::{Value, json};
 
-use crate::server::{Answer, Server};
+use crate::client::{Answer, Server};
 
 const RECORDS: &str = "/v1/collections/events/records";
 const NDJSON: &str = "application/x-ndjson";
@@ -147,7 +147,7 @@ fn readers_that_disconnect_free_their_slots() {
         // disconnects.
         let connection = server.begin("GET", RECORDS, &[("accept", NDJSON)]);
         let mut reader = std::io::BufReader::new(connection);
-        let (status, _) = crate::server::read_head(&mut reader);
+        let (status, _) = crate::client::read_head(&mut reader);
         assert_eq!(status, 200);
         assert!(app.place_for_stream().is_err(), "the reader has the last place");
         drop(reader);

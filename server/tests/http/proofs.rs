@@ -9,7 +9,7 @@ use blockdb::proof::{CheckOptions, RECEIPT_MEDIA_TYPE, VerifierKeys};
 use flate2::read::GzDecoder;
 use serde_json::json;
 
-use crate::server::Server;
+use crate::client::Server;
 
 #[test]
 fn a_receipt_from_the_server_holds_offline() {

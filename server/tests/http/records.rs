@@ -4,7 +4,7 @@ use blockdb::{CollectionOptions, doc};
 use blockdb_server::Config;
 use serde_json::json;
 
-use crate::server::Server;
+use crate::client::Server;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const RECORDS: &str = "/v1/collections/events/records";

@@ -6,8 +6,8 @@ use std::io::Write;
 use blockdb_server::Config;
 use serde_json::json;
 
+use crate::client::{Answer, Server};
 use crate::contract;
-use crate::server::{Answer, Server};
 
 const JSON: &str = "application/json";
 

@@ -6,7 +6,7 @@ use blockdb::doc;
 use blockdb_server::Config;
 use serde_json::json;
 
-use crate::server::{CALLS_MAX, Server};
+use crate::client::{CALLS_MAX, Server};
 
 const TRANSACTIONS: &str = "/v1/transactions";
 

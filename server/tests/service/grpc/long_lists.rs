@@ -132,7 +132,6 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the files do not belong to the database")]
 fn a_long_report_arrives_whole_with_the_default_limit() {
     const FILES: usize = 16_000;
     let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());

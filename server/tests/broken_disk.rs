@@ -1,6 +1,5 @@
-//! Tests that the server stops after a storage failure. The test runs in its own process, because `run` installs the
+//! Tests that the server stops after a storage failure. The test has a program of its own, because `run` installs the
 //! global logger and panic hook.
-//! installs the global logger and panic hook.
 
 use std::time::Duration;
 

@@ -1,10 +1,6 @@
 //! Time stamps of RFC 3161 from an authority on a loopback address, which `openssl ts` plays.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests look at real time, files and processes"
-)]
 
+#[path = "../../authority/mod.rs"]
 mod authority;
 
 use std::io::{Read, Write};

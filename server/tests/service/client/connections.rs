@@ -1,6 +1,5 @@
 //! Connections of a client: long streams delay no other call, one time limit holds for all addresses, all addresses must
 //! have the same database, and a server that stops lets nobody wait.
-#![allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

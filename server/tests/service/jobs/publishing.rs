@@ -1,9 +1,4 @@
 //! A server that copies its signed checkpoints to a folder.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests look at real time and files"
-)]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,10 +1,5 @@
 //! Tests the operation of a server over real connections: connection limits, slow clients, health checks, metrics and
 //! shutdown. Timeouts are configured short, and assertions about time leave a margin for busy machines.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests look at real time and files"
-)]
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -53,7 +53,7 @@ impl Decoder for Raw {
 
 /// The names of all methods, read from the `rpc` lines of the protocol file.
 fn methods() -> Vec<String> {
-    let protocol = include_str!("../../../proto/blockdb/v1/blockdb.proto");
+    let protocol = include_str!("../../../../proto/blockdb/v1/blockdb.proto");
     let named = protocol.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
     named.map(|rest| rest.split('(').next().unwrap().to_owned()).collect()
 }

@@ -1,9 +1,7 @@
 //! Work that a client does itself: it verifies records, names its requests for retries, and resumes feeds. The
 //! `conformance` tests show that a server returns the same results as an embedded database.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod connections;
-mod serving;
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +13,8 @@ use blockdb::{
     CollectionOptions, Db, Document, EraseOptions, Error, Result, TransactionOptions, Value, aio,
     doc,
 };
-use serving::Serving;
+
+use crate::serving::Serving;
 
 #[test]
 fn a_client_verifies_proofs_locally() {
@@ -171,7 +170,6 @@ fn a_feed_that_loses_its_server_before_the_first_event_misses_nothing() {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "a test copies files")]
 fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -200,7 +198,6 @@ fn a_closed_client_fails_with_closed_and_the_server_keeps_running() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 fn a_transaction_that_has_expired_or_lost_a_lock_is_not_reported_as_committed() {
     let folder = tempfile::tempdir().unwrap();
     let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
@@ -228,7 +225,6 @@ fn a_transaction_that_has_expired_or_lost_a_lock_is_not_reported_as_committed() 
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
@@ -294,7 +290,6 @@ fn an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_once() 
     awaited(|db| async move { refuses_awaited_calls(&db).await });
 }
 
-#[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 async fn refuses_awaited_calls(db: &aio::Db) {
     let options = CollectionOptions::new().revisions(true);
     let notes = &db.create_collection("notes", options).await.unwrap();

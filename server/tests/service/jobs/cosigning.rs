@@ -1,10 +1,5 @@
 //! Witnesses and the logs that ask them, over loopback connections: a server with its configuration, and databases
 //! without a server.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests look at real time and files"
-)]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,0 +1,6 @@
+//! The gRPC protocol as other clients use it.
+
+mod fuzz;
+mod long_lists;
+mod message_sizes;
+mod shared_calls;
