@@ -7,7 +7,7 @@ use blockdb_server::node::cluster::{AddGroupsRequest, Order, Question, ask_as, o
 use serde_json::{Value, json};
 
 use crate::operations::{expected_of, fresh};
-use crate::served::Served;
+use crate::serving::Served;
 
 /// The expected permissions. The columns are the roles reader, writer, auditor, operator, admin and eraser.
 const ADMINISTRATORS: &str = "
@@ -42,8 +42,8 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         Err(error) if error.code() == Code::Unsupported => Ok(()),
         answered => answered,
     };
-    let cluster = |question| allowed(ask_as(&served.url(), question, &options).map(drop));
-    let groups = |what| allowed(order(&served.url(), &what, &options).map(drop));
+    let cluster = |question| allowed(ask_as(&served.url, question, &options).map(drop));
+    let groups = |what| allowed(order(&served.url, &what, &options).map(drop));
     let name_of_object = "object".to_owned();
     let act = match name {
         "purge_collection" => {

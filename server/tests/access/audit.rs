@@ -3,7 +3,7 @@
 use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Db, doc};
 
-use crate::served::Served;
+use crate::serving::Served;
 
 #[test]
 fn administration_is_refused_while_the_audit_log_cannot_be_written() {
@@ -36,8 +36,8 @@ fn repeated_refusals_are_counted_when_the_server_ends() {
     for _ in 0..5 {
         assert!(reader.create_collection("mine", Default::default()).is_err());
     }
-    let (db, server) = (served.dir.path().join("data"), served.server.take().unwrap());
-    served.runtime.block_on(server.stop()).unwrap();
+    let db = served.dir().join("data");
+    served.stop();
     let db = Db::open(db).unwrap();
     db.rotate_key().unwrap();
     let events = db.collection("_audit").scan(..).all().unwrap();
@@ -55,8 +55,8 @@ fn calls_without_a_token_are_recorded_with_their_number() {
     for _ in 0..50 {
         assert_eq!(served.ask("GET", "/v1/collections", "", "").0, 401);
     }
-    let (path, server) = (served.dir.path().join("data"), served.server.take().unwrap());
-    served.runtime.block_on(server.stop()).unwrap();
+    let path = served.dir().join("data");
+    served.stop();
     let events = Db::open(path).unwrap().collection("_audit").scan(..).all().unwrap();
     let refused = events.iter().map(|event| event.document.to_json());
     let refused: Vec<String> = refused.filter(|event| event.contains("refused")).collect();

@@ -7,7 +7,7 @@ use blockdb::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Code, doc};
 use serde_json::json;
 
-use crate::served::Served;
+use crate::serving::Served;
 
 #[test]
 fn transactions_and_repeated_requests_belong_to_their_caller() {

@@ -2,7 +2,8 @@
 
 use blockdb::{Code, MasterKey, Options, doc};
 
-use crate::served::{Served, add_master_key};
+use crate::guarded::add_master_key;
+use crate::serving::Served;
 
 #[test]
 fn a_server_encrypts_its_files_and_changes_the_master_key_while_others_write() {
@@ -28,15 +29,14 @@ fn a_server_encrypts_its_files_and_changes_the_master_key_while_others_write() {
     }
     let first = status.master_key;
     assert_eq!(operator.rotate_master_key().unwrap_err().code(), Code::PreconditionFailed);
-    let newest = add_master_key(served.dir.path());
+    let newest = add_master_key(served.dir());
     let second = operator.rotate_master_key().unwrap().master_key;
     assert!(second.is_some() && second != first);
     let count = events.count().unwrap();
 
-    let server = served.server.take().unwrap();
-    served.runtime.block_on(server.stop()).unwrap();
+    served.stop();
     served.db.close().unwrap();
-    let open = |options: Options| options.create(false).open(served.dir.path().join("data"));
+    let open = |options: Options| options.create(false).open(served.dir().join("data"));
     assert_eq!(open(Options::new()).unwrap_err().code(), Code::InvalidArgument);
     let db = open(Options::new().master_key(MasterKey::new(&newest))).unwrap();
     assert_eq!(db.collection("events").count().unwrap(), count);

@@ -4,7 +4,7 @@ use blockdb::access::{NewToken, Pattern};
 use blockdb::{Collection, HoldInfo, doc};
 
 use crate::retention::token_with;
-use crate::served::Served;
+use crate::serving::Served;
 
 #[test]
 fn keys_and_filters_of_holds_are_shown_only_to_users_who_may_read() {

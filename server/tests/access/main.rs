@@ -5,11 +5,13 @@ mod administration;
 mod audit;
 mod callers;
 mod encryption;
+mod guarded;
 mod holds;
 mod operations;
 mod retention;
 mod revoked;
-mod served;
+#[path = "../serving/mod.rs"]
+mod serving;
 mod subjects;
 mod tenants;
 mod tokens;

@@ -10,7 +10,8 @@ use blockdb::proof::{Note, VerifierKey, WitnessKey};
 use blockdb::{Aggregate, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc};
 use serde_json::{Value, json};
 
-use crate::served::{Served, add_master_key};
+use crate::guarded::add_master_key;
+use crate::serving::Served;
 
 /// The expected permissions. The columns are the roles reader, writer, auditor, operator, admin and eraser. A missing
 /// row or cell fails the test.
@@ -138,12 +139,12 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "database.watch" => db.watch("", None).map(drop),
         "database.verify" => db.verify(&Default::default(), &|_, _| {}).map(drop),
         "database.stats" => db.stats().map(drop),
-        "database.backup" => db.backup(served.dir.path().join(fresh("backup"))).map(drop),
+        "database.backup" => db.backup(served.dir().join(fresh("backup"))).map(drop),
         "database.erasures" => db.erasures().map(drop),
         "database.encryption" => db.encryption().map(drop),
         "database.encrypt" => db.encrypt().map(drop),
         "database.rotate_master_key" => {
-            add_master_key(served.dir.path());
+            add_master_key(served.dir());
             db.rotate_master_key().map(drop)
         }
         "database.verifier_key" => db.verifier_key().map(drop),
@@ -212,7 +213,7 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "collection.holds" => events.holds().map(drop),
         "collection.due" => events.due(0).map(drop),
         "collection.export_tlog" => {
-            events.export_tlog(served.dir.path().join(fresh("tlog")), &|_, _| {}).map(drop)
+            events.export_tlog(served.dir().join(fresh("tlog")), &|_, _| {}).map(drop)
         }
         name => {
             let transaction = db.begin(Default::default())?;
@@ -254,9 +255,9 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
         "database.export_subject" => json!({ "subject": "nobody" }),
         "database.expire" => json!({ "confirm": true }),
         "database.run" => json!([]),
-        "database.backup" => json!({ "folder": served.dir.path().join(fresh("backup")) }),
+        "database.backup" => json!({ "folder": served.dir().join(fresh("backup")) }),
         "database.rotate_master_key" => {
-            add_master_key(served.dir.path());
+            add_master_key(served.dir());
             Value::Null
         }
         "database.watch" | "collection.watch" => {
@@ -352,7 +353,7 @@ fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_ot
             let is_allowed = row.unwrap_or_else(|| panic!("{name} has no expected result"))[column];
             // Some operations are offered over HTTP only.
             let is_offered = operation.grpc.is_some();
-            let key_file = served.dir.path().join("master.key");
+            let key_file = served.dir().join("master.key");
             let master_keys = std::fs::read(&key_file).unwrap();
             let called = if is_offered { call(&served, &db, operation) } else { Ok(()) };
             let is_refused = called.as_ref().is_err_and(|e| e.code() == Code::PermissionDenied);

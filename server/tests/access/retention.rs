@@ -3,7 +3,7 @@
 use blockdb::access::{NewToken, Pattern};
 use blockdb::{Code, CollectionOptions, Db, Value};
 
-use crate::served::Served;
+use crate::serving::Served;
 
 /// A token with several roles.
 pub fn token_with(served: &Served, roles: &[&str]) -> String {

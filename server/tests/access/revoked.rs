@@ -12,10 +12,7 @@ use blockdb_proto::v1::block_db_client::BlockDbClient;
 use tonic::transport::Endpoint;
 use tonic::{Code as Status, Request};
 
-use crate::served::Served;
-
-/// A request ends within a second on an idle machine. Others get more time.
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::serving::{PROMPTLY, Served};
 
 fn revoke(served: &Served, name: &str) {
     served.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
@@ -23,8 +20,7 @@ fn revoke(served: &Served, name: &str) {
 
 /// Begins a request whose body has no end yet.
 fn begin(served: &Served, token: &str, request: &str, headers: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(served.server.as_ref().unwrap().address()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut stream = served.stream(PROMPTLY);
     write!(
         stream,
         "{request} HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\n{headers}\r\n"
@@ -62,7 +58,7 @@ fn an_import_stores_no_line_after_its_token_is_revoked_or_has_expired() {
         });
         // Send lines until the server answers. It closes the connection then.
         let begun = Instant::now();
-        while !reading.is_finished() && begun.elapsed() < PATIENCE {
+        while !reading.is_finished() && begun.elapsed() < PROMPTLY {
             let _ = send(&mut stream);
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -91,7 +87,7 @@ fn an_import_over_grpc_ends_when_its_token_is_revoked() {
     let first = v1::InsertManyRequest { options: Some(options), items: vec![item()], pause: false };
     send.send(first).unwrap();
     let import = async {
-        let endpoint = Endpoint::from_shared(served.url()).unwrap();
+        let endpoint = Endpoint::from_shared(served.url.clone()).unwrap();
         let mut client = BlockDbClient::new(endpoint.connect().await.unwrap());
         let messages = futures_util::stream::unfold(messages, async |mut messages| {
             Some((messages.recv().await?, messages))
@@ -101,9 +97,9 @@ fn an_import_over_grpc_ends_when_its_token_is_revoked() {
         let mut answers = client.insert_many(request).await.unwrap().into_inner();
         revoke(&served, "app");
         // The server must not wait for the next message.
-        tokio::time::timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err()
+        tokio::time::timeout(PROMPTLY, answers.message()).await.unwrap().unwrap_err()
     };
-    assert_eq!(served.runtime.block_on(import).code(), Status::Unauthenticated);
+    assert_eq!(served.block_on(import).code(), Status::Unauthenticated);
     let _ = send.send(v1::InsertManyRequest { options: None, items: vec![item()], pause: false });
     drop(send);
     std::thread::sleep(Duration::from_millis(200));

@@ -3,7 +3,7 @@
 use blockdb::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Code, CollectionOptions, Db, SubjectOptions, SubjectOutcome, doc};
 
-use crate::served::Served;
+use crate::serving::Served;
 
 const ADA: &str = "ada@example.org";
 const NAMES: [&str; 3] = ["acme.orders", "acme.users", "globex.users"];

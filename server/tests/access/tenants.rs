@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use blockdb::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Db, doc};
 
-use crate::served::Served;
+use crate::serving::Served;
 
 /// Records of the tenant that disturbs. A filter over all of them takes seconds.
 const RECORDS: i64 = 100_000;
@@ -100,7 +100,7 @@ fn one_tenant_at_its_limits_hardly_delays_the_others() {
     let filter_ms = sent.elapsed().as_millis();
     let usual = read(&other);
 
-    let address = served.server.as_ref().unwrap().address();
+    let address = served.address;
     let collection = "/v1/collections/acme.events";
     let filter = (format!("POST {collection}/find"), br#"{"filter":{"none":1}}"#.to_vec());
     let sort = (format!("POST {collection}/find"), br#"{"sort":["-text","n"]}"#.to_vec());

@@ -8,7 +8,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-use crate::served::Served;
+use crate::serving::Served;
 
 fn code(result: Result<Db>) -> Code {
     result.map(drop).unwrap_err().code()
@@ -31,7 +31,7 @@ fn invalid_tokens_are_refused_and_recorded_while_others_are_served() {
     for token in [&revoked, &expired, &foreign] {
         assert_eq!(code(served.connect(token)), Code::Unauthenticated);
     }
-    assert_eq!(code(ConnectOptions::new().connect(&served.url())), Code::Unauthenticated);
+    assert_eq!(code(ConnectOptions::new().connect(&served.url)), Code::Unauthenticated);
     for header in [
         String::new(),
         format!("authorization: Bearer {}\r\n", &good[..40]),
@@ -89,7 +89,7 @@ fn without_a_token_only_health_is_answered() {
 #[test]
 fn the_first_start_writes_the_token_of_an_administrator() {
     let served = Served::new(|_| {});
-    let path = served.dir.path().join("data/global_metadata/admin.token");
+    let path = served.dir().join("data/global_metadata/admin.token");
     let admin = served.connect(path.to_str().unwrap()).unwrap();
     let new = NewToken {
         name: "app".to_owned(),

@@ -17,7 +17,7 @@ use blockdb::api::catalogue::{OPERATIONS, On};
 use blockdb::{ConnectOptions, Db, Options};
 use play::Play;
 use scenario::{Part, Scenario};
-use serving::Serving;
+use serving::Served;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance")
@@ -61,9 +61,9 @@ fn play<T>(way: Way, act: impl FnOnce(Play<'_>) -> T) -> T {
             act(Play::new(&db, folder.path()))
         }
         Way::Server => {
-            let serving = Serving::start(Db::open(&data).unwrap());
+            let served = Served::grpc(Db::open(&data).unwrap());
             let options = ConnectOptions::new().verifier_key(&key).state(state);
-            act(Play::new(&options.connect(&serving.url).unwrap(), folder.path()))
+            act(Play::new(&options.connect(&served.url).unwrap(), folder.path()))
         }
         Way::Guest => {
             let owner = blockdb_server::shared(Options::new()).unwrap().open(&data).unwrap();

@@ -1,62 +1,35 @@
-//! Starts a server per test, and has a client that writes plain HTTP/1.1 to a socket. Unlike a client library, it can
+//! A client of the test server that writes plain HTTP/1.1 to a socket. Unlike a client library, it can
 //! send invalid requests and stop in the middle of one.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::net::TcpStream;
 
 use blockdb::{Collection, CollectionOptions, Db};
-use blockdb_server::{App, Config, http};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::contract;
-
-/// Timeout for reading a response. It is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::serving::{PATIENCE, Served};
 
 /// Maximum number of concurrent calls into the database of a test server.
 pub const CALLS_MAX: usize = 8;
 
-/// A server with its own port and database.
-pub struct Server {
-    pub db: Db,
-    pub address: SocketAddr,
-    runtime: Option<Runtime>,
-    _folder: tempfile::TempDir,
-}
-
-impl Server {
-    pub fn start() -> Server {
-        Server::start_on(Runtime::new().unwrap())
+impl Served {
+    /// Serves only the HTTP routes of a new database.
+    pub fn start() -> Served {
+        Served::start_on(Runtime::new().unwrap())
     }
 
-    /// Starts a server whose connections are served by the threads of `runtime`.
-    pub fn start_on(runtime: Runtime) -> Server {
+    /// Like [`Served::start`], on the threads of `runtime`.
+    pub fn start_on(runtime: Runtime) -> Served {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path().join("data")).unwrap();
-        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let address = listener.local_addr().unwrap();
-        let router = http::router(App::new(db.clone(), CALLS_MAX, 64));
-        runtime.spawn(async move { axum::serve(listener, router).await });
-        Server { db, address, runtime: Some(runtime), _folder: folder }
-    }
-
-    /// Starts a complete server, which enforces the limits of `config`. The returned `blockdb_server::Server` can
-    /// change them.
-    pub fn with_config(mut config: Config) -> (Server, blockdb_server::Server) {
-        config.server.listen = "127.0.0.1:0".to_owned();
-        let folder = tempfile::tempdir().unwrap();
-        let db = Db::open(folder.path().join("data")).unwrap();
-        let runtime = Runtime::new().unwrap();
-        let whole = runtime.block_on(blockdb_server::Server::start(db.clone(), config)).unwrap();
-        let address = whole.address();
-        (Server { db, address, runtime: Some(runtime), _folder: folder }, whole)
+        Served::http(db, CALLS_MAX, runtime).owning(folder)
     }
 
     /// Starts a server with a collection `events` that has revisions.
-    pub fn with_events() -> (Server, Collection) {
-        let server = Server::start();
+    pub fn with_events() -> (Served, Collection) {
+        let server = Served::start();
         let options = CollectionOptions::new().revisions(true);
         let events = server.db.create_collection("events", options).unwrap();
         (server, events)
@@ -92,20 +65,14 @@ impl Server {
 
     /// Sends the text of a request unchanged, and reads the response until the server closes the connection.
     pub fn send_text(&self, request: &str) -> Answer {
-        let mut connection = self.connect();
+        let mut connection = self.stream(PATIENCE);
         connection.write_all(request.as_bytes()).unwrap();
         Answer::read(connection)
     }
 
-    fn connect(&self) -> TcpStream {
-        let connection = TcpStream::connect(self.address).unwrap();
-        connection.set_read_timeout(Some(PATIENCE)).unwrap();
-        connection
-    }
-
     /// Sends the head of a request.
     pub fn begin(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> TcpStream {
-        let mut connection = self.connect();
+        let mut connection = self.stream(PATIENCE);
         let mut head =
             format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n");
         for (name, value) in headers {
@@ -113,18 +80,6 @@ impl Server {
         }
         connection.write_all((head + "\r\n").as_bytes()).unwrap();
         connection
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let closed = self.db.close();
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-        if !std::thread::panicking() {
-            closed.unwrap();
-        }
     }
 }
 

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::client::Server;
+use crate::serving::Served;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[test]
 fn a_collection_lives_from_create_to_drop() {
-    let server = Server::start();
+    let server = Served::start();
     let body =
         r#"{"name": "acme.a", "revisions": true, "key_field": "id", "schema": {"type": "object"}}"#;
     let made = server.post("/v1/collections", body);
@@ -36,7 +36,7 @@ fn a_collection_lives_from_create_to_drop() {
 
 #[test]
 fn collections_are_listed_by_pages() {
-    let server = Server::start();
+    let server = Served::start();
     for name in ["acme.a", "acme.b", "acme.c", "other"] {
         server.db.create_collection(name, Default::default()).unwrap();
     }
@@ -51,7 +51,7 @@ fn collections_are_listed_by_pages() {
 
 #[test]
 fn an_index_is_made_listed_and_dropped() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert_many((0..2).map(|_| blockdb::doc! { "n": 1 })).unwrap();
     let indexes = "/v1/collections/events/indexes";
     let made = server.post(indexes, r#"{"name": "by_n", "fields": ["-n"]}"#);
@@ -66,7 +66,7 @@ fn an_index_is_made_listed_and_dropped() {
 
 #[test]
 fn answers_are_compressed_for_clients_that_accept_it() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert_many((0..100).map(|n| blockdb::doc! { "n": n })).unwrap();
     let headers = [("accept-encoding", "gzip")];
     let answer = server.send("GET", "/v1/collections/events/records", &headers, b"");
@@ -77,7 +77,7 @@ fn answers_are_compressed_for_clients_that_accept_it() {
 
 #[test]
 fn the_html_page_explains_every_error_that_links_to_it() {
-    let server = Server::start();
+    let server = Served::start();
     let page = server.get("/");
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
     let problem = server.get("/v1/collections/none").json(404);

@@ -5,10 +5,11 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::Served;
 
 /// The OpenAPI document, which is the same for every server.
-fn document(server: &Server) -> &'static Value {
+fn document(server: &Served) -> &'static Value {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     DOCUMENT.get_or_init(|| {
         let connection = server.begin("GET", "/openapi.json", &[]);
@@ -23,7 +24,7 @@ const SURFACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 #[test]
 #[allow(clippy::disallowed_methods, reason = "a file of the source tree")]
 fn the_http_interface_matches_the_reviewed_document() {
-    let found = document(&Server::start());
+    let found = document(&Served::start());
     if std::env::var_os("BLOCKDB_WRITE_OPENAPI").is_some() {
         let text = serde_json::to_string_pretty(found).unwrap();
         std::fs::write(SURFACE, text + "\n").unwrap();
@@ -37,7 +38,7 @@ fn the_http_interface_matches_the_reviewed_document() {
 }
 
 /// Fails the test if `answer` does not match the document.
-pub fn check(server: &Server, method: &str, path: &str, answer: &Answer) {
+pub fn check(server: &Served, method: &str, path: &str, answer: &Answer) {
     let document = document(server);
     let path = path.split('?').next().unwrap();
     // The response to HEAD has the headers of the response to GET, and no body.

@@ -13,7 +13,8 @@ use blockdb::{CollectionOptions, Document};
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::Served;
 
 /// Numbers in the large record. An unoptimised build takes more than 100 ms to convert them. They have one digit,
 /// because sending the text must take much less time than converting it.
@@ -59,7 +60,7 @@ impl Pulse {
 fn a_large_json_text_delays_no_other_request() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let pulse = Pulse::start(&runtime);
-    let server = Server::start_on(runtime);
+    let server = Served::start_on(runtime);
     let options = CollectionOptions::new().revisions(true);
     let events = server.db.create_collection("events", options).unwrap();
     let document = format!("{{\"numbers\":[{}7]}}", "7,".repeat(NUMBERS));
@@ -98,7 +99,7 @@ fn a_large_json_text_delays_no_other_request() {
 fn a_long_list_of_verifier_keys_delays_no_other_request() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let pulse = Pulse::start(&runtime);
-    let server = Server::start_on(runtime);
+    let server = Served::start_on(runtime);
     let key = server.db.verifier_key().unwrap().lines().next().unwrap().to_owned() + "\n";
     let keys = key.repeat(5000);
     let begun = Instant::now();

@@ -10,7 +10,8 @@ use blockdb::proof::VerifierKeys;
 use blockdb::{CollectionOptions, doc};
 use serde_json::Value;
 
-use crate::client::{Answer, Server, read_chunk, read_head};
+use crate::client::{Answer, read_chunk, read_head};
+use crate::serving::Served;
 
 /// A client of an event stream.
 struct Events {
@@ -28,7 +29,7 @@ struct Event {
 }
 
 impl Events {
-    fn open(server: &Server, path: &str, last_id: &str) -> Events {
+    fn open(server: &Served, path: &str, last_id: &str) -> Events {
         let headers = [("accept", "text/event-stream"), ("last-event-id", last_id)];
         let mut reader = BufReader::new(server.begin("GET", path, &headers));
         let (status, headers) = read_head(&mut reader);
@@ -73,7 +74,7 @@ const CHANGES: &str = "/v1/collections/events/changes";
 
 #[test]
 fn a_feed_resumes_after_the_last_event_without_gap_or_duplicate() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("before", doc! {})).unwrap();
     let mut feed = Events::open(&server, CHANGES, "");
     for n in 0..3 {
@@ -92,7 +93,7 @@ fn a_feed_resumes_after_the_last_event_without_gap_or_duplicate() {
 
 #[test]
 fn a_client_that_disconnects_before_the_first_event_misses_nothing() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("before", doc! {})).unwrap();
     for path in [CHANGES, "/v1/changes"] {
         let mut feed = Events::open(&server, path, "");
@@ -107,7 +108,7 @@ fn a_client_that_disconnects_before_the_first_event_misses_nothing() {
 
 #[test]
 fn an_event_of_another_log_is_refused_by_every_parameter_that_takes_one() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("e-1", doc! {})).unwrap();
     let event = Events::open(&server, &format!("{CHANGES}?after=0"), "").next();
     let number = event.data["seq"].to_string();
@@ -145,7 +146,7 @@ fn an_event_of_another_log_is_refused_by_every_parameter_that_takes_one() {
 
 #[test]
 fn a_feed_shows_only_records_that_match_its_filter() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert_many((0..100).map(|n| doc! { "n": n })).unwrap();
     let filter = "%7B%22n%22:%7B%22$gte%22:98%7D%7D";
     let mut feed = Events::open(&server, &format!("{CHANGES}?after=0&filter={filter}"), "");
@@ -155,7 +156,7 @@ fn a_feed_shows_only_records_that_match_its_filter() {
 
 #[test]
 fn each_event_can_carry_its_receipt() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let mut feed = Events::open(&server, &format!("{CHANGES}?receipt=true"), "");
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     let event = feed.next();
@@ -168,7 +169,7 @@ fn each_event_can_carry_its_receipt() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "waits in real time")]
 fn head_makes_no_receipts() {
-    let server = Server::start();
+    let server = Served::start();
     // Only a receipt ends a block.
     let options = CollectionOptions::new().seal_interval_ms(0);
     let events = server.db.create_collection("events", options).unwrap();
@@ -185,7 +186,7 @@ fn head_makes_no_receipts() {
 
 #[test]
 fn one_feed_follows_existing_and_future_collections() {
-    let server = Server::start();
+    let server = Served::start();
     let a = server.db.create_collection("acme.a", Default::default()).unwrap();
     let mut feed = Events::open(&server, "/v1/changes?prefix=acme.", "");
     a.insert(("1", doc! {})).unwrap();
@@ -199,7 +200,7 @@ fn one_feed_follows_existing_and_future_collections() {
 
 #[test]
 fn a_feed_reports_why_it_ends() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let mut feed = Events::open(&server, CHANGES, "");
     events.insert(doc! {}).unwrap();
     feed.next();

@@ -7,11 +7,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::{PATIENCE, Served};
 
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 
-fn import(server: &Server, query: &str, lines: &str) -> Answer {
+fn import(server: &Served, query: &str, lines: &str) -> Answer {
     let path = format!("/v1/collections/events/records{query}");
     server.send("POST", &path, &[NDJSON], lines.as_bytes())
 }
@@ -26,7 +27,7 @@ fn count(events: &Collection) -> u64 {
 
 #[test]
 fn lines_are_inserted_in_batches() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let result = import(&server, "", &lines(2500)).json(200);
     assert_eq!((&result["inserted"], &result["rejected"]), (&json!(2500), &json!(0)));
     assert_eq!(count(&events), 2500);
@@ -35,7 +36,7 @@ fn lines_are_inserted_in_batches() {
 
 #[test]
 fn refused_lines_are_skipped_and_reported_with_their_position() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let text = "{\"key\":\"a\",\"document\":{}}\n\nnonsense\n{\"key\":\"a\",\"document\":{}}\n\
                 {\"key\":\"\",\"document\":{}}\n{\"document\":{},\"extra\":1}\n{\"document\":{}}";
     let result = import(&server, "?on_error=skip&batch=2", text).json(200);
@@ -55,7 +56,7 @@ fn refused_lines_are_skipped_and_reported_with_their_position() {
 
 #[test]
 fn the_first_refused_line_ends_an_import_and_leaves_nothing_of_its_batch() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let text = lines(25) + "{\"document\": [1]}\n" + &lines(1);
     let (code, detail) = import(&server, "?batch=10", &text).problem(400);
     assert_eq!(code, "invalid_argument");
@@ -65,7 +66,7 @@ fn the_first_refused_line_ends_an_import_and_leaves_nothing_of_its_batch() {
 
 #[test]
 fn lines_of_joined_files_keep_no_byte_order_mark() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let text = "\u{FEFF}{\"key\":\"a\",\"document\":{\"n\":1}}\n\u{FEFF}{\"key\":\"b\",\"document\":{}}\n\u{FEFF}\n";
     assert_eq!(import(&server, "", text).json(200)["inserted"], 2);
     assert_eq!(events.get("a").unwrap().unwrap().document.to_json(), "{\"n\":1}");
@@ -76,7 +77,7 @@ fn lines_of_joined_files_keep_no_byte_order_mark() {
 
 #[test]
 fn a_decimal_that_no_float_keeps_is_refused() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let text = "{\"key\":\"a\",\"document\":{\"sum\":12345678901234567.89}}";
     for (code, detail) in [
         import(&server, "", text).problem(400),
@@ -90,7 +91,7 @@ fn a_decimal_that_no_float_keeps_is_refused() {
 
 #[test]
 fn a_compressed_body_is_taken() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(lines(100).as_bytes()).unwrap();
     let body = encoder.finish().unwrap();
@@ -104,7 +105,7 @@ fn a_compressed_body_is_taken() {
 
 #[test]
 fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let plain = b"{\"document\":{}}\n";
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(plain).unwrap();
@@ -129,7 +130,7 @@ fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() 
 
 #[test]
 fn an_interrupted_body_leaves_only_whole_batches() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let headers = [NDJSON, ("content-length", "1000000")];
     let path = "/v1/collections/events/records?batch=10";
     let mut connection = server.begin("POST", path, &headers);
@@ -148,21 +149,21 @@ fn an_interrupted_body_leaves_only_whole_batches() {
 
 #[test]
 fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let text = lines(3);
     let headers = [NDJSON, ("content-length", &text.len().to_string())];
     let mut connection = server.begin("POST", "/v1/collections/events/records", &headers);
     let mut news = events.watch(Some(blockdb::Place::Seq(0))).unwrap();
     for line in text.split_inclusive('\n') {
         connection.write_all(line.as_bytes()).unwrap();
-        assert!(news.next_within(std::time::Duration::from_secs(60)).unwrap().is_some());
+        assert!(news.next_within(PATIENCE).unwrap().is_some());
     }
     assert_eq!(Answer::read(connection).json(200)["inserted"], 3);
 }
 
 #[test]
 fn many_records_take_no_idempotency_key() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let headers = [NDJSON, ("idempotency-key", "x")];
     let path = "/v1/collections/events/records";
     let answer = server.send("POST", path, &headers, lines(1).as_bytes());

@@ -13,7 +13,8 @@ use flate2::write::GzEncoder;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::{self, Served};
 
 const RECORDS: &str = "/v1/collections/events/records";
 const NDJSON: &str = "application/x-ndjson";
@@ -24,14 +25,14 @@ const PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(20)];
 
 fn config(idle_ms: u32) -> Config {
-    let mut config = Config::default();
+    let mut config = serving::config();
     config.limits.idle_ms = idle_ms;
     config
 }
 
 /// Inserts more data than the buffers of a connection hold. The records are small, because the server prepares several
 /// records ahead, and only then starts to wait for the client.
-fn fill(server: &Server) {
+fn fill(server: &Served) {
     let events = server.db.create_collection("events", Default::default()).unwrap();
     let text = "x".repeat(64 << 10);
     events.insert_many((0..384).map(|_| doc! { "text": text.clone() })).unwrap();
@@ -39,15 +40,15 @@ fn fill(server: &Server) {
 
 #[test]
 fn over_http_1_an_answer_that_is_not_read_in_time_lacks_its_last_chunk() {
-    let (server, whole) = Server::with_config(config(IDLE_MS));
+    let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
     let breaks_off = |pause: Duration| {
-        whole.reconfigure(config(IDLE_MS)).unwrap();
+        server.server().reconfigure(config(IDLE_MS)).unwrap();
         let connection = server.begin("GET", RECORDS, &[("accept", NDJSON)]);
         assert!(connection.peek(&mut [0]).unwrap() > 0, "the answer has begun");
         // The response keeps the limit it started with. The connection gets a longer one; otherwise the server would
         // close the connection before the response ends.
-        whole.reconfigure(config(60_000)).unwrap();
+        server.server().reconfigure(config(60_000)).unwrap();
         std::thread::sleep(pause);
         let answer = Answer::read(connection);
         assert_eq!(answer.status, 200);
@@ -58,7 +59,7 @@ fn over_http_1_an_answer_that_is_not_read_in_time_lacks_its_last_chunk() {
 
 #[test]
 fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
-    let (server, _whole) = Server::with_config(config(IDLE_MS));
+    let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
     let read_after = async |pause: Duration| {
         let stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
@@ -79,9 +80,9 @@ fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
 
 #[test]
 fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
-    let (server, _whole) = Server::with_config(config(IDLE_MS));
+    let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
-    let remote = Db::connect(&format!("http://{}", server.address)).unwrap();
+    let remote = Db::connect(&server.url).unwrap();
     let fails = |pause: Duration| {
         let mut records = remote.collection("events").scan(..).iter().unwrap();
         records.next().unwrap().unwrap();
@@ -94,9 +95,7 @@ fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
 
 #[test]
 fn the_limit_for_a_body_applies_to_its_decompressed_size() {
-    let mut config = Config::default();
-    config.limits.body_bytes_max = 1000;
-    let (server, _whole) = Server::with_config(config);
+    let server = Served::fresh(|config| config.limits.body_bytes_max = 1000);
     server.db.create_collection("events", Default::default()).unwrap();
     let insert = |length: usize| {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -115,7 +114,7 @@ fn the_limit_for_a_body_applies_to_its_decompressed_size() {
 #[test]
 fn a_compressed_line_is_refused_at_the_limit_and_not_at_its_end() {
     const LINE_MIB: usize = 65;
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(b"{\"document\":{}}\n").unwrap();
     let part = vec![b'x'; 1 << 20];
@@ -133,7 +132,7 @@ fn a_compressed_line_is_refused_at_the_limit_and_not_at_its_end() {
 
 #[test]
 fn a_larger_limit_for_bodies_than_64_mib_acts_like_64_mib_and_the_log_says_so() {
-    let mut config = Config::default();
+    let mut config = serving::config();
     assert_eq!(config.warnings(), [""; 0]);
     config.limits.body_bytes_max = 200 << 20;
     config.check().unwrap();

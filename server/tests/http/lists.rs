@@ -2,10 +2,10 @@
 
 use blockdb::access::{AccessRequest, Answer as Managed, NewToken};
 use blockdb::{CollectionOptions, doc};
-use blockdb_server::Config;
 use serde_json::json;
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::Served;
 
 /// Follows the cursors from `path`, which must contain a parameter. Returns the names of all items and the number of
 /// pages.
@@ -25,7 +25,7 @@ fn walk(ask: impl Fn(&str) -> Answer, path: &str, list: &str, name: &str) -> (Ve
 
 #[test]
 fn long_descriptions_do_not_shorten_a_list_of_collections() {
-    let server = Server::start();
+    let server = Served::start();
     for number in 0..5 {
         let options = CollectionOptions::new().set("description", "d".repeat(1_000_000));
         server.db.create_collection(&format!("c{number}"), options).unwrap();
@@ -38,7 +38,7 @@ fn long_descriptions_do_not_shorten_a_list_of_collections() {
 
 #[test]
 fn a_history_is_whole_or_in_pages() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     for n in 0..5 {
         events.put("e-1", doc! { "n": n }, None).unwrap();
     }
@@ -64,7 +64,7 @@ fn a_history_is_whole_or_in_pages() {
 
 #[test]
 fn the_records_of_several_keys_are_whole_or_in_pages_of_one_state() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     for key in ["a", "b", "c"] {
         events.put(key, doc! { "text": "x".repeat(2 << 20) }, None).unwrap();
     }
@@ -96,10 +96,8 @@ fn the_records_of_several_keys_are_whole_or_in_pages_of_one_state() {
 #[test]
 fn tokens_are_listed_whole_or_in_pages() {
     // The tests read the OpenAPI document from the first server that answers. The other one requires a token for it.
-    Server::start().get("/");
-    let mut config = Config::default();
-    config.auth.required = true;
-    let (server, _whole) = Server::with_config(config);
+    Served::start().get("/");
+    let server = Served::fresh(|config| config.auth.required = true);
     let issue = |name: &str| {
         let (name, roles) = (name.to_owned(), vec!["admin".to_owned()]);
         let new = NewToken { name, roles, ..NewToken::default() };

@@ -15,4 +15,6 @@ mod pages;
 mod proofs;
 mod records;
 mod refusals;
+#[path = "../serving/mod.rs"]
+mod serving;
 mod transactions;

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use blockdb::{Collection, doc};
-use blockdb_server::Config;
 use serde_json::{Value, json};
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
+use crate::serving::Served;
 
 const RECORDS: &str = "/v1/collections/events/records";
 const NDJSON: &str = "application/x-ndjson";
 
-fn server_with(count: i64) -> (Server, Collection) {
-    let (server, events) = Server::with_events();
+fn server_with(count: i64) -> (Served, Collection) {
+    let (server, events) = Served::with_events();
     let items = (0..count).map(|n| (format!("e-{n:04}"), doc! { "n": n, "odd": n % 2 == 1 }));
     events.insert_many(items).unwrap();
     (server, events)
@@ -134,12 +134,12 @@ fn json_lines_return_all_records_without_a_limit() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the test waits for a real server")]
 fn readers_that_disconnect_free_their_slots() {
-    let (server, whole) = Server::with_config(Config::default());
+    let server = Served::fresh(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
     let text = "x".repeat(64 << 10);
     events.insert_many((0..256).map(|_| doc! { "text": text.clone() })).unwrap();
     // The test takes all places and leaves one to each reader, so a single place that is not freed fails it.
-    let app = &whole.running().app;
+    let app = &server.app;
     let mut places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
     for _ in 0..10 {
         drop(places.pop());
@@ -200,7 +200,7 @@ fn changes_come_in_order_by_pages_of_one_snapshot() {
 
 #[test]
 fn changes_of_many_collections_resume_after_any_event() {
-    let server = Server::start();
+    let server = Served::start();
     for name in ["acme.a", "acme.b", "other"] {
         let collection = server.db.create_collection(name, Default::default()).unwrap();
         collection.insert_many((0..3).map(|n| doc! { "n": n })).unwrap();

@@ -9,11 +9,11 @@ use blockdb::proof::{CheckOptions, RECEIPT_MEDIA_TYPE, VerifierKeys};
 use flate2::read::GzDecoder;
 use serde_json::json;
 
-use crate::client::Server;
+use crate::serving::Served;
 
 #[test]
 fn a_receipt_from_the_server_holds_offline() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("a b", doc! { "n": 1 })).unwrap();
     let held = server.get("/v1/collections/events/checkpoint");
     let size: u64 = held.text().lines().nth(1).unwrap().parse().unwrap();
@@ -33,7 +33,7 @@ fn a_receipt_from_the_server_holds_offline() {
 
 #[test]
 fn a_receipt_has_its_own_media_type_for_clients_that_ask_for_it() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("a", doc! {})).unwrap();
     let path = "/v1/collections/events/records/a/receipt";
     let asked = server.get_as(path, RECEIPT_MEDIA_TYPE);
@@ -43,7 +43,7 @@ fn a_receipt_has_its_own_media_type_for_clients_that_ask_for_it() {
 
 #[test]
 fn blocks_and_consistency_proofs_are_returned() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(doc! {}).unwrap();
     let sealed = server.post("/v1/collections/events/seal", "").json(200);
     let id = sealed["block"]["id"].as_u64().unwrap();
@@ -60,7 +60,7 @@ fn blocks_and_consistency_proofs_are_returned() {
 
 #[test]
 fn every_exported_file_is_served_byte_for_byte() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert_many((0..600).map(|n| doc! { "n": n })).unwrap();
     let folder = tempfile::tempdir().unwrap();
     events.export_tlog(folder.path(), &|_, _| {}).unwrap();
@@ -87,7 +87,7 @@ fn every_exported_file_is_served_byte_for_byte() {
 
 #[test]
 fn a_log_that_has_ended_is_not_found_under_its_name() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let status = |log: &str| server.get(&format!("/v1/collections/{log}/tlog/checkpoint")).status;
     events.insert(doc! {}).unwrap();
     events.checkpoint().unwrap();
@@ -101,7 +101,7 @@ fn a_log_that_has_ended_is_not_found_under_its_name() {
 
 #[test]
 fn leaves_are_compressed_and_hashes_are_not() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert_many((0..300).map(|n| doc! { "n": n })).unwrap();
     events.checkpoint().unwrap();
     let tile = |path: &str, headers: &[(&str, &str)]| {
@@ -134,7 +134,7 @@ fn read(file: &Path) -> Vec<u8> {
 
 #[test]
 fn a_verification_reports_how_much_it_read() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(doc! {}).unwrap();
     let report = server.post("/v1/verify", "").json(200);
     assert_eq!(report["faults"], json!([]));

@@ -1,17 +1,16 @@
 //! Inserting, reading and updating single records.
 
 use blockdb::{CollectionOptions, doc};
-use blockdb_server::Config;
 use serde_json::json;
 
-use crate::client::Server;
+use crate::serving::Served;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const RECORDS: &str = "/v1/collections/events/records";
 
 #[test]
 fn an_inserted_record_is_found_at_its_location_header() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let body = r#"{"key": "a/b ä?", "document": {"n": 9007199254740993, "f": 1.0}}"#;
     let answer = server.post("/v1/collections/events/records", body);
     let record = answer.json(201);
@@ -26,14 +25,14 @@ fn an_inserted_record_is_found_at_its_location_header() {
 
 #[test]
 fn a_key_is_made_if_none_is_given() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let record = server.post("/v1/collections/events/records", r#"{"document": {}}"#).json(201);
     assert!(events.get(record["key"].as_str().unwrap()).unwrap().is_some());
 }
 
 #[test]
 fn the_entity_tag_identifies_a_revision_and_guards_a_put() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let put = |condition: (&str, &str)| server.send("PUT", place, &[JSON, condition], b"{\"n\":1}");
     let first = put(("if-none-match", "*"));
@@ -59,7 +58,7 @@ fn the_entity_tag_identifies_a_revision_and_guards_a_put() {
 
 #[test]
 fn a_put_is_guarded_by_a_revision_number_a_list_of_tags_or_a_star() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let put = |held: &str| server.send("PUT", place, &[JSON, ("if-match", held)], b"{}");
     assert_eq!(put("*").problem(412).0, "precondition_failed", "there is no such key");
@@ -77,7 +76,7 @@ fn a_put_is_guarded_by_a_revision_number_a_list_of_tags_or_a_star() {
 
 #[test]
 fn a_put_is_refused_if_the_newest_revision_is_one_that_it_excludes() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let put = |held: &[&str]| {
         let held = held.iter().map(|held| ("if-none-match", *held));
@@ -99,7 +98,7 @@ fn a_put_is_refused_if_the_newest_revision_is_one_that_it_excludes() {
 
 #[test]
 fn a_read_is_refused_unless_the_record_has_a_tag_that_it_requires() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let old = server.send("PUT", place, &[JSON], b"{\"n\":1}").tag().to_owned();
     let new = server.send("PUT", place, &[JSON], b"{\"n\":2}").tag().to_owned();
@@ -132,7 +131,7 @@ fn a_read_is_refused_unless_the_record_has_a_tag_that_it_requires() {
 
 #[test]
 fn no_tag_comes_again_after_a_collection_is_dropped_and_created() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let old = server.send("PUT", place, &[JSON], b"{\"is\":\"the old document\"}");
     server.db.drop_collection("events", false).unwrap();
@@ -153,7 +152,7 @@ fn no_tag_comes_again_after_a_collection_is_dropped_and_created() {
 
 #[test]
 fn each_encoding_has_a_tag_of_its_own_and_each_guards_a_put() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let body = format!("{{\"note\":{:?}}}", "to be compressed ".repeat(20));
     server.send("PUT", place, &[JSON], body.as_bytes());
@@ -187,7 +186,7 @@ fn each_encoding_has_a_tag_of_its_own_and_each_guards_a_put() {
 
 #[test]
 fn the_answer_to_head_states_the_length_of_the_plain_answer() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let body = format!("{{\"note\":{:?}}}", "to be compressed ".repeat(20));
     server.send("PUT", place, &[JSON], body.as_bytes());
@@ -201,7 +200,7 @@ fn the_answer_to_head_states_the_length_of_the_plain_answer() {
 
 #[test]
 fn the_answer_to_head_states_no_length_if_it_is_unknown() {
-    let (server, _whole) = Server::with_config(Config::default());
+    let server = Served::fresh(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     let record = format!("{RECORDS}/e-1");
@@ -220,7 +219,7 @@ fn the_answer_to_head_states_no_length_if_it_is_unknown() {
 
 #[test]
 fn a_repeated_put_gets_its_first_answer_though_its_tag_is_no_longer_the_newest() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let place = "/v1/collections/events/records/e-1";
     let first = server.send("PUT", place, &[JSON], b"{}");
     let headers = [JSON, ("if-match", first.tag()), ("idempotency-key", "once")];
@@ -233,7 +232,7 @@ fn a_repeated_put_gets_its_first_answer_though_its_tag_is_no_longer_the_newest()
 
 #[test]
 fn a_request_that_is_repeated_while_it_runs_gets_the_first_answer() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let holder = server.db.begin(Default::default()).unwrap();
     holder.collection("events").put("e-1", doc! {}, None).unwrap();
     let begun = || events.stats().unwrap().operations["put"].count;
@@ -255,7 +254,7 @@ fn a_request_that_is_repeated_while_it_runs_gets_the_first_answer() {
 
 #[test]
 fn headers_are_interpreted_according_to_their_specifications() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let record = b"{\"key\":\"plain\",\"document\":{}}";
     // This client accepts no uncompressed response, but gets one, because the write was executed.
     let picky = [JSON, ("accept-encoding", "identity;q=0")];
@@ -300,7 +299,7 @@ fn headers_are_interpreted_according_to_their_specifications() {
 
 #[test]
 fn a_put_needs_a_collection_with_revisions() {
-    let server = Server::start();
+    let server = Served::start();
     server.db.create_collection("fixed", Default::default()).unwrap();
     let place = "/v1/collections/fixed/records/k";
     assert_eq!(server.send("PUT", place, &[JSON], b"{}").problem(409).0, "unsupported");
@@ -308,7 +307,7 @@ fn a_put_needs_a_collection_with_revisions() {
 
 #[test]
 fn a_document_that_breaks_the_schema_gets_an_error_for_each_rule() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let schema = r#"{"properties": {"n": {"type": "integer", "minimum": 3}}}"#;
     let place = "/v1/collections/events/schema";
     let set = server.send("PUT", place, &[JSON], schema.as_bytes());
@@ -320,7 +319,7 @@ fn a_document_that_breaks_the_schema_gets_an_error_for_each_rule() {
 
 #[test]
 fn a_put_of_the_wrapper_that_post_takes_is_refused_with_the_right_form() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let put = |path: &str, body: &str| server.send("PUT", path, &[JSON], body.as_bytes());
     let place = "/v1/collections/events/records/a";
     for wrapper in [r#"{"document": {"n": 1}}"#, r#"{"key": "a", "document": {"n": 1}}"#] {
@@ -339,7 +338,7 @@ fn a_put_of_the_wrapper_that_post_takes_is_refused_with_the_right_form() {
 
 #[test]
 fn a_repeated_request_gets_409_while_the_first_one_is_running() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     // The first request waits for this lock.
     let holder = server.db.begin(Default::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();

@@ -3,17 +3,17 @@
 
 use std::io::Write;
 
-use blockdb_server::Config;
 use serde_json::json;
 
-use crate::client::{Answer, Server};
+use crate::client::Answer;
 use crate::contract;
+use crate::serving::Served;
 
 const JSON: &str = "application/json";
 
 #[test]
 fn an_error_names_the_invalid_part_of_the_request() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let deep = format!("{{\"document\": {{\"a\": {}{}}}}}", "[".repeat(5000), "]".repeat(5000));
     let long_key = format!("{{\"key\": \"{}\", \"document\": {{}}}}", "k".repeat(1025));
     let long_path = format!("/records/{}", "k".repeat(1025));
@@ -60,7 +60,7 @@ fn an_error_names_the_invalid_part_of_the_request() {
 
 #[test]
 fn json_lines_cannot_be_combined_with_paging() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     for query in ["cursor=x", "limit=0"] {
         for path in ["/v1/collections", "/v1/collections/events/records"] {
             let answer = server.get_as(&format!("{path}?{query}"), "application/x-ndjson");
@@ -69,13 +69,13 @@ fn json_lines_cannot_be_combined_with_paging() {
     }
 }
 
-fn insert(server: &Server, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+fn insert(server: &Served, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     server.send("POST", "/v1/collections/events/records", headers, body)
 }
 
 #[test]
 fn a_body_must_match_its_headers() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let body = br#"{"document": {}}"#;
     assert!(insert(&server, &[], body).problem(415).1.contains("Content-Type"));
     let form = ("content-type", "application/x-www-form-urlencoded");
@@ -92,7 +92,7 @@ fn a_body_must_match_its_headers() {
 
 #[test]
 fn a_body_that_is_declared_too_long_is_refused_unread() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     let headers = [("content-type", JSON), ("content-length", "10737418240")];
     let mut connection = server.begin("POST", "/v1/collections/events/records", &headers);
     connection.write_all(b"{").unwrap();
@@ -102,7 +102,7 @@ fn a_body_that_is_declared_too_long_is_refused_unread() {
 
 #[test]
 fn a_temporary_error_includes_a_retry_delay() {
-    let (server, _) = Server::with_events();
+    let (server, _) = Served::with_events();
     server.db.close().unwrap();
     let answer = server.get("/v1/collections/events");
     assert_eq!(answer.header("retry-after"), Some("1"));
@@ -111,7 +111,7 @@ fn a_temporary_error_includes_a_retry_delay() {
 
 #[test]
 fn a_request_without_a_host_is_refused_unless_its_version_needs_none() {
-    let (server, _whole) = Server::with_config(Config::default());
+    let server = Served::fresh(|_| {});
     let get = |version: &str, host: &str| {
         let head = format!("GET /v1/collections {version}\r\n{host}connection: close\r\n\r\n");
         server.send_text(&head)
@@ -125,7 +125,7 @@ fn a_request_without_a_host_is_refused_unless_its_version_needs_none() {
 
 #[test]
 fn a_request_that_is_refused_before_its_route_gets_a_complete_problem_document() {
-    let (server, _whole) = Server::with_config(Config::default());
+    let server = Served::fresh(|_| {});
     let path = "/v1/collections/events/records";
     for (headers, status, code, title) in [
         ("host: db.example.com", 403, "permission_denied", "Permission denied"),

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use blockdb::doc;
-use blockdb_server::Config;
 use serde_json::json;
 
-use crate::client::{CALLS_MAX, Server};
+use crate::client::CALLS_MAX;
+use crate::serving::Served;
 
 const TRANSACTIONS: &str = "/v1/transactions";
 
 #[test]
 fn a_list_of_operations_is_done_whole_or_not_at_all() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let list = json!([
         { "op": "insert", "collection": "events", "key": "a", "document": { "n": 1 } },
         { "op": "put", "collection": "events", "key": "a", "document": { "n": 2 }, "expect": 1 },
@@ -35,7 +35,7 @@ fn a_list_of_operations_is_done_whole_or_not_at_all() {
 
 #[test]
 fn a_put_without_revisions_has_the_status_of_a_single_put() {
-    let server = Server::start();
+    let server = Served::start();
     server.db.create_collection("fixed", Default::default()).unwrap();
     let put = json!([{ "op": "put", "collection": "fixed", "key": "k", "document": {} }]);
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
@@ -48,7 +48,7 @@ fn a_put_without_revisions_has_the_status_of_a_single_put() {
 #[test]
 fn a_request_can_read_more_than_the_server_holds_in_memory() {
     const LENGTH: usize = 14 << 20;
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     events.insert(("large", doc! { "text": "x".repeat(LENGTH) })).unwrap();
     let get = json!({ "op": "get", "collection": "events", "key": "large" });
     let gets = json!([get, get, get, get, get]).to_string();
@@ -68,10 +68,10 @@ fn a_request_can_read_more_than_the_server_holds_in_memory() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "waits in real time")]
 fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open() {
-    let (server, whole) = Server::with_config(Config::default());
+    let server = Served::fresh(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
     events.insert(("large", doc! { "text": "x".repeat(5 << 20) })).unwrap();
-    let app = &whole.running().app;
+    let app = &server.app;
     let places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
     let operations = json!([
         { "op": "insert", "collection": "events", "key": "new", "document": {} },
@@ -98,7 +98,7 @@ fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open
 
 #[test]
 fn a_transaction_accepts_operations_and_is_committed_once() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
     let place = begun.header("location").unwrap().to_owned();
     begun.json(201);
@@ -136,7 +136,7 @@ fn a_transaction_accepts_operations_and_is_committed_once() {
 
 #[test]
 fn a_transaction_that_is_rolled_back_leaves_nothing() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin?timeout_ms=5000"), "").json(201);
     let place = format!("{TRANSACTIONS}/{}", begun["transaction"].as_str().unwrap());
     let insert = r#"[{"op": "insert", "collection": "events", "document": {}}]"#;
@@ -151,7 +151,7 @@ fn a_transaction_that_is_rolled_back_leaves_nothing() {
 
 #[test]
 fn a_commit_after_the_timeout_is_refused_and_nothing_is_stored() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin?timeout_ms=50"), "").json(201);
     let place = format!("{TRANSACTIONS}/{}", begun["transaction"].as_str().unwrap());
     // On a slow machine, the transaction can expire before this call.
@@ -168,7 +168,7 @@ fn a_commit_after_the_timeout_is_refused_and_nothing_is_stored() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 fn a_commit_does_not_queue_behind_requests_that_wait_for_it() {
-    let (server, events) = Server::with_events();
+    let (server, events) = Served::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
     let place = begun.header("location").unwrap().to_owned();
     let insert = r#"[{"op": "insert", "collection": "events", "key": "a", "document": {}}]"#;

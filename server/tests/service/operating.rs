@@ -2,72 +2,20 @@
 //! shutdown. Timeouts are configured short, and assertions about time leave a margin for busy machines.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use blockdb::{Code, CollectionOptions, Db, IndexOptions, Options, Tuning, doc};
-use blockdb_server::{Config, Server};
-use tokio::runtime::Runtime;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::serving::{PROMPTLY, Served, config, wait_until};
+
 /// How long records are written while the server verifies samples.
 const WRITING: Duration = Duration::from_secs(2);
-
-struct Served {
-    runtime: Runtime,
-    server: Option<Server>,
-    db: Db,
-    dir: tempfile::TempDir,
-}
-
-impl Served {
-    fn new(change: impl FnOnce(&mut Config)) -> Self {
-        Served::over(tempfile::tempdir().unwrap(), change)
-    }
-
-    /// Serves the database `data` in `dir`. The database is created if it is missing.
-    fn over(dir: tempfile::TempDir, change: impl FnOnce(&mut Config)) -> Self {
-        let db = Db::open(dir.path().join("data")).unwrap();
-        let mut config = Config::default();
-        config.server.listen = "127.0.0.1:0".to_owned();
-        // The disk of the test machine may be nearly full. Another test covers that alert.
-        config.alerts.disk_free_bytes_min = 1;
-        change(&mut config);
-        config.check().unwrap();
-        let runtime = Runtime::new().unwrap();
-        let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        Served { runtime, server: Some(server), db, dir }
-    }
-
-    fn address(&self) -> SocketAddr {
-        self.server.as_ref().unwrap().address()
-    }
-
-    fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.address()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream
-    }
-
-    /// Sends one request on a new connection and returns the whole response.
-    fn get(&self, path: &str) -> String {
-        let mut stream = self.connect();
-        write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-            .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
-    }
-
-    fn stop(&mut self) {
-        self.runtime.block_on(self.server.take().unwrap().stop()).unwrap();
-    }
-}
 
 /// Whether the server closes the connection. Data that it sends before is discarded.
 fn is_closed(stream: &mut TcpStream) -> bool {
@@ -80,23 +28,23 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn connections_beyond_the_limit_are_closed_and_free_slots_are_reused() {
-    let served = Served::new(|config| config.limits.connections_per_address_max = 3);
-    let mut open: Vec<TcpStream> = (0..3).map(|_| served.connect()).collect();
+    let served = Served::fresh(|config| config.limits.connections_per_address_max = 3);
+    let mut open: Vec<TcpStream> = (0..3).map(|_| served.stream(PROMPTLY)).collect();
     for stream in &mut open {
         write!(stream, "GET /health/live HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
         assert!(stream.read(&mut [0; 512]).unwrap() > 0);
     }
-    assert!(is_closed(&mut served.connect()), "the fourth connection");
+    assert!(is_closed(&mut served.stream(PROMPTLY)), "the fourth connection");
     open.pop();
     // The server needs a moment to notice a closed connection. This also applies to the connections of these requests.
     let get = |path: &str| {
         let begun = Instant::now();
         loop {
-            let answer = served.get_if_open(path);
+            let answer = served.fetch_if_open(path);
             if answer.contains("200 OK") {
                 return answer;
             }
-            assert!(begun.elapsed() < PATIENCE, "the free place is not given again");
+            assert!(begun.elapsed() < PROMPTLY, "the free place is not given again");
         }
     };
     get("/health/live");
@@ -105,9 +53,9 @@ fn connections_beyond_the_limit_are_closed_and_free_slots_are_reused() {
 }
 
 impl Served {
-    /// Like [`Served::get`], but the server may close the connection without a response.
-    fn get_if_open(&self, path: &str) -> String {
-        let mut stream = self.connect();
+    /// Like [`Served::fetch`], but the server may close the connection without a response.
+    fn fetch_if_open(&self, path: &str) -> String {
+        let mut stream = self.stream(PROMPTLY);
         let mut answer = String::new();
         let _ =
             write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
@@ -118,55 +66,58 @@ impl Served {
 
 #[test]
 fn slow_and_silent_clients_are_given_up_while_others_are_served() {
-    let served = Served::new(|config| {
+    let served = Served::fresh(|config| {
         config.limits.header_read_ms = 300;
         config.limits.idle_ms = 1500;
     });
     let begun = Instant::now();
     // `silent` sends nothing. `slow` does not finish its header. `quiet` sends one request and then nothing.
-    let (mut silent, mut slow, mut quiet) = (served.connect(), served.connect(), served.connect());
+    let (mut silent, mut slow, mut quiet) =
+        (served.stream(PROMPTLY), served.stream(PROMPTLY), served.stream(PROMPTLY));
     write!(quiet, "GET /health/live HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     write!(slow, "GET /health/live HTTP/1.1\r\nhost: ").unwrap();
     let dribble = slow.try_clone().unwrap();
     let dribbling = std::thread::spawn(move || {
         // Single bytes must not extend the time for the header.
-        while (&dribble).write_all(b"x").is_ok() && begun.elapsed() < PATIENCE {
+        while (&dribble).write_all(b"x").is_ok() && begun.elapsed() < PROMPTLY {
             std::thread::sleep(Duration::from_millis(50));
         }
     });
-    assert!(served.get("/health/live").contains("200 OK"));
+    assert!(served.fetch("/health/live").contains("200 OK"));
     assert!(is_closed(&mut silent) && is_closed(&mut slow));
     let slow_ms = begun.elapsed().as_millis();
     assert!(is_closed(&mut quiet));
     let quiet_ms = begun.elapsed().as_millis();
     assert!(slow_ms >= 300 && quiet_ms >= 1500, "given up after {slow_ms} and {quiet_ms} ms");
     dribbling.join().unwrap();
-    let figures = served.get("/metrics");
+    let figures = served.fetch("/metrics");
     assert!(figures.contains(r#"connections_lost_total{reason="slow_header"} 2"#), "{figures}");
 }
 
 #[test]
 fn a_client_that_never_reads_its_answers_is_disconnected() {
-    let served = Served::new(|config| config.limits.idle_ms = 500);
-    let mut deaf = served.connect();
-    deaf.set_write_timeout(Some(PATIENCE)).unwrap();
+    let served = Served::fresh(|config| config.limits.idle_ms = 500);
+    let mut deaf = served.stream(PROMPTLY);
+    deaf.set_write_timeout(Some(PROMPTLY)).unwrap();
     let begun = Instant::now();
     let refused = loop {
         if let Err(error) = write!(deaf, "GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n") {
             break error;
         }
-        assert!(begun.elapsed() < PATIENCE, "the server writes without end");
+        assert!(begun.elapsed() < PROMPTLY, "the server writes without end");
     };
     let gone = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     assert!(gone.contains(&refused.kind()), "{refused}");
-    assert!(served.get("/metrics").contains(r#"connections_lost_total{reason="unread_answer"} 1"#));
+    assert!(
+        served.fetch("/metrics").contains(r#"connections_lost_total{reason="unread_answer"} 1"#)
+    );
 }
 
 #[test]
 fn http_2_is_served_on_the_same_port() {
-    let served = Served::new(|_| {});
-    let address = served.address();
-    let status = served.runtime.block_on(async move {
+    let served = Served::fresh(|_| {});
+    let address = served.address;
+    let status = served.block_on(async move {
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let executor = hyper_util::rt::TokioExecutor::new();
         let io = hyper_util::rt::TokioIo::new(stream);
@@ -182,9 +133,9 @@ fn http_2_is_served_on_the_same_port() {
 
 #[test]
 fn a_body_that_does_not_come_is_a_timeout() {
-    let served = Served::new(|config| config.limits.idle_ms = 300);
+    let served = Served::fresh(|config| config.limits.idle_ms = 300);
     served.db.create_collection("events", CollectionOptions::new()).unwrap();
-    let mut stream = served.connect();
+    let mut stream = served.stream(PROMPTLY);
     let path = "/v1/collections/events/records";
     let headers = "host: localhost\r\ncontent-type: application/json\r\ncontent-length: 9";
     write!(stream, "POST {path} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
@@ -195,7 +146,7 @@ fn a_body_that_does_not_come_is_a_timeout() {
 
 #[test]
 fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
-    let served = Served::new(|_| {});
+    let served = Served::fresh(|_| {});
     let options = CollectionOptions::new().revisions(true);
     let events = served.db.create_collection("events", options).unwrap();
     events.put("k", doc! { "n": 0 }, None).unwrap();
@@ -203,9 +154,9 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
     holder.collection("events").put("k", doc! { "n": 1 }, None).unwrap();
     let mut body = b"\0\0\0\0\x11\x0a\x06events\x12\x01k\x1a\x04\x12\x02{}".to_vec();
     body[4] = (body.len() - 5) as u8;
-    let address = served.address();
+    let address = served.address;
     let begun = Instant::now();
-    let status = served.runtime.block_on(async move {
+    let status = served.block_on(async move {
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let executor = hyper_util::rt::TokioExecutor::new();
         let io = hyper_util::rt::TokioIo::new(stream);
@@ -221,7 +172,7 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
         answer.headers()["grpc-status"].clone()
     });
     assert_eq!(status, "4", "DEADLINE_EXCEEDED");
-    assert!(begun.elapsed() < PATIENCE / 2);
+    assert!(begun.elapsed() < PROMPTLY / 2);
     // If the call still waited for the lock, it would write before the next call.
     std::thread::sleep(Duration::from_secs(1));
     holder.rollback();
@@ -231,9 +182,9 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
 #[test]
 fn reflection_lists_the_services_in_both_versions() {
     use tonic_reflection::pb::{v1, v1alpha};
-    let served = Served::new(|_| {});
-    let url = format!("http://{}", served.address());
-    let (newer, earlier) = served.runtime.block_on(async {
+    let served = Served::fresh(|_| {});
+    let url = served.url.clone();
+    let (newer, earlier) = served.block_on(async {
         let channel = tonic::transport::Channel::from_shared(url).unwrap().connect().await.unwrap();
         let mut client = v1::server_reflection_client::ServerReflectionClient::new(channel.clone());
         let request = v1::ServerReflectionRequest {
@@ -263,8 +214,8 @@ fn reflection_lists_the_services_in_both_versions() {
 
 #[test]
 fn a_disk_without_room_makes_the_server_unready_and_raises_the_alert() {
-    let served = Served::new(|config| config.alerts.disk_free_bytes_min = i64::MAX as u64);
-    let answer = served.get("/health/ready");
+    let served = Served::fresh(|config| config.alerts.disk_free_bytes_min = i64::MAX as u64);
+    let answer = served.fetch("/health/ready");
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     let body: serde_json::Value = serde_json::from_str(answer.lines().last().unwrap()).unwrap();
     assert_eq!(body["status"], "not_ready");
@@ -273,8 +224,8 @@ fn a_disk_without_room_makes_the_server_unready_and_raises_the_alert() {
         assert_eq!(body["checks"][check]["ok"], true, "{check}");
     }
     assert_eq!(body["alerts"][0]["alert"], "disk_space");
-    assert!(served.get("/health/live").starts_with("HTTP/1.1 200"));
-    let figures = served.get("/metrics");
+    assert!(served.fetch("/health/live").starts_with("HTTP/1.1 200"));
+    let figures = served.fetch("/metrics");
     assert!(figures.contains(r#"blockdb_alert{alert="disk_space",severity="critical"} 1"#));
 }
 
@@ -286,14 +237,14 @@ fn times_ahead_of_the_clock_are_reported_by_health_metrics_and_statistics() {
     let copied = Command::new("cp").arg("-r").arg(ahead).arg(dir.path().join("data")).status();
     assert!(copied.unwrap().success());
     let served = Served::over(dir, |_| {});
-    let answer = served.get("/health/ready");
+    let answer = served.fetch("/health/ready");
     assert!(answer.starts_with("HTTP/1.1 200"), "writes continue: {answer}");
     assert!(answer.contains(r#""alert":"clock""#), "{answer}");
     assert!(answer.contains("days ahead of this machine's clock"), "{answer}");
-    let figures = served.get("/metrics");
+    let figures = served.fetch("/metrics");
     let ahead_ms = figures.lines().find_map(|line| line.strip_prefix("blockdb_times_ahead_ms "));
     assert!(ahead_ms.unwrap().parse::<f64>().unwrap() > 0.0);
-    let stats = served.get("/v1/stats");
+    let stats = served.fetch("/v1/stats");
     let stats: serde_json::Value = serde_json::from_str(stats.lines().last().unwrap()).unwrap();
     assert!(stats["times_ahead_ms"].as_i64().unwrap() > 0, "{stats}");
     assert!(stats["recovery"]["clock_ahead_ms"].as_i64().unwrap() < 0, "{stats}");
@@ -301,29 +252,29 @@ fn times_ahead_of_the_clock_are_reported_by_health_metrics_and_statistics() {
 
 #[test]
 fn a_flipped_byte_raises_an_alert_until_it_is_right_again_while_the_server_stays_ready() {
-    let served = Served::new(|config| {
+    let served = Served::fresh(|config| {
         config.health.interval_ms = 50;
         config.health.sample_interval_ms = 1;
     });
     let events = served.db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "note": "as it was written" })).unwrap();
     events.seal().unwrap();
-    assert!(served.get("/health/ready").starts_with("HTTP/1.1 200"));
+    assert!(served.fetch("/health/ready").starts_with("HTTP/1.1 200"));
     assert_eq!(grpc_health(&served), ServingStatus::Serving);
     let id = events.describe().unwrap().id;
     let ledger = format!("data/collections/col_{id}/blockchain_000001.dat");
-    let ledger = served.dir.path().join(ledger);
+    let ledger = served.dir().join(ledger);
     let mut bytes = std::fs::read(&ledger).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&ledger, &bytes).unwrap();
     let begun = Instant::now();
     let answer = loop {
-        let answer = served.get("/health/ready");
+        let answer = served.fetch("/health/ready");
         if answer.contains(r#""alert":"integrity_failure""#) {
             break answer;
         }
-        assert!(begun.elapsed() < PATIENCE, "{answer}");
+        assert!(begun.elapsed() < PROMPTLY, "{answer}");
         std::thread::sleep(Duration::from_millis(20));
     };
     assert!(answer.contains("blockchain_000001.dat"), "{answer}");
@@ -334,8 +285,8 @@ fn a_flipped_byte_raises_an_alert_until_it_is_right_again_while_the_server_stays
     bytes[middle] ^= 1;
     std::fs::write(&ledger, bytes).unwrap();
     let begun = Instant::now();
-    while served.get("/health/ready").contains("integrity_failure") {
-        assert!(begun.elapsed() < PATIENCE, "{}", served.get("/health/ready"));
+    while served.fetch("/health/ready").contains("integrity_failure") {
+        assert!(begun.elapsed() < PROMPTLY, "{}", served.fetch("/health/ready"));
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -386,18 +337,18 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_the_others_are_stil
         let is_rendered = kind == "metadata.toml";
         let begun = Instant::now();
         let answer = loop {
-            let answer = served.get("/health/ready");
+            let answer = served.fetch("/health/ready");
             let body: serde_json::Value =
                 serde_json::from_str(answer.lines().last().unwrap()).unwrap();
             if is_rendered || body["alerts"].as_array().unwrap().iter().any(names_file) {
                 break answer;
             }
-            assert!(begun.elapsed() < PATIENCE, "{kind}: {answer}");
+            assert!(begun.elapsed() < PROMPTLY, "{kind}: {answer}");
             std::thread::sleep(Duration::from_millis(20));
         };
         assert!(answer.starts_with("HTTP/1.1 200"), "{kind}: {answer}");
 
-        let client = Db::connect(&format!("http://{}", served.address())).unwrap();
+        let client = Db::connect(&served.url).unwrap();
         let other = client.collection("other");
         assert!(other.get("old").unwrap().is_some(), "{kind}");
         other.insert(("new", doc! {})).unwrap();
@@ -409,9 +360,8 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_the_others_are_stil
 
 /// Returns the gRPC health status, as a load balancer sees it.
 fn grpc_health(served: &Served) -> ServingStatus {
-    let answer = served.runtime.block_on(async {
-        let channel =
-            tonic::transport::Channel::from_shared(format!("http://{}", served.address())).unwrap();
+    let answer = served.block_on(async {
+        let channel = tonic::transport::Channel::from_shared(served.url.clone()).unwrap();
         let mut client = HealthClient::new(channel.connect().await.unwrap());
         client.check(HealthCheckRequest::default()).await.unwrap().into_inner()
     });
@@ -420,7 +370,7 @@ fn grpc_health(served: &Served) -> ServingStatus {
 
 #[test]
 fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
-    let served = Served::new(|config| {
+    let served = Served::fresh(|config| {
         config.health.interval_ms = 1;
         config.health.sample_interval_ms = 1;
         config.health.sample_records = 50;
@@ -449,9 +399,9 @@ fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
             });
         }
     });
-    let answer = served.get("/health/ready");
+    let answer = served.fetch("/health/ready");
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let figures = served.get("/metrics");
+    let figures = served.fetch("/metrics");
     let count = |name: &str| {
         let line = figures.lines().find_map(|line| line.strip_prefix(name));
         line.unwrap().trim().parse::<u64>().unwrap()
@@ -462,36 +412,33 @@ fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
 
 #[test]
 fn the_server_ends_in_time_though_a_client_does_not_and_leaves_a_closed_database() {
-    let mut served = Served::new(|config| config.server.shutdown_ms = 300);
+    let mut served = Served::fresh(|config| config.server.shutdown_ms = 300);
     let events = served.db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
-    let mut hanging = served.connect();
+    let mut hanging = served.stream(PROMPTLY);
     write!(hanging, "POST /health/live HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n")
         .unwrap();
-    let address = served.address();
+    let address = served.address;
     let begun = Instant::now();
     served.stop();
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < PROMPTLY);
     assert!(TcpStream::connect(address).is_err());
     assert_eq!(served.db.stats().unwrap_err().code(), Code::Closed);
-    let again = Db::open(served.dir.path().join("data")).unwrap();
+    let again = Db::open(served.dir().join("data")).unwrap();
     assert!(again.recovery().unwrap().clean);
     assert_eq!(again.collection("events").count().unwrap(), 1);
 }
 
 #[test]
 fn a_reload_applies_the_settings_that_need_no_restart() {
-    let served = Served::new(|_| {});
-    let server = served.server.as_ref().unwrap();
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.alerts.disk_free_bytes_min = 1;
+    let served = Served::fresh(|_| {});
+    let (server, mut config) = (served.server(), config());
     assert_eq!(server.reconfigure(config.clone()).unwrap(), Vec::<String>::new());
     config.limits.connections_max = 1;
     config.server.memory_mb = 64;
     assert_eq!(server.reconfigure(config).unwrap(), ["server.memory_mb"]);
-    let _only = served.connect();
-    assert!(is_closed(&mut served.connect()), "the new cap is in force");
+    let _only = served.stream(PROMPTLY);
+    assert!(is_closed(&mut served.stream(PROMPTLY)), "the new cap is in force");
 }
 
 /// The names of all metrics in a text.
@@ -507,15 +454,15 @@ fn names(text: &str) -> Vec<&str> {
 
 #[test]
 fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own() {
-    let served = Served::new(|config| config.metrics.collections_max = 2);
+    let served = Served::fresh(|config| config.metrics.collections_max = 2);
     for (name, count) in [("large", 3), ("middle", 2), ("small", 1), ("smaller", 0)] {
         let collection = served.db.create_collection(name, Default::default()).unwrap();
         collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
         (0..count).for_each(|n| drop(collection.insert(doc! { "n": n }).unwrap()));
     }
-    served.get("/health/ready");
+    served.fetch("/health/ready");
     // A trailing slash is ignored.
-    let figures = served.get("/metrics/");
+    let figures = served.fetch("/metrics/");
     assert!(figures.contains("# EOF"), "{figures}");
     let of = |name: &str| {
         let figure = format!("blockdb_collection_records{{collection=\"{name}\"}} ");
@@ -542,21 +489,19 @@ fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own()
 fn scheduled_backups_are_made_shown_to_operators_and_started_by_clients() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("backup");
-    let served = Served::new(|config| config.backup.place = place.to_str().unwrap().to_owned());
+    let served = Served::fresh(|config| config.backup.place = place.to_str().unwrap().to_owned());
     let begun = Instant::now();
-    while !served.get("/metrics").contains("blockdb_backups_total 1") {
-        assert!(begun.elapsed() < PATIENCE, "no backup is made");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let health = served.get("/health/ready");
+    wait_until("no backup is made", || served.metric("blockdb_backups_total") == Some(1.0));
+    assert!(begun.elapsed() < PROMPTLY, "the first backup begins at once");
+    let health = served.fetch("/health/ready");
     assert!(health.contains(r#""failure":null"#) && health.contains(r#""last":"2"#), "{health}");
 
     served.db.collection("default").insert(("k", doc! {})).unwrap();
-    let client = Db::connect(&format!("http://{}", served.address())).unwrap();
+    let client = Db::connect(&served.url).unwrap();
     assert!(client.backup("").unwrap().blocks > 0);
     let state = client.stats().unwrap().backup.unwrap();
     assert!(state.failure.is_none() && state.last_at.as_ref() < Some(&state.next_at), "{state:?}");
-    assert!(served.get("/metrics").contains("blockdb_backups_total 2"));
+    assert!(served.fetch("/metrics").contains("blockdb_backups_total 2"));
     let again = dir.path().join("again");
     blockdb::restore(&place, &again, &[]).unwrap();
     assert_eq!(Db::open(&again).unwrap().collection("default").count().unwrap(), 1);

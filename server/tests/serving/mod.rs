@@ -1,62 +1,226 @@
-//! Runs a server on a free loopback port inside the test process.
+//! The test server: runs a server, or one of its protocols, on a loopback port inside the test process.
+#![allow(dead_code, reason = "each test program uses some of this")]
+#![allow(clippy::disallowed_methods, reason = "tests look at real time and files")]
 
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use axum::Router;
 use axum::serve::ListenerExt;
 use blockdb::Db;
-use blockdb_server::{App, grpc};
+use blockdb_proto::v1::block_db_client::BlockDbClient;
+use blockdb_server::{App, Config, Server, grpc, http};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
+use tonic::transport::{Channel, Endpoint};
 
-/// A running server. Dropping it stops the server.
-pub struct Serving {
-    /// The URL that it listens at.
-    pub url: String,
-    app: App,
-    runtime: Option<Runtime>,
+/// How long a test waits for something that must happen. It is long enough for a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The limit where time is the claim of a test. It is shorter than default timeouts such as `limits.idle_ms`, which
+/// would otherwise let the test pass.
+pub const PROMPTLY: Duration = Duration::from_secs(20);
+/// An address with a port that the system chooses.
+pub const ANY_PORT: &str = "127.0.0.1:0";
+
+/// The default configuration, adapted to tests.
+pub fn config() -> Config {
+    let mut config = Config::default();
+    config.server.listen = ANY_PORT.to_owned();
+    // The disk of the test machine may be nearly full. One test covers that alert.
+    config.alerts.disk_free_bytes_min = 1;
+    config
 }
 
-#[allow(dead_code, reason = "each test program uses some of these")]
-impl Serving {
-    /// Serves `db` on a free port.
-    pub fn start(db: Db) -> Serving {
-        Serving::start_at(db, "127.0.0.1:0")
+/// A served database. Dropping it closes all connections at once, as a crash of the server would.
+pub struct Served {
+    /// The database, without access checks.
+    pub db: Db,
+    /// The state that its requests share.
+    pub app: App,
+    pub address: SocketAddr,
+    pub url: String,
+    /// Only if the whole server runs.
+    server: Option<Server>,
+    runtime: Option<Runtime>,
+    dir: Option<TempDir>,
+}
+
+impl Served {
+    /// Serves `db` with all parts of a server, such as limits, health checks and jobs.
+    pub fn whole(db: &Db, config: Config) -> Served {
+        config.check().unwrap();
+        let runtime = Runtime::new().unwrap();
+        let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
+        Served::at(
+            server.address(),
+            server.running().app.clone(),
+            Some(server),
+            db.clone(),
+            runtime,
+        )
     }
 
-    /// Serves `db` at `address`, for example at the address of a server that has stopped.
-    pub fn start_at(db: Db, address: &str) -> Serving {
-        Serving::start_with(db, address, |routes| routes)
+    /// Serves a new database with all parts. `change` adapts the [`config`].
+    pub fn fresh(change: impl FnOnce(&mut Config)) -> Served {
+        Served::over(tempfile::tempdir().unwrap(), change)
     }
 
-    /// Serves `db` at `address` with changed routes, for example as an earlier version of the server.
-    pub fn start_with(
+    /// Like [`Served::fresh`], for the database `data` in `dir`. The database is created if it is missing.
+    pub fn over(dir: TempDir, change: impl FnOnce(&mut Config)) -> Served {
+        let mut config = config();
+        change(&mut config);
+        Served::whole(&Db::open(dir.path().join("data")).unwrap(), config).owning(dir)
+    }
+
+    /// Serves only the gRPC routes of `db`.
+    pub fn grpc(db: Db) -> Served {
+        Served::grpc_at(db, ANY_PORT, |routes| routes)
+    }
+
+    /// Serves changed gRPC routes at `address`, for example those of a faulty server, or in place of one that has stopped.
+    pub fn grpc_at(db: Db, address: &str, change: impl FnOnce(Router) -> Router) -> Served {
+        let routes = |app| change(grpc::routes(app, &Default::default(), None).into_axum_router());
+        Served::part(App::new(db.clone(), 64, 1024), db, address, Runtime::new().unwrap(), routes)
+    }
+
+    /// Serves only the HTTP routes of `db`, on the threads of `runtime`, with at most `calls_max` calls at a time.
+    pub fn http(db: Db, calls_max: usize, runtime: Runtime) -> Served {
+        Served::part(App::new(db.clone(), calls_max, 64), db, ANY_PORT, runtime, http::router)
+    }
+
+    fn part(
+        app: App,
         db: Db,
         address: &str,
-        change: impl FnOnce(axum::Router) -> axum::Router,
-    ) -> Serving {
-        let runtime = Runtime::new().unwrap();
-        let app = App::new(db, 64, 1024);
-        let served = app.clone();
-        let url = runtime.block_on(async {
+        runtime: Runtime,
+        routes: impl FnOnce(App) -> Router,
+    ) -> Served {
+        let address = runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind(address).await.unwrap();
-            let url = format!("http://{}", listener.local_addr().unwrap());
+            let (address, routes) = (listener.local_addr().unwrap(), routes(app.clone()));
             // As in the real server: responses must not wait for more data.
             let listener = listener.tap_io(|stream| stream.set_nodelay(true).unwrap());
-            let routes = grpc::routes(served, &Default::default(), None);
-            let routes = change(routes.into_axum_router());
             tokio::spawn(async move { axum::serve(listener, routes).await });
-            url
+            address
         });
-        Serving { url, app, runtime: Some(runtime) }
+        Served::at(address, app, None, db, runtime)
+    }
+
+    fn at(
+        address: SocketAddr,
+        app: App,
+        server: Option<Server>,
+        db: Db,
+        runtime: Runtime,
+    ) -> Served {
+        let url = format!("http://{address}");
+        Served { db, app, address, url, server, runtime: Some(runtime), dir: None }
+    }
+
+    /// Takes over the folder of the database. Dropping the server then closes the database, and deletes the folder.
+    pub fn owning(mut self, dir: TempDir) -> Served {
+        self.dir = Some(dir);
+        self
+    }
+
+    /// The folder that it owns.
+    pub fn dir(&self) -> &Path {
+        self.dir.as_ref().expect("the server owns a folder").path()
+    }
+
+    /// The whole server.
+    pub fn server(&self) -> &Server {
+        self.server.as_ref().expect("the whole server runs")
+    }
+
+    /// Stops the whole server as a signal does. This closes the database.
+    pub fn stop(&mut self) {
+        let server = self.server.take().expect("the whole server runs");
+        self.block_on(server.stop()).unwrap();
+    }
+
+    /// Runs the future of a client.
+    pub fn block_on<F: Future>(&self, future: F) -> F::Output {
+        self.runtime.as_ref().expect("only `drop` takes the runtime").block_on(future)
     }
 
     /// Number of requests that ended in a panic.
     pub fn panics(&self) -> u64 {
-        self.app.panics.load(std::sync::atomic::Ordering::Relaxed)
+        self.app.panics.load(Ordering::Relaxed)
+    }
+
+    /// A third-party gRPC client with default settings.
+    pub fn client(&self) -> BlockDbClient<Channel> {
+        let endpoint = Endpoint::from_shared(self.url.clone()).unwrap();
+        BlockDbClient::new(self.block_on(endpoint.connect()).unwrap())
+    }
+
+    /// Opens a connection on which a read fails after `timeout`.
+    pub fn stream(&self, timeout: Duration) -> TcpStream {
+        let stream = TcpStream::connect(self.address).unwrap();
+        stream.set_read_timeout(Some(timeout)).unwrap();
+        stream
+    }
+
+    /// Sends a GET request on a new connection, and returns the whole response with its head.
+    pub fn fetch(&self, path: &str) -> String {
+        let mut stream = self.stream(PATIENCE);
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+            .unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        answer
+    }
+
+    /// The value of a metric, or `None` while the server does not have it. `name` includes the labels.
+    pub fn metric(&self, name: &str) -> Option<f64> {
+        let answer = self.fetch("/metrics");
+        let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.map(|value| value.parse().unwrap())
     }
 }
 
-impl Drop for Serving {
+impl Drop for Served {
     fn drop(&mut self) {
+        let closed = if self.dir.is_some() { self.db.close() } else { Ok(()) };
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
+        }
+        if !std::thread::panicking() {
+            closed.unwrap();
+        }
+    }
+}
+
+/// Repeats `find` until it has a result. Fails with the message `what` after [`PATIENCE`].
+pub fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits until `is_true` holds. Fails with the message `what` after [`PATIENCE`].
+pub fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
+    wait_for(what, || is_true().then_some(()));
+}
+
+/// Copies the folder of a database, which may be open, without its lock file.
+pub fn copy_folder(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        match entry.file_type().unwrap().is_dir() {
+            true => copy_folder(&entry.path(), &to),
+            false if entry.file_name() == "LOCK" => {}
+            false => drop(std::fs::copy(entry.path(), to).unwrap()),
         }
     }
 }

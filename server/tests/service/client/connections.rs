@@ -12,41 +12,24 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use blockdb::{Code, ConnectOptions, Db, OperationList, Result, doc};
-use blockdb_server::{Config, Server};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
-use crate::serving::Serving;
+use crate::serving::{ANY_PORT, PROMPTLY, Served, config};
 
-const PATIENCE: Duration = Duration::from_secs(20);
-
-/// A server with all its parts, such as limits and shutdown.
-struct Whole {
-    url: String,
-    server: Server,
-    runtime: Runtime,
-}
-
-impl Whole {
-    fn start(db: &Db, listen: &str) -> Whole {
-        let mut config = Config::default();
-        config.server.listen = listen.to_owned();
-        // Tests notice if the server waits for its clients.
-        config.server.shutdown_ms = 10 * PATIENCE.as_millis() as u32;
-        let runtime = Runtime::new().unwrap();
-        let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        Whole { url: format!("http://{}", server.address()), server, runtime }
-    }
-
-    fn stop(self) {
-        self.runtime.block_on(self.server.stop()).unwrap();
-    }
+/// Starts the whole server at `listen`.
+fn whole(db: &Db, listen: &str) -> Served {
+    let mut config = config();
+    config.server.listen = listen.to_owned();
+    // Tests notice if the server waits for its clients.
+    config.server.shutdown_ms = 10 * PROMPTLY.as_millis() as u32;
+    Served::whole(db, config)
 }
 
 /// Returns an address that no process uses now.
 fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    TcpListener::bind(ANY_PORT).unwrap().local_addr().unwrap().to_string()
 }
 
 /// Creates a database with the collection `events`. Its records have 6 MB, which is more than a server sends ahead.
@@ -61,7 +44,7 @@ fn filled(folder: &std::path::Path) -> Db {
 #[test]
 fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     let folder = tempfile::tempdir().unwrap();
-    let served = Whole::start(&filled(folder.path()), "127.0.0.1:0");
+    let served = whole(&filled(folder.path()), ANY_PORT);
     let remote = ConnectOptions::new().timeout_ms(10_000).connect(&served.url).unwrap();
     let events = remote.collection("events");
     // A server accepts 100 requests at once on one connection.
@@ -72,7 +55,7 @@ fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     scans.iter_mut().for_each(|scan| assert_eq!(scan.next().unwrap().unwrap().key, "e-00"));
     events.insert(("new", doc! {})).unwrap();
     for feed in [0, 119] {
-        let event = feeds[feed].next_within(PATIENCE).unwrap().unwrap();
+        let event = feeds[feed].next_within(PROMPTLY).unwrap().unwrap();
         assert_eq!(event.record.key, "new");
     }
     for scan in scans.into_iter().rev() {
@@ -89,12 +72,12 @@ fn a_client_refuses_an_address_that_has_another_database() {
         db
     };
     let (one, other, later) = (open("one"), open("other"), free_address());
-    let first = Whole::start(&one, "127.0.0.1:0");
+    let mut first = whole(&one, ANY_PORT);
     let urls = format!("{},http://{later}", first.url);
     // The second server does not run yet.
     let events = Db::connect(&urls).unwrap().collection("events");
     events.insert(("e-1", doc! {})).unwrap();
-    let second = Whole::start(&other, &later);
+    let mut second = whole(&other, &later);
     let refused = Db::connect(&urls).unwrap_err();
     first.stop();
     let failed_over = events.insert(("e-2", doc! {})).unwrap_err();
@@ -122,14 +105,14 @@ fn connecting_waits_for_a_server_that_is_starting() {
     let connecting = std::thread::spawn(move || Db::connect(&url).map(drop));
     std::thread::sleep(Duration::from_millis(300));
     assert!(!connecting.is_finished());
-    let _serving = Serving::start_at(db, &address);
+    let _served = Served::grpc_at(db, &address, |routes| routes);
     connecting.join().unwrap().unwrap();
 }
 
 #[test]
 fn one_time_limit_holds_for_all_addresses() {
     // These ports accept connections and never answer, like paused processes.
-    let silent = [(); 16].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let silent = [(); 16].map(|()| TcpListener::bind(ANY_PORT).unwrap());
     let urls = silent.each_ref().map(|port| format!("http://{}", port.local_addr().unwrap()));
     let begun = Instant::now();
     let error = ConnectOptions::new().timeout_ms(1000).connect(&urls.join(",")).unwrap_err();
@@ -155,10 +138,10 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
                 next.run(request).await
             }
         };
-        Serving::start_with(db.clone(), "127.0.0.1:0", |routes| routes.layer(from_fn(hang)))
+        Served::grpc_at(db.clone(), ANY_PORT, |routes| routes.layer(from_fn(hang)))
     };
-    let serving = [serve(), serve()];
-    let urls = serving.each_ref().map(|each| each.url.clone()).join(",");
+    let served = [serve(), serve()];
+    let urls = served.each_ref().map(|each| each.url.clone()).join(",");
     let remote = ConnectOptions::new().timeout_ms(500).connect(&urls).unwrap();
     hangs.store(true, Ordering::Relaxed);
     type Call = fn(&Db) -> Result<()>;
@@ -183,7 +166,7 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
         std::thread::spawn(move || ended.send((name, call(&remote))));
     }
     for _ in calls {
-        let (name, result) = endings.recv_timeout(PATIENCE).expect("all calls end");
+        let (name, result) = endings.recv_timeout(PROMPTLY).expect("all calls end");
         assert_eq!(result.unwrap_err().code(), Code::Timeout, "{name}");
     }
 }
@@ -192,9 +175,9 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
 #[test]
 fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_response_unread() {
     let folder = tempfile::tempdir().unwrap();
-    let served = Whole::start(&filled(folder.path()), "127.0.0.1:0");
+    let mut served = whole(&filled(folder.path()), ANY_PORT);
     let path = "/v1/collections/events/records";
-    let address = served.url.trim_start_matches("http://");
+    let address = served.address;
     // HTTP/1: the client reads only the status.
     let mut first = TcpStream::connect(address).unwrap();
     write!(first, "GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
@@ -215,7 +198,7 @@ fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_respons
     assert_eq!(unread.status(), 200);
     let begun = Instant::now();
     served.stop();
-    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PROMPTLY, "{:?}", begun.elapsed());
     drop((first, unread));
 }
 
@@ -223,7 +206,7 @@ fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_respons
 fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let folder = tempfile::tempdir().unwrap();
     let db = filled(folder.path());
-    let served = Whole::start(&db, "127.0.0.1:0");
+    let mut served = whole(&db, ANY_PORT);
     let remote = ConnectOptions::new().timeout_ms(1000).connect(&served.url).unwrap();
     // Its client does not read on.
     let mut scan = remote.collection("events").scan(..).iter().unwrap();
@@ -232,9 +215,7 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let holder = db.begin(Default::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();
     let ask = |kind: &str, length: usize, body: &str| {
-        let address = served.url.trim_start_matches("http://");
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut stream = served.stream(PROMPTLY);
         let head =
             "POST /v1/collections/events/records HTTP/1.1\r\nhost: localhost\r\nconnection: close";
         write!(stream, "{head}\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n{body}")
@@ -247,7 +228,7 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let importing = ask("application/x-ndjson", 1000, "{\"document\":{}}\n");
     let begun = Instant::now();
     while db.database().locks.figures().waiting == 0 {
-        assert!(begun.elapsed() < PATIENCE);
+        assert!(begun.elapsed() < PROMPTLY);
         std::thread::sleep(Duration::from_millis(10));
     }
     let begun = Instant::now();
@@ -261,5 +242,5 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
         stream.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.1 503") && answer.contains(reason), "{answer}");
     }
-    assert!(feed.next_within(PATIENCE).is_err());
+    assert!(feed.next_within(PROMPTLY).is_err());
 }

@@ -14,7 +14,7 @@ use blockdb::{
     doc,
 };
 
-use crate::serving::Serving;
+use crate::serving::{ANY_PORT, Served, copy_folder};
 
 #[test]
 fn a_client_verifies_proofs_locally() {
@@ -23,10 +23,10 @@ fn a_client_verifies_proofs_locally() {
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert_many((0..3000).map(|n| (format!("e-{n}"), doc! { "n": n }))).unwrap();
     let line = db.verifier_key().unwrap();
-    let serving = Serving::start(db);
+    let served = Served::grpc(db);
     let connect = |key: &str, state: &str| {
         let options = blockdb::ConnectOptions::new().verifier_key(key);
-        options.state(folder.path().join(state)).connect(&serving.url).unwrap()
+        options.state(folder.path().join(state)).connect(&served.url).unwrap()
     };
     let trusting = connect(&line, "state").collection("events");
     assert_eq!(trusting.get_verified("e-7").unwrap().document, doc! { "n": 7 });
@@ -54,8 +54,8 @@ fn a_verified_scan_notices_that_a_server_leaves_out_records() {
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert_many((0..9).map(|n| (format!("e-{n}"), doc! { "n": n }))).unwrap();
     let key = db.verifier_key().unwrap();
-    let scan = |serving: &Serving, until| {
-        let db = blockdb::ConnectOptions::new().verifier_key(&key).connect(&serving.url)?;
+    let scan = |served: &Served, until| {
+        let db = blockdb::ConnectOptions::new().verifier_key(&key).connect(&served.url)?;
         db.collection("events").scan_verified(None, until)?.collect::<Result<Vec<_>>>()
     };
     // One server answers with an empty stream, and one with fewer leaves than requested.
@@ -75,15 +75,14 @@ fn a_verified_scan_notices_that_a_server_leaves_out_records() {
                 }
             }
         };
-        let serving =
-            Serving::start_with(db.clone(), "127.0.0.1:0", |routes| routes.layer(from_fn(lie)));
+        let served = Served::grpc_at(db.clone(), ANY_PORT, |routes| routes.layer(from_fn(lie)));
         for until in [None, Some(7)] {
-            let error = scan(&serving, until).unwrap_err();
+            let error = scan(&served, until).unwrap_err();
             assert_eq!(error.code().as_str(), "integrity_violation", "{error}");
             assert!(error.detail().contains("are missing"), "{error}");
         }
     }
-    let honest = Serving::start(db.clone());
+    let honest = Served::grpc(db.clone());
     assert_eq!(scan(&honest, None).unwrap().len(), 9);
     assert!(scan(&honest, Some(0)).unwrap().is_empty());
 }
@@ -121,8 +120,8 @@ fn a_write_does_not_wait_for_an_earlier_one_that_got_no_answer() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let serving = Serving::start(db.clone());
-    let remote = blockdb::ConnectOptions::new().timeout_ms(1000).connect(&serving.url).unwrap();
+    let served = Served::grpc(db.clone());
+    let remote = blockdb::ConnectOptions::new().timeout_ms(1000).connect(&served.url).unwrap();
     let events = remote.collection("events");
     let holder = db.begin(TransactionOptions::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();
@@ -142,8 +141,8 @@ fn a_backup_may_take_longer_than_the_timeout_of_calls() {
         }
         next.run(request).await
     };
-    let serving = Serving::start_with(db, "127.0.0.1:0", |routes| routes.layer(from_fn(slow)));
-    let remote = blockdb::ConnectOptions::new().timeout_ms(1000).connect(&serving.url).unwrap();
+    let served = Served::grpc_at(db, ANY_PORT, |routes| routes.layer(from_fn(slow)));
+    let remote = blockdb::ConnectOptions::new().timeout_ms(1000).connect(&served.url).unwrap();
     remote.backup(folder.path().join("backup")).unwrap();
 }
 
@@ -153,13 +152,13 @@ fn a_feed_that_loses_its_server_before_the_first_event_misses_nothing() {
     let db = Db::open(folder.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("before", doc! {})).unwrap();
-    let serving = Serving::start(db.clone());
-    let remote = Db::connect(&serving.url).unwrap();
+    let served = Served::grpc(db.clone());
+    let remote = Db::connect(&served.url).unwrap();
     let feeds = [remote.collection("events").watch(None), remote.watch("ev", None)];
-    let address = serving.url.strip_prefix("http://").unwrap().to_owned();
-    drop(serving);
+    let address = served.url.strip_prefix("http://").unwrap().to_owned();
+    drop(served);
     events.insert(("meanwhile", doc! {})).unwrap();
-    let _serving = Serving::start_at(db.clone(), &address);
+    let _served = Served::grpc_at(db.clone(), &address, |routes| routes);
     events.insert(("after", doc! {})).unwrap();
     for feed in feeds {
         let mut feed = feed.unwrap();
@@ -170,38 +169,25 @@ fn a_feed_that_loses_its_server_before_the_first_event_misses_nothing() {
     }
 }
 
-fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
-            false if entry.file_name() == "LOCK" => {}
-            false => drop(std::fs::copy(entry.path(), to).unwrap()),
-        }
-    }
-}
-
 #[test]
 fn a_closed_client_fails_with_closed_and_the_server_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
-    let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
-    let db = Db::connect(&serving.url).unwrap();
+    let served = Served::grpc(Db::open(folder.path().join("data")).unwrap());
+    let db = Db::connect(&served.url).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let mut news = events.watch(None).unwrap();
     db.close().unwrap();
     db.close().unwrap();
     assert_eq!(events.count().unwrap_err().code().as_str(), "closed");
     assert_eq!(news.next_within(Duration::ZERO).unwrap_err().code().as_str(), "closed");
-    assert_eq!(Db::connect(&serving.url).unwrap().collection("events").count().unwrap(), 0);
+    assert_eq!(Db::connect(&served.url).unwrap().collection("events").count().unwrap(), 0);
 }
 
 #[test]
 fn a_transaction_that_has_expired_or_lost_a_lock_is_not_reported_as_committed() {
     let folder = tempfile::tempdir().unwrap();
-    let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
-    let db = Db::connect(&serving.url).unwrap();
+    let served = Served::grpc(Db::open(folder.path().join("data")).unwrap());
+    let db = Db::connect(&served.url).unwrap();
     let notes = db.create_collection("notes", Default::default()).unwrap();
     let late = db.transaction_with(TransactionOptions::default().timeout_ms(100), |tx| {
         // On a slow machine, the transaction can expire before this call.
@@ -227,8 +213,8 @@ fn a_transaction_that_has_expired_or_lost_a_lock_is_not_reported_as_committed() 
 #[test]
 fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
     let folder = tempfile::tempdir().unwrap();
-    let serving = Serving::start(Db::open(folder.path().join("data")).unwrap());
-    let db = Db::connect(&serving.url).unwrap();
+    let served = Served::grpc(Db::open(folder.path().join("data")).unwrap());
+    let db = Db::connect(&served.url).unwrap();
     let options = CollectionOptions::new().revisions(true);
     let notes = db.create_collection("notes", options).unwrap();
     let begun = Instant::now();
@@ -258,10 +244,10 @@ fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
 /// Runs `check` with an embedded database, and with one on a server.
 fn awaited<F: Future<Output = ()>>(check: impl Fn(aio::Db) -> F) {
     let folder = tempfile::tempdir().unwrap();
-    let serving = Serving::start(Db::open(folder.path().join("served")).unwrap());
+    let served = Served::grpc(Db::open(folder.path().join("served")).unwrap());
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let embedded = aio::Db::open(folder.path().join("embedded")).await.unwrap();
-        let remote = aio::Db::connect(&serving.url).await.unwrap();
+        let remote = aio::Db::connect(&served.url).await.unwrap();
         for db in [embedded, remote] {
             check(db.clone()).await;
             db.close().await.unwrap();

@@ -11,7 +11,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status};
 
-use crate::serving::Serving;
+use crate::serving::Served;
 
 /// A codec that passes message bytes through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,13 +92,13 @@ fn arbitrary_messages_get_a_response() {
     let db = Db::open(folder.path()).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
-    let serving = Serving::start(db);
+    let served = Served::grpc(db);
     let rounds = std::env::var("BLOCKDB_ROUNDS").ok().and_then(|text| text.parse().ok());
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     let mut dice = Dice::new(seed);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let found = runtime.block_on(async {
-        let channel = Endpoint::from_shared(serving.url.clone()).unwrap().connect().await.unwrap();
+        let channel = Endpoint::from_shared(served.url.clone()).unwrap().connect().await.unwrap();
         let mut found = std::collections::BTreeMap::<String, u32>::new();
         for round in 0..rounds.unwrap_or(40) {
             for method in methods() {
@@ -122,7 +122,7 @@ fn arbitrary_messages_get_a_response() {
                 let code = tokio::time::timeout(limit, answer).await;
                 let code = code.unwrap_or_else(|_| panic!("{method} hangs, seed {seed}"));
                 let is_defect =
-                    code == Code::Unknown || (code == Code::Internal && serving.panics() > 0);
+                    code == Code::Unknown || (code == Code::Internal && served.panics() > 0);
                 assert!(!is_defect, "{method}: {code:?} in round {round}, seed {seed}");
                 *found.entry(format!("{code:?}")).or_default() += 1;
             }
@@ -131,7 +131,7 @@ fn arbitrary_messages_get_a_response() {
     });
     println!("{found:?}");
     assert!(found.len() > 3, "hardly anything was reached: {found:?}");
-    assert_eq!(serving.panics(), 0);
+    assert_eq!(served.panics(), 0);
     // Random messages may have dropped the collection, so create a new one to check that the server still works.
-    Db::connect(&serving.url).unwrap().create_collection("after", Default::default()).unwrap();
+    Db::connect(&served.url).unwrap().create_collection("after", Default::default()).unwrap();
 }

@@ -7,25 +7,13 @@ use blockdb::{
     VerifyReport, doc,
 };
 use blockdb_proto::v1;
-use blockdb_proto::v1::block_db_client::BlockDbClient;
-use blockdb_server::{Config, Server};
-use tokio::runtime::Runtime;
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
 
-use crate::serving::Serving;
-
-type Client = BlockDbClient<Channel>;
-
-/// A third-party client with default settings.
-fn client(runtime: &Runtime, url: &str) -> Client {
-    let endpoint = Endpoint::from_shared(url.to_owned()).unwrap();
-    Client::new(runtime.block_on(endpoint.connect()).unwrap())
-}
+use crate::serving::Served;
 
 #[test]
 fn thousands_of_collections_arrive_whole_with_the_default_limit() {
-    let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let folder = tempfile::tempdir().unwrap();
     // Thousands of syncs would take most of the time of this test.
     let options = Options::new().durability(Durability::None);
     let db = options.open(folder.path().join("data")).unwrap();
@@ -34,13 +22,13 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
         let options = CollectionOptions::new().set("description", "d".repeat(2000));
         db.create_collection(name, options).unwrap();
     }
-    let serving = Serving::start(db.clone());
+    let served = Served::grpc(db.clone());
     let request = |in_parts: bool, cursor: Option<String>| {
         let prefix = String::new();
         v1::ListCollectionsRequest { prefix, in_parts, cursor }
     };
-    let mut client = client(&runtime, &serving.url);
-    runtime.block_on(async {
+    let mut client = served.client();
+    served.block_on(async {
         let (mut found, mut parts, mut cursor) = (Vec::new(), 0, None);
         loop {
             let part = client.list_collections(request(true, cursor)).await.unwrap().into_inner();
@@ -62,7 +50,7 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
         let whole = client.list_collections(request(false, None)).await.unwrap().into_inner();
         assert_eq!((whole.json.len(), whole.next_cursor), (names.len(), None));
     });
-    let infos = Db::connect(&serving.url).unwrap().collections("").unwrap();
+    let infos = Db::connect(&served.url).unwrap().collections("").unwrap();
     assert!(infos.iter().map(|info| &info.name).eq(&names));
 }
 
@@ -81,14 +69,8 @@ fn issue(db: &Db, name: &str, role: &str, on: Vec<Pattern>) -> String {
 
 #[test]
 fn many_tokens_arrive_whole_with_the_default_limit() {
-    let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
-    let db = Db::open(folder.path().join("data")).unwrap();
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.alerts.disk_free_bytes_min = 1;
-    config.auth.required = true;
-    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-    let url = format!("http://{}", server.address());
+    let mut served = Served::fresh(|config| config.auth.required = true);
+    let db = served.db.clone();
     let token = issue(&db, "the-admin", "admin", Vec::new());
     for number in 0..6 {
         // Each token has about a megabyte.
@@ -99,7 +81,7 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
         Answer::Tokens(tokens) => tokens,
         other => panic!("{other:?}"),
     };
-    let remote = ConnectOptions::new().token(&token).connect(&url).unwrap();
+    let remote = ConnectOptions::new().token(&token).connect(&served.url).unwrap();
     assert!(all(&remote) == all(&db));
 
     let request = |act: &str, cursor: Option<String>| {
@@ -109,9 +91,9 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
         request.metadata_mut().insert("authorization", header);
         request
     };
-    let mut client = client(&runtime, &url);
+    let mut client = served.client();
     let revoke = r#"{"revoke_token": {"name": "large-0"}}"#;
-    runtime.block_on(async {
+    served.block_on(async {
         // A change returns the first part of the list.
         let first = client.manage_access(request(revoke, None)).await.unwrap().into_inner();
         let mut whole: Answer = serde_json::from_str(&first.json).unwrap();
@@ -128,30 +110,30 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
         assert!(whole == Answer::Tokens(all(&db)));
     });
     drop((remote, client));
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
 fn a_long_report_arrives_whole_with_the_default_limit() {
     const FILES: usize = 16_000;
-    let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let db = Db::open(&data).unwrap();
     for number in 0..FILES {
         std::fs::write(data.join(format!("{number:05}{}", "x".repeat(235))), "").unwrap();
     }
-    let serving = Serving::start(db.clone());
+    let served = Served::grpc(db.clone());
     let unknown = |report: &VerifyReport| {
         let files = report.not_checked.iter().filter(|one| one.contains("not a file of BlockDB"));
         files.count()
     };
-    let remote = Db::connect(&serving.url).unwrap();
+    let remote = Db::connect(&served.url).unwrap();
     let report = remote.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert_eq!(unknown(&report), FILES);
     assert_eq!(remote.verifier_key().unwrap(), db.verifier_key().unwrap());
 
-    let mut client = client(&runtime, &serving.url);
-    runtime.block_on(async {
+    let mut client = served.client();
+    served.block_on(async {
         let request = |in_parts| v1::VerifyRequest { in_parts, ..Default::default() };
         let mut messages = client.verify(request(true)).await.unwrap().into_inner();
         let mut parts = Vec::new();
@@ -177,8 +159,8 @@ fn a_query_plan_contains_a_long_filter() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let serving = Serving::start(db);
-    let remote = Db::connect(&serving.url).unwrap();
+    let served = Served::grpc(db);
+    let remote = Db::connect(&served.url).unwrap();
     let filter = doc! { "text": "x".repeat(5 << 20) };
     let explained = remote.collection("events").find(filter).unwrap().explain().unwrap();
     assert!(explained.plan["residual"].is_object());

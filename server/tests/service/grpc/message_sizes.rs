@@ -1,6 +1,7 @@
 //! Every list of records arrives whole at gRPC clients that accept messages of up to 4 MiB, which is their default. Only
 //! a single large record needs more. `long_lists.rs` tests other lists.
 
+use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use blockdb::api::remote::wire;
@@ -9,40 +10,30 @@ use blockdb::{
 };
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_proto::{Message, v1};
-use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::serving::Serving;
+use crate::serving::{ANY_PORT, Served};
 
 type Client = BlockDbClient<Channel>;
 
 /// The default limit of gRPC clients.
 const ACCEPTED_BYTES: usize = 4 << 20;
 
-/// A served database with an empty collection `events`.
-struct Served {
-    serving: Serving,
-    db: Db,
-    runtime: Runtime,
-    _folder: TempDir,
+/// Serves a database with an empty collection `events`. `change` changes the routes of the server.
+fn serve_with(change: impl FnOnce(Router) -> Router) -> Served {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path().join("data")).unwrap();
+    db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
+    Served::grpc_at(db, ANY_PORT, change).owning(folder)
+}
+
+fn serve() -> Served {
+    serve_with(|routes| routes)
 }
 
 impl Served {
-    fn new() -> Served {
-        Served::by(Serving::start)
-    }
-
-    fn by(serve: impl FnOnce(Db) -> Serving) -> Served {
-        let folder = tempfile::tempdir().unwrap();
-        let db = Db::open(folder.path().join("data")).unwrap();
-        db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
-        let serving = serve(db.clone());
-        Served { serving, db, runtime: Runtime::new().unwrap(), _folder: folder }
-    }
-
     /// Inserts a document of each of these sizes, and returns their keys.
     fn fill(&self, sizes: &[usize]) -> Vec<String> {
         let keys: Vec<String> = (0..sizes.len()).map(|n| format!("e-{n:03}")).collect();
@@ -58,12 +49,6 @@ impl Served {
             let document = doc! { "text": "y".repeat(900_000) };
             self.db.collection("events").put(key, document, None).unwrap();
         }
-    }
-
-    /// A third-party client with default settings.
-    fn client(&self) -> Client {
-        let endpoint = Endpoint::from_shared(self.serving.url.clone()).unwrap();
-        Client::new(self.runtime.block_on(endpoint.connect()).unwrap())
     }
 }
 
@@ -143,12 +128,12 @@ fn items(messages: &[Size]) -> usize {
 
 #[test]
 fn every_list_arrives_whole_with_the_default_limit() {
-    let served = Served::new();
+    let served = serve();
     let keys = served.fill(&[700_000; 15]);
     served.db.collection("events").seal().unwrap();
     let leaves = served.db.collection("events").describe().unwrap().size;
     let mut client = served.client();
-    served.runtime.block_on(async {
+    served.block_on(async {
         for (call, messages) in read_all(&mut client, &keys).await {
             assert_eq!(items(&messages), keys.len(), "{call}");
             assert!(messages.len() > 2, "{call}: {messages:?}");
@@ -159,11 +144,11 @@ fn every_list_arrives_whole_with_the_default_limit() {
 
 #[test]
 fn a_record_that_is_too_large_for_the_default_limit_arrives_alone() {
-    let served = Served::new();
+    let served = serve();
     let keys = served.fill(&[10, 3 << 20, 2 << 20, 5 << 20, 10, 10]);
     served.db.collection("events").seal().unwrap();
     let mut client = served.client().max_decoding_message_size(usize::MAX);
-    served.runtime.block_on(async {
+    served.block_on(async {
         let mut calls = read_all(&mut client, &keys).await;
         calls.push(("ProveRange", prove_all(&mut client).await));
         for (call, messages) in calls {
@@ -176,12 +161,12 @@ fn a_record_that_is_too_large_for_the_default_limit_arrives_alone() {
 
 #[test]
 fn pages_in_json_are_small_enough_too() {
-    let served = Served::new();
+    let served = serve();
     // JSON needs two bytes for each quotation mark.
     let documents = (0..9).map(|n| doc! { "n": n, "text": "\"".repeat(900_000) });
     served.db.collection("events").insert_many(documents).unwrap();
     let mut client = served.client();
-    served.runtime.block_on(async {
+    served.block_on(async {
         let query = v1::FindRequest { collection: "events".to_owned(), ..Default::default() };
         let (mut seqs, mut cursor) = (Vec::new(), None);
         loop {
@@ -212,11 +197,11 @@ fn get_many(in_parts: bool, keys: &[String], cursor: Option<String>) -> v1::GetM
 
 #[test]
 fn the_parts_of_a_list_show_one_state() {
-    let served = Served::new();
+    let served = serve();
     let keys = served.fill(&[900_000; 9]);
     served.revise("long", 8);
     let mut client = served.client();
-    served.runtime.block_on(async {
+    served.block_on(async {
         let first = client.get_many(get_many(true, &keys, None)).await.unwrap().into_inner();
         let count = first.found.len();
         assert!(count < keys.len());
@@ -247,11 +232,11 @@ fn the_parts_of_a_list_show_one_state() {
 
 #[test]
 fn a_cursor_of_another_log_or_list_is_refused() {
-    let served = Served::new();
+    let served = serve();
     let keys = served.fill(&[900_000; 9]);
     served.revise("long", 8);
     let mut client = served.client();
-    served.runtime.block_on(async {
+    served.block_on(async {
         let found = client.get_many(get_many(true, &keys, None)).await.unwrap().into_inner();
         let records = client.history(history(true, "long", None)).await.unwrap().into_inner();
         let refused = client.history(history(true, "e-000", records.next_cursor.clone())).await;
@@ -270,11 +255,11 @@ fn a_cursor_of_another_log_or_list_is_refused() {
 
 #[test]
 fn a_client_that_does_not_accept_parts_gets_the_whole_list() {
-    let served = Served::new();
+    let served = serve();
     let keys = served.fill(&[900_000; 9]);
     served.revise("long", 8);
     let mut client = served.client().max_decoding_message_size(usize::MAX);
-    served.runtime.block_on(async {
+    served.block_on(async {
         let found = client.get_many(get_many(false, &keys, None)).await.unwrap().into_inner();
         assert_eq!((found.found.len(), found.next_cursor), (9, None));
         let records = client.history(history(false, "long", None)).await.unwrap().into_inner();
@@ -287,12 +272,11 @@ fn a_client_that_does_not_accept_parts_gets_the_whole_list() {
 
 #[test]
 fn the_own_client_puts_long_lists_together() {
-    let served = Served::new();
+    let served = serve();
     let mut keys = served.fill(&[900_000; 14]);
     served.revise("e-000", 8);
     keys.insert(7, "none".to_owned());
-    let (events, remote) =
-        (served.db.collection("events"), Db::connect(&served.serving.url).unwrap());
+    let (events, remote) = (served.db.collection("events"), Db::connect(&served.url).unwrap());
     let wanted: Vec<&str> = keys.iter().map(String::as_str).collect();
     let found: Vec<Option<Record>> = events.get_many(&wanted).unwrap();
     assert_eq!(remote.collection("events").get_many(&wanted).unwrap(), found);
@@ -309,8 +293,8 @@ fn the_own_client_puts_long_lists_together() {
 
 #[test]
 fn a_commit_returns_all_its_records_or_none() {
-    let served = Served::new();
-    let remote = Db::connect(&served.serving.url).unwrap();
+    let served = serve();
+    let remote = Db::connect(&served.url).unwrap();
     // Their keys alone exceed the default limit.
     let keys: Vec<String> = (0..4300).map(|n| format!("{n:04}{}", "k".repeat(1000))).collect();
     let options = TransactionOptions::default().timeout_ms(300_000);
@@ -325,7 +309,7 @@ fn a_commit_returns_all_its_records_or_none() {
     // The server returns the result of a repeated commit again.
     let mut client = served.client();
     let request = v1::CommitRequest { transaction: id, ..Default::default() };
-    served.runtime.block_on(async {
+    served.block_on(async {
         let parts = client.commit_in_parts(request.clone()).await.unwrap();
         let parts = sizes(parts, |message| message.records.len()).await;
         assert_eq!((parts.len(), items(&parts)), (2, keys.len()));
@@ -340,14 +324,14 @@ fn a_commit_returns_all_its_records_or_none() {
 #[test]
 fn the_client_works_with_servers_that_send_everything_in_one_message() {
     let unknown = || async { Status::unimplemented("").into_http::<Body>() };
-    let earlier = |routes: axum::Router| {
+    let earlier = |routes: Router| {
         let routes = routes.route("/blockdb.v1.BlockDB/TransactInParts", post(unknown));
         let routes = routes.route("/blockdb.v1.BlockDB/Perform", post(unknown));
         routes.route("/blockdb.v1.BlockDB/CommitInParts", post(unknown))
     };
-    let served = Served::by(|db| Serving::start_with(db, "127.0.0.1:0", earlier));
+    let served = serve_with(earlier);
     let keys = served.fill(&[10; 3]);
-    let remote = Db::connect(&served.serving.url).unwrap();
+    let remote = Db::connect(&served.url).unwrap();
     assert_eq!(remote.run(&get_all(&keys), Default::default()).unwrap().results.len(), 3);
     let transaction = remote.begin(Default::default()).unwrap();
     transaction.collection("events").insert(("new", doc! {})).unwrap();
@@ -360,13 +344,13 @@ fn the_client_works_with_servers_that_send_everything_in_one_message() {
 
 #[test]
 fn items_that_arrive_slowly_are_stored_and_reported_before_their_batch_is_full() {
-    let served = Served::new();
+    let served = serve();
     let mut client = served.client();
     let (give, take) = tokio::sync::mpsc::unbounded_channel();
     let options = v1::InsertManyOptions { collection: "events".to_owned(), ..Default::default() };
     give.send(v1::InsertManyRequest { options: Some(options), items: Vec::new(), pause: false })
         .unwrap();
-    served.runtime.block_on(async {
+    served.block_on(async {
         let answers = client.insert_many(UnboundedReceiverStream::new(take)).await;
         let mut answers = answers.unwrap().into_inner();
         for count in 1..=3 {

@@ -11,62 +11,44 @@ use axum::routing::post;
 use blockdb::api::remote::status::decode_error;
 use blockdb::api::remote::wire;
 use blockdb::{Code, CollectionOptions, Db, Document, doc};
-use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_proto::v1::insert_each_result::Result as Inserted;
 use blockdb_proto::{Message, v1};
 use bytes::Bytes;
-use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
 
-use crate::serving::Serving;
+use crate::serving::{ANY_PORT, Served};
 
-/// A served database with the collection `events`. Its schema adds `"kind": "plain"` to documents without a kind.
-struct Served {
-    serving: Serving,
-    db: Db,
-    runtime: Runtime,
-    _folder: TempDir,
+/// Serves a database with the collection `events`. Its schema adds `"kind": "plain"` to documents without a kind. `change`
+/// changes the routes of the server.
+fn serve_with(change: impl FnOnce(Router) -> Router) -> Served {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path().join("data")).unwrap();
+    let schema = doc! {
+        "type": "object",
+        "properties": {
+            "n": { "type": "integer" },
+            "kind": { "type": "string", "default": "plain" },
+        },
+    };
+    let options = CollectionOptions::new().schema(schema.to_object());
+    db.create_collection("events", options).unwrap();
+    Served::grpc_at(db, ANY_PORT, change).owning(folder)
+}
+
+fn serve() -> Served {
+    serve_with(|routes| routes)
 }
 
 impl Served {
-    fn new() -> Served {
-        Served::with(|routes| routes)
-    }
-
-    /// Changes the routes of the server.
-    fn with(change: impl FnOnce(Router) -> Router) -> Served {
-        let folder = tempfile::tempdir().unwrap();
-        let db = Db::open(folder.path().join("data")).unwrap();
-        let schema = doc! {
-            "type": "object",
-            "properties": {
-                "n": { "type": "integer" },
-                "kind": { "type": "string", "default": "plain" },
-            },
-        };
-        let options = CollectionOptions::new().schema(schema.to_object());
-        db.create_collection("events", options).unwrap();
-        let serving = Serving::start_with(db.clone(), "127.0.0.1:0", change);
-        Served { serving, db, runtime: Runtime::new().unwrap(), _folder: folder }
-    }
-
-    /// A third-party client.
-    fn client(&self) -> BlockDbClient<Channel> {
-        let endpoint = Endpoint::from_shared(self.serving.url.clone()).unwrap();
-        BlockDbClient::new(self.runtime.block_on(endpoint.connect()).unwrap())
-    }
-
     fn insert_each(&self, inserts: Vec<v1::InsertRequest>) -> Vec<v1::InsertEachResult> {
         let mut client = self.client();
         let request = v1::InsertEachRequest { inserts };
-        self.runtime.block_on(client.insert_each(request)).unwrap().into_inner().results
+        self.block_on(client.insert_each(request)).unwrap().into_inner().results
     }
 
     fn get_each(&self, gets: Vec<v1::GetRequest>) -> v1::GetEachResponse {
         let mut client = self.client();
-        self.runtime.block_on(client.get_each(v1::GetEachRequest { gets })).unwrap().into_inner()
+        self.block_on(client.get_each(v1::GetEachRequest { gets })).unwrap().into_inner()
     }
 }
 
@@ -89,7 +71,7 @@ fn get(collection: &str, key: &str) -> v1::GetRequest {
 
 #[test]
 fn each_insert_of_a_call_has_its_own_result() {
-    let served = Served::new();
+    let served = serve();
     served.db.collection("events").insert(("there", doc! { "n": 0 })).unwrap();
     let complete = doc! { "n": 1, "kind": "new" };
     let inserts = vec![
@@ -125,7 +107,7 @@ fn each_insert_of_a_call_has_its_own_result() {
 
 #[test]
 fn inserts_that_would_wait_for_a_lock_are_left_to_their_clients() {
-    let served = Served::new();
+    let served = serve();
     let holder = served.db.begin(Default::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();
     let inserts = vec![insert("free", &doc! {}), insert("held", &doc! {})];
@@ -137,7 +119,7 @@ fn inserts_that_would_wait_for_a_lock_are_left_to_their_clients() {
     // A repeated insert has no second effect. Its result is that of the first one.
     let mut client = served.client();
     for (insert, result) in inserts.into_iter().zip(results) {
-        let again = served.runtime.block_on(client.insert(insert)).unwrap().into_inner();
+        let again = served.block_on(client.insert(insert)).unwrap().into_inner();
         let Some(Inserted::Record(first)) = result.result else { unreachable!("checked above") };
         assert_eq!((again.key, again.seq), (first.key, first.seq));
     }
@@ -146,7 +128,7 @@ fn inserts_that_would_wait_for_a_lock_are_left_to_their_clients() {
 
 #[test]
 fn each_read_of_a_call_has_its_own_result() {
-    let served = Served::new();
+    let served = serve();
     served.db.collection("events").insert(("there", doc! { "n": 7 })).unwrap();
     let gets = vec![get("events", "there"), get("events", "none"), get("none", "there")];
     let results = served.get_each(gets).results;
@@ -159,7 +141,7 @@ fn each_read_of_a_call_has_its_own_result() {
 
 #[test]
 fn the_answer_to_many_reads_ends_before_it_is_too_large() {
-    let served = Served::new();
+    let served = serve();
     let key = |n: usize| format!("{n:03}");
     let documents = (0..40).map(|n| (key(n), doc! { "text": "x".repeat(300_000) }));
     served.db.collection("events").insert_many(documents).unwrap();
@@ -173,7 +155,7 @@ fn the_answer_to_many_reads_ends_before_it_is_too_large() {
 
 /// Inserts and reads with 16 threads that share one client. Each call must return its own record or error.
 fn work_with_threads(served: &Served) {
-    let db = Db::connect(&served.serving.url).unwrap();
+    let db = Db::connect(&served.url).unwrap();
     let (events, none) = (db.collection("events"), db.collection("none"));
     std::thread::scope(|scope| {
         for thread in 0..16 {
@@ -210,7 +192,7 @@ fn threads_that_share_a_client_get_their_own_results() {
         seen.lock().unwrap().push(request.uri().path().to_owned());
         next.run(request)
     };
-    let served = Served::with(|routes| routes.layer(from_fn(note)));
+    let served = serve_with(|routes| routes.layer(from_fn(note)));
     work_with_threads(&served);
     let paths = paths.lock().unwrap();
     for method in ["/InsertEach", "/GetEach"] {
@@ -226,7 +208,7 @@ fn a_server_without_shared_calls_is_asked_for_them_once() {
         *seen.lock().unwrap() += 1;
         async { Status::unimplemented("").into_http::<Body>() }
     };
-    let served = Served::with(|routes| {
+    let served = serve_with(|routes| {
         let routes = routes.route("/blockdb.v1.BlockDB/InsertEach", post(unknown.clone()));
         routes.route("/blockdb.v1.BlockDB/GetEach", post(unknown))
     });
@@ -238,8 +220,8 @@ fn a_server_without_shared_calls_is_asked_for_them_once() {
 
 #[test]
 fn an_insert_that_waits_for_a_lock_delays_no_other_thread() {
-    let served = Served::new();
-    let db = Db::connect(&served.serving.url).unwrap();
+    let served = serve();
+    let db = Db::connect(&served.url).unwrap();
     let events = db.collection("events");
     let holder = served.db.begin(Default::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();

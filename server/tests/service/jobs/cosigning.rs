@@ -1,21 +1,19 @@
 //! Witnesses and the logs that ask them, over loopback connections: a server with its configuration, and databases
 //! without a server.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blockdb::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Code, Collection, Db, check_with, doc};
-use blockdb_audit::cosigning::Address;
-use blockdb_audit::cosigning::{ask_now, ask_once};
+use blockdb_audit::cosigning::{Address, ask_now, ask_once};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
-use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::serving::{PATIENCE, Served, config, copy_folder, wait_until};
+
 /// How long the server waits for the answer of a witness.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -37,23 +35,6 @@ fn setting(witness: &Witness) -> String {
     format!("http://{} {}", witness.address(), witness.verifiers()[0])
 }
 
-fn get(address: SocketAddr, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
-}
-
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let begin = Instant::now();
-    while !is_true() {
-        assert!(begin.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Signs the log, and waits until the witness `name` has cosigned the checkpoint.
 fn wait_for_cosignature(collection: &Collection, name: &str) {
     collection.checkpoint().unwrap();
@@ -63,27 +44,18 @@ fn wait_for_cosignature(collection: &Collection, name: &str) {
     });
 }
 
-fn serve(runtime: &Runtime, db: &Db, witnesses: Vec<String>, policy: &str) -> Server {
-    serve_patient(runtime, db, witnesses, policy, TIMEOUT)
+fn serve(db: &Db, witnesses: Vec<String>, policy: &str) -> Served {
+    serve_patient(db, witnesses, policy, TIMEOUT)
 }
 
 /// Starts a server that waits for each answer of a witness for at most `timeout`.
-fn serve_patient(
-    runtime: &Runtime,
-    db: &Db,
-    witnesses: Vec<String>,
-    policy: &str,
-    timeout: Duration,
-) -> Server {
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.alerts.disk_free_bytes_min = 1;
+fn serve_patient(db: &Db, witnesses: Vec<String>, policy: &str, timeout: Duration) -> Served {
+    let mut config = config();
     config.health.interval_ms = 100;
     config.witness.witnesses = witnesses;
     config.witness.policy = policy.to_owned();
     config.witness.timeout_ms = timeout.as_millis() as u32;
-    config.check().unwrap();
-    runtime.block_on(Server::start(db.clone(), config)).unwrap()
+    Served::whole(db, config)
 }
 
 #[test]
@@ -94,7 +66,7 @@ fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
     let keys = db.verifier_key().unwrap();
     let first = witness(&runtime, dir.path(), "w1.example", &keys, "127.0.0.1:0");
     let (address, key) = (first.address(), first.verifiers()[0].to_string());
-    let server = serve(&runtime, &db, vec![setting(&first)], "all");
+    let mut served = serve(&db, vec![setting(&first)], "all");
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     wait_for_cosignature(&events, "w1.example");
 
@@ -110,11 +82,11 @@ fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
     for record in ["e-1", "e-2"] {
         check_with(&events.prove(record).unwrap(), &keys, options).unwrap();
     }
-    let tiles = get(server.address(), "/v1/collections/events/tlog/checkpoint");
+    let tiles = served.fetch("/v1/collections/events/tlog/checkpoint");
     assert!(tiles.contains("w1.example"), "{tiles}");
-    let metrics = get(server.address(), "/metrics");
+    let metrics = served.fetch("/metrics");
     assert!(metrics.contains("blockdb_witness_cosignatures_total{witness=\"w1.example\"}"));
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
@@ -139,7 +111,7 @@ fn slow_absent_and_refusing_witnesses_delay_no_write_and_are_named() {
         setting(&refusing),
         setting(&good),
     ];
-    let server = serve(&runtime, &db, all, "1 of 4");
+    let mut served = serve(&db, all, "1 of 4");
     let mut longest = Duration::ZERO;
     let begin = Instant::now();
     // The server asks the witnesses meanwhile.
@@ -157,18 +129,14 @@ fn slow_absent_and_refusing_witnesses_delay_no_write_and_are_named() {
     assert!(longest < TIMEOUT, "a write took {longest:?}");
     wait_for_cosignature(&events, "good.example");
     wait_until("the alert names the witness", || {
-        let health = get(server.address(), "/health/ready");
+        let health = served.fetch("/health/ready");
         health.contains("\"witness\"") && health.contains("refusing.example refuses")
     });
     for name in ["slow", "absent", "refusing"] {
-        let figure = format!("blockdb_witness_failures_total{{witness=\"{name}.example\"}} ");
-        wait_until(name, || {
-            let metrics = get(server.address(), "/metrics");
-            let line = metrics.lines().find_map(|line| line.strip_prefix(&figure));
-            line.is_some_and(|count| count.parse::<f64>().unwrap() > 0.0)
-        });
+        let figure = format!("blockdb_witness_failures_total{{witness=\"{name}.example\"}}");
+        wait_until(name, || served.metric(&figure) > Some(0.0));
     }
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
@@ -184,14 +152,14 @@ fn a_witness_that_hangs_does_not_delay_the_next_checkpoints_of_others() {
     let hanging = format!("http://{} {}", hanging.local_addr().unwrap(), key[0]);
     let all = good.iter().map(setting).chain([hanging]).collect();
     // It hangs for longer than the test waits.
-    let server = serve_patient(&runtime, &db, all, "2 of 3", PATIENCE * 10);
+    let mut served = serve_patient(&db, all, "2 of 3", PATIENCE * 10);
     for number in 0..3 {
         events.insert(doc! { "n": number }).unwrap();
         for name in ["w1.example", "w2.example"] {
             wait_for_cosignature(&events, name);
         }
     }
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
@@ -217,17 +185,6 @@ fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
     assert_eq!(ask_now(&events, &twice, "all").unwrap_err().code(), Code::InvalidArgument);
 }
 
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let (from, to) = (entry.as_ref().unwrap().path(), to.join(entry.unwrap().file_name()));
-        match from.is_dir() {
-            true => copy(&from, &to),
-            false => assert!(std::fs::copy(&from, &to).is_ok()),
-        }
-    }
-}
-
 #[test]
 fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
     let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
@@ -237,7 +194,7 @@ fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
     let keys = db.verifier_key().unwrap();
     db.close().unwrap();
     // The copy has the same signing keys, so both can write a history of the same log.
-    copy(&path, &other);
+    copy_folder(&path, &other);
     let witness = witness(&runtime, dir.path(), "w1.example", &keys, "127.0.0.1:0");
     let address = Address::parse(&setting(&witness)).unwrap();
     let ask = |path: &Path, number: i64| {

@@ -3,10 +3,8 @@
 #[path = "../../authority/mod.rs"]
 mod authority;
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use authority::{Tsa, listen, openssl};
 use blockdb::api::witness::store;
@@ -16,8 +14,10 @@ use blockdb::proof::{CheckOptions, Note, Receipt, TlogProof, VerifierKeys};
 use blockdb::{Code, Db, Error, Options, ProveOptions, Timestamp, check_with, doc};
 use blockdb_audit::timestamp::{Authority, Request};
 use blockdb_audit::witness::{Witness, WitnessOptions};
-use blockdb_server::{Config, Server};
+use blockdb_server::Config;
 use tokio::runtime::Runtime;
+
+use crate::serving::{Served, config, wait_for};
 
 fn request(text: &str) -> Request {
     Request::new(text, [7; 8]).unwrap()
@@ -94,32 +94,24 @@ fn a_wrong_expired_or_foreign_time_stamp_is_refused_with_its_cause() {
 
 #[test]
 fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
-    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.alerts.disk_free_bytes_min = 1;
+    let mut config = config();
     let authority = tsa.certificate();
     let certificate = dir.path().join("ca.pem");
     std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
     config.timestamp.url = listen(move |request| tsa.answer(request));
     config.timestamp.certificate = certificate.to_str().unwrap().to_owned();
-    config.check().unwrap();
     // The next checkpoint gets a time stamp only after an hour.
     events.checkpoint().unwrap();
-    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
+    let mut served = Served::whole(&db, config);
 
-    let begin = Instant::now();
-    let note = loop {
+    let note = wait_for("no time stamp", || {
         let note = Note::parse(&events.last_checkpoint().unwrap().unwrap()).unwrap();
-        if note.signatures().iter().any(is_timestamp) {
-            break note;
-        }
-        assert!(begin.elapsed() < Duration::from_secs(60), "no time stamp");
-        std::thread::sleep(Duration::from_millis(50));
-    };
+        Some(note).filter(|note| note.signatures().iter().any(is_timestamp))
+    });
     let line = note.signatures().iter().find(|line| is_timestamp(line)).unwrap();
     assert_eq!(line.name, "127.0.0.1");
     authority.verify(&line.signature, note.text()).unwrap();
@@ -130,31 +122,18 @@ fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
     let proof = blockdb::proof::Receipt::read(&receipt).unwrap().proof;
     assert!(proof.contains(&line.to_string()), "{proof}");
     assert!(db.verify(&Default::default(), &|_, _| {}).unwrap().is_clean());
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 /// The settings of a server that asks `tsa` for each new checkpoint. `dir` gets a copy of the certificate.
 fn stamping(dir: &Path, tsa: Tsa) -> Config {
-    let (mut config, certificate) = (Config::default(), dir.join("ca.pem"));
+    let (mut config, certificate) = (config(), dir.join("ca.pem"));
     std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.alerts.disk_free_bytes_min = 1;
     config.health.interval_ms = 100;
     config.timestamp.url = listen(move |request| tsa.answer(request));
     config.timestamp.certificate = certificate.to_str().unwrap().to_owned();
     config.timestamp.interval_s = 1;
     config
-}
-
-fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begin.elapsed() < Duration::from_secs(60), "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 fn proof_of(receipt: &[u8]) -> TlogProof {
@@ -168,23 +147,14 @@ fn proven_time(db: &Db, key: &str, authority: &Authority) -> Option<Timestamp> {
     authority.existed_before(&proof_of(&receipt)).unwrap().map(|(time, _)| time)
 }
 
-fn readiness(server: &Server) -> String {
-    let mut stream = TcpStream::connect(server.address()).unwrap();
-    write!(stream, "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-        .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
-}
-
 #[test]
 fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() {
-    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
     let [data, backup, again, cut] =
         ["data", "backup", "again", "cut"].map(|it| dir.path().join(it));
     let (db, authority) = (Db::open(&data).unwrap(), tsa.certificate());
     let events = db.create_collection("events", Default::default()).unwrap();
-    let server = runtime.block_on(Server::start(db.clone(), stamping(dir.path(), tsa))).unwrap();
+    let mut served = Served::whole(&db, stamping(dir.path(), tsa));
     let stamp = |key: &str| {
         events.insert((key, doc! {})).unwrap();
         wait_for("no time stamp", || proven_time(&db, key, &authority))
@@ -218,7 +188,7 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
     db.backup(&backup).unwrap();
     let block =
         Receipt::read(&receipt).and_then(|_| blockdb::check(&receipt, &keys)).unwrap().block;
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 
     for (path, blocks) in [(&again, vec![]), (&cut, vec![("events", block.unwrap())])] {
         blockdb::restore(&backup, path, &blocks).unwrap();
@@ -247,7 +217,7 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
 
 #[test]
 fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time() {
-    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
     let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! {})).unwrap();
@@ -259,12 +229,13 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
         logs: logs.to_str().unwrap().to_owned(),
         listen: "127.0.0.1:0".to_owned(),
     };
+    let runtime = Runtime::new().unwrap();
     let witness = runtime.block_on(Witness::start(&options, &Host::real())).unwrap();
     let (mut config, key) = (stamping(dir.path(), tsa), witness.verifiers()[0].to_string());
     config.witness.witnesses = vec![format!("http://{} {key}", witness.address())];
     let keys = VerifierKeys::parse(&format!("{}\n{key}", db.verifier_key().unwrap())).unwrap();
     events.checkpoint().unwrap();
-    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
+    let mut served = Served::whole(&db, config);
     let write_and_prove = |key: &str| {
         events.insert(doc! {}).unwrap();
         events.checkpoint().unwrap();
@@ -279,7 +250,7 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
         assert_eq!(write_and_prove("e-1").as_ref(), Some(&first));
         write_and_prove("e-2")
     });
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
@@ -299,7 +270,7 @@ fn the_records_of_time_stamps_need_none_themselves() {
 
 #[test]
 fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_stamp_is_kept() {
-    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
     let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! {})).unwrap();
@@ -315,19 +286,20 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
 
     let (mut config, later) = (stamping(dir.path(), tsa), dir.path().join("later.pem"));
     config.timestamp.certificate = later.to_str().unwrap().to_owned();
-    let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-    let has_alert = || readiness(&server).contains("no time stamps: timestamp.certificate");
+    let mut served = Served::whole(&db, config);
+    let has_alert =
+        || served.fetch("/health/ready").contains("no time stamps: timestamp.certificate");
     wait_for("no alert", || has_alert().then_some(()));
     std::fs::rename(dir.path().join("ca.pem"), later).unwrap();
     wait_for("no time stamp", || proven_time(&db, "e-2", &authority));
     wait_for("the alert remains", || (!has_alert()).then_some(()));
     assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
-    runtime.block_on(server.stop()).unwrap();
+    served.stop();
 }
 
 #[test]
 fn a_new_time_stamp_with_a_distant_time_raises_an_alert() {
-    let (dir, runtime, tsa) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), Tsa::sound());
+    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
     let mut config = stamping(dir.path(), Tsa::sound());
     std::fs::copy(tsa.0.path().join("tsa.pem"), dir.path().join("ca.pem")).unwrap();
     config.timestamp.url = listen(move |request| {
@@ -340,7 +312,7 @@ fn a_new_time_stamp_with_a_distant_time_raises_an_alert() {
     });
     let db = Db::open(dir.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap().checkpoint().unwrap();
-    let server = runtime.block_on(Server::start(db, config)).unwrap();
-    wait_for("no alert", || readiness(&server).contains("is dated 2021-").then_some(()));
-    runtime.block_on(server.stop()).unwrap();
+    let mut served = Served::whole(&db, config);
+    wait_for("no alert", || served.fetch("/health/ready").contains("is dated 2021-").then_some(()));
+    served.stop();
 }

@@ -1,23 +1,15 @@
-//! Starts a server with authentication in the test process, and creates tokens for it.
+//! Starts the test server with authentication, and creates tokens for it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
 
 use blockdb::access::{AccessRequest, Answer, NewToken, Pattern};
 use blockdb::{CollectionOptions, ConnectOptions, Db, MasterKey, Options, Result, doc};
-use blockdb_server::{Config, Server};
+use blockdb_server::Config;
 use serde_json::Value;
-use tokio::runtime::Runtime;
 
-pub struct Served {
-    pub runtime: Runtime,
-    pub server: Option<Server>,
-    /// The database without any access checks.
-    pub db: Db,
-    pub dir: tempfile::TempDir,
-}
+use crate::serving::{PROMPTLY, Served, config};
 
 /// Adds a master key to the end of the file `master.key` in `dir`, as an operator does. Returns this key.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
@@ -53,19 +45,10 @@ impl Served {
         let events = db.create_collection("events", options).unwrap();
         events.insert(("e-1", doc! { "n": 1 })).unwrap();
         events.seal().unwrap();
-        let mut config = Config::default();
-        config.server.listen = "127.0.0.1:0".to_owned();
-        config.alerts.disk_free_bytes_min = 1;
+        let mut config = config();
         config.auth.required = true;
         change(&mut config);
-        config.check().unwrap();
-        let runtime = Runtime::new().unwrap();
-        let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        Served { runtime, server: Some(server), db, dir }
-    }
-
-    pub fn url(&self) -> String {
-        format!("http://{}", self.server.as_ref().unwrap().address())
+        Served::whole(&db, config).owning(dir)
     }
 
     pub fn token(&self, name: &str, role: &str, on: &str) -> String {
@@ -83,11 +66,7 @@ impl Served {
 
     pub fn connect(&self, token: &str) -> Result<Db> {
         let key = self.db.verifier_key().unwrap();
-        ConnectOptions::new()
-            .timeout_ms(20_000)
-            .token(token)
-            .verifier_key(&key)
-            .connect(&self.url())
+        ConnectOptions::new().timeout_ms(20_000).token(token).verifier_key(&key).connect(&self.url)
     }
 
     /// Sends a request on a new connection. Returns the status and a reader for the rest of the response.
@@ -98,8 +77,7 @@ impl Served {
         headers: &str,
         body: &str,
     ) -> (u16, BufReader<TcpStream>) {
-        let mut stream = TcpStream::connect(self.server.as_ref().unwrap().address()).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        let mut stream = self.stream(PROMPTLY);
         let length = body.len();
         write!(
             stream,
@@ -115,13 +93,5 @@ impl Served {
     pub fn events(&self) -> Vec<Value> {
         let records = self.db.collection("_audit").scan(..).all().unwrap();
         records.iter().map(|one| serde_json::from_str(&one.document.to_json()).unwrap()).collect()
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        if let Some(server) = self.server.take() {
-            let _ = self.runtime.block_on(server.stop());
-        }
     }
 }
