@@ -21,6 +21,7 @@ mod input;
 mod interrupt;
 mod open;
 mod output;
+#[path = "../../libs/transfer/src/period.rs"]
 mod period;
 #[path = "../../libs/transfer/src/spreadsheet/mod.rs"]
 mod spreadsheet;

@@ -10,6 +10,7 @@ mod format;
 #[cfg(feature = "parquet")]
 #[path = "../../../libs/transfer/src/export/parquet.rs"]
 mod parquet;
+#[path = "../../../libs/transfer/src/export/selection.rs"]
 mod selection;
 #[path = "../../../libs/transfer/src/export/table.rs"]
 mod table;
