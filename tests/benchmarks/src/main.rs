@@ -49,7 +49,7 @@ struct Arguments {
     /// Folder for the databases (default: next to the program)
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Write the complete report to FILE, in the format of docs/reference/benchmarks.md
+    /// Replace the section "Speed" of FILE, such as docs/reference/benchmarks.md. Another file gets the complete report
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
     /// Write the results of every round to FILE as JSON
@@ -113,7 +113,8 @@ fn compare(arguments: &Arguments) -> Result<()> {
             true => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
             false => String::new(),
         };
-        let document = report::with_sections_of(document, &replaced);
+        let section = report::speed_section(&session, &machine, &outcomes);
+        let document = report::with_speed_section(&replaced, &section).unwrap_or(document);
         std::fs::write(path, document).with_context(|| path.display().to_string())?;
     }
     if let Some(path) = &arguments.json {

@@ -1,4 +1,4 @@
-//! Medians, ratios and tables in Markdown. They are printed at the end and form docs/reference/benchmarks.md. In every ratio, a
+//! Medians, ratios and tables in Markdown. They are printed at the end, and one is in docs/reference/benchmarks.md. In every ratio, a
 //! value above 1 means that BlockDB is better.
 
 use std::fmt::Write;
@@ -11,23 +11,42 @@ use crate::workload::{Measured, Workload};
 
 const LOCK: &str = include_str!("../Cargo.lock");
 
-/// The first section whose results come from other programs of this workspace. These sections are at the end.
-const BY_HAND: &str = "\n## Transactions\n";
+/// The heading of the section of the page that this program writes.
+const SPEED: &str = "## Speed\n";
 
-/// Appends the manually written sections of the replaced document.
-pub fn with_sections_of(mut document: String, replaced: &str) -> String {
-    if let Some(start) = replaced.find(BY_HAND) {
-        document.push_str(&replaced[start..]);
-    }
-    document
+/// Replaces the section "Speed" of `page`. Returns `None` if the page has no such section.
+pub fn with_speed_section(page: &str, section: &str) -> Option<String> {
+    let (before, rest) = page.split_once(SPEED)?;
+    let after = rest.find("\n## ").map_or("", |start| &rest[start..]);
+    Some(format!("{before}{section}{after}"))
 }
 
-/// Returns the whole document except the manually written sections.
+/// Returns the section "Speed" of the page: the facts that decide the figures, and the table without padding.
+pub fn speed_section(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
+    let named = |engine: &Kind| format!("{} {}", engine.name(), version(*engine));
+    let versions: Vec<String> = session.engines.iter().map(named).collect();
+    let mut text = format!(
+        "{SPEED}\n{}, {} cores, {}. Appending and syncing 4 KiB takes {:.0} us (p50) or {:.0} us (p99). The table has the \
+         medians of {}\nrounds with {} records, and the largest deviation of a round.\nVersions: {}.\n\n",
+        machine.processor,
+        machine.cores,
+        machine.file_system,
+        machine.sync_us_p50,
+        machine.sync_us_p99,
+        session.rounds,
+        grouped(session.records as f64),
+        versions.join(", "),
+    );
+    for row in speeds(&session.engines, outcomes).lines().filter(|line| line.starts_with('|')) {
+        let _ = writeln!(text, "{}", row.split_whitespace().collect::<Vec<_>>().join(" "));
+    }
+    text
+}
+
+/// Returns the complete report.
 pub fn document(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
     format!(
-        "# Benchmarks\n\n`cargo xtask bench --markdown docs/reference/benchmarks.md` writes this page up to \
-         the section Transactions. Only the later sections are written by hand. `cargo xtask bench \
-         --list` describes the workloads.\n\n{}\n{}\n{}\n{}",
+        "# Benchmarks\n\n`cargo xtask bench --list` describes the workloads.\n\n{}\n{}\n{}\n{}",
         conditions(session, machine),
         speeds(&session.engines, outcomes),
         latencies(&session.engines, outcomes),

@@ -9,7 +9,7 @@
 //! The operations are `insert`, `get` (records in the cache), `get-any` (most records are not in the cache), `scan`, and
 //! `scan-100` (scans of 100 records from random keys, most of which are not in the cache).
 //! The preparation is the same for each COUNT. So two runs with N and 2 N differ by the instructions of N operations.
-//! `docs/reference/benchmarks.md` has the commands.
+//! `docs/internals/measuring.md` has the commands.
 //!
 //! Everything runs on one thread, with a simulated clock and random numbers from a seed. No background work runs during
 //! the operations.

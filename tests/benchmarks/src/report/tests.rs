@@ -35,11 +35,11 @@ fn more_than_one_is_better_for_rates_and_for_times() {
 }
 
 #[test]
-fn a_new_document_keeps_the_sections_made_by_hand() {
-    let replaced = "# Benchmarks\n\nold\n\n## Transactions\n\nfigures\n";
-    let kept = "# Benchmarks\n\nnew\n\n## Transactions\n\nfigures\n";
-    assert_eq!(with_sections_of("# Benchmarks\n\nnew\n".to_owned(), replaced), kept);
-    assert_eq!(with_sections_of("new\n".to_owned(), "old\n"), "new\n");
+fn new_figures_replace_only_their_section() {
+    let page = "# Benchmarks\n\nfirst\n\n## Speed\n\nold\n\n## Proofs\n\nfigures\n";
+    let replaced = with_speed_section(page, "## Speed\n\nnew\n");
+    assert_eq!(replaced, Some(page.replace("old", "new")));
+    assert_eq!(with_speed_section("old\n", "## Speed\n\nnew\n"), None);
 }
 
 #[test]
