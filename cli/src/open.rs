@@ -197,9 +197,13 @@ impl Cli {
             self.cose_key.as_deref(),
             self.signing_command.as_deref(),
         )?;
-        let wait_ms = u64::from(self.wait.unwrap_or(WAIT_SECONDS)) * 1000;
         let options = Options::new().participant(Participant::Command);
-        Ok(options.keys(keys.unwrap_or_default()).wait_ms(wait_ms))
+        Ok(options.keys(keys.unwrap_or_default()).wait_ms(self.wait_ms()))
+    }
+
+    /// How long to wait for a folder that another process has locked.
+    pub fn wait_ms(&self) -> u64 {
+        u64::from(self.wait.unwrap_or(WAIT_SECONDS)) * 1000
     }
 
     /// Options for connecting to a server, with the token and the CA certificate given on the command line.

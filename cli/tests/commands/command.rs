@@ -166,14 +166,16 @@ fn commands_that_write_at_once_wait_for_each_other() {
 fn a_command_waits_for_another_writer_by_default() {
     let shell = Shell::new();
     shell.ok("blockdb create events");
-    let holder = blockdb::Db::open(shell.path("data")).unwrap();
-    let mut insert = shell.blockdb("insert events {}").stdout(Stdio::null()).spawn().unwrap();
-    // A command that does not wait fails within this time. The default wait is five seconds.
-    std::thread::sleep(std::time::Duration::from_secs(1));
-    let ended_early = insert.try_wait().unwrap();
-    holder.close().unwrap();
-    let status = insert.wait().unwrap();
-    assert!(ended_early.is_none() && status.success(), "{ended_early:?} {status}");
+    for line in ["insert events {}", "repair"] {
+        let holder = blockdb::Db::open(shell.path("data")).unwrap();
+        let mut running = shell.blockdb(line).stdout(Stdio::null()).spawn().unwrap();
+        // A command that does not wait fails within this time. The default wait is five seconds.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        let ended_early = running.try_wait().unwrap();
+        holder.close().unwrap();
+        let status = running.wait().unwrap();
+        assert!(ended_early.is_none() && status.success(), "{line}: {ended_early:?} {status}");
+    }
     assert_eq!(shell.ok("blockdb count events").trim(), "1");
 }
 

@@ -6,6 +6,7 @@ mod shell;
 mod command;
 mod damage;
 mod deployment;
+mod errors;
 mod golden;
 mod kill;
 mod processes;

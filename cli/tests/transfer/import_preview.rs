@@ -123,3 +123,16 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let ran = shell.run("blockdb count events '{\"usr\":1}'");
     assert!(ran.status == 0 && ran.stderr.is_empty(), "{ran:?}");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn records_are_readable_on_a_terminal_without_a_size() {
+    let shell = Shell::new();
+    if shell.run("command -v script").status != 0 {
+        println!("skipped: this system has no program that makes a terminal");
+        return;
+    }
+    shell.ok(r#"echo '{"id": "ada-lovelace"}' | blockdb import people - --key-field id"#);
+    let (status, shown) = on_terminal(&shell, "stty cols 0 rows 0; blockdb find people", "");
+    assert!(status == 0 && shown.contains("ada-lovelace"), "{shown}");
+}

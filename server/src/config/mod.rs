@@ -238,8 +238,8 @@ settings! {
         live header_bytes_max: u32 = 16 << 10;
         /// Size of a JSON body in bytes, also after decompression. Values above 67108864 (64 MiB) act like this one.
         live body_bytes_max: u32 = BODY_BYTES_MAX;
-        /// Size of the bodies of all current requests in bytes, also after decompression. Streams of lines or messages do
-        /// not count.
+        /// Size of the bodies of all current requests in bytes, also after decompression. In streams, only lines of more than
+        /// 1 MiB count. gRPC streams do not count.
         live bodies_bytes_max: u32 = 256 << 20;
         /// Calls that run in the database at the same time.
         live calls_max: u32 = 64;

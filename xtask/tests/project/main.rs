@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
+mod figures;
 mod guarantees;
 mod pages;
 mod promises;

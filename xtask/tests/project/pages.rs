@@ -13,7 +13,7 @@ const INDEX: &str = "docs/README.md";
 /// A longer page usually has two readers, and is easier to use as two pages.
 const PAGE_BYTES_MAX: usize = 15 * 1024;
 
-/// Beginnings of the paths of pages that may be longer: formats, and guides to languages.
+/// Beginnings of the paths of pages that may be longer: formats, guides to languages, and the generated list of commands.
 const LONG_PAGES: &[&str] = &[
     "docs/internals/format",
     "docs/guides/kotlin.md",
@@ -21,6 +21,7 @@ const LONG_PAGES: &[&str] = &[
     "docs/guides/python.md",
     "docs/guides/rust.md",
     "docs/guides/swift.md",
+    "docs/reference/commands.md",
 ];
 
 /// A name with one of these endings means a file of the project, even without its folder.

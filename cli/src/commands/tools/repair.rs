@@ -28,7 +28,8 @@ pub struct Repair {
 
 impl Repair {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let report = Options::new().repair(cli.folder()?, self.name.as_deref())?;
+        let options = Options::new().wait_ms(cli.wait_ms());
+        let report = options.repair(cli.folder()?, self.name.as_deref())?;
         output.list(&report.collections, &["collection", "records", "indexes"], |each| {
             vec![each.name.clone(), each.records.to_string(), each.indexes.to_string()]
         })?;
