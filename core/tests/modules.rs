@@ -40,8 +40,8 @@ const SERVER: [&str; 10] = [
     "process",
 ];
 
-/// The only use of a later module: a host includes a file system, and a file system uses the host's clock and locks.
-const EXCEPTION: (&str, &str) = ("host", "disk");
+/// The only uses of a later module. A host includes a file system, and each job checks its own settings.
+const EXCEPTIONS: [(&str, &str); 2] = [("host", "disk"), ("config", "jobs")];
 
 const FILES_PER_FOLDER_MAX: usize = 25;
 
@@ -100,7 +100,7 @@ fn check_order(source: &Path, order: &[&str]) {
         for file in files_of(source, module) {
             let text = std::fs::read_to_string(&file).expect("a source file can be read");
             for (line, used) in used_modules(&text) {
-                if order[place + 1..].contains(&used) && (*module, used) != EXCEPTION {
+                if order[place + 1..].contains(&used) && !EXCEPTIONS.contains(&(*module, used)) {
                     faults.push(format!("{}:{line} uses the later {used}", file.display()));
                 }
             }
