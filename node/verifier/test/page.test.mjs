@@ -1,17 +1,10 @@
-// Runs the page of docs/audit/verification.md with a document that contains HTML.
+// Runs the page in ../example with a document that contains HTML.
 
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import test from 'node:test'
 
 const read = file => readFile(new URL(file, import.meta.url), 'utf8')
-
-test('the guide shows the page as it is', async () => {
-  const guide = await read('../../../docs/audit/verification.md')
-  for (const file of ['index.html', 'page.js']) {
-    assert.ok(guide.includes(await read(`../example/${file}`)), file)
-  }
-})
 
 test('a chosen file is checked, and its content is shown as text', async () => {
   const key = await read('values.key')

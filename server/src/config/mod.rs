@@ -162,7 +162,7 @@ settings! {
         /// the node has to copy all data again.
         start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
     }
-    /// Witnesses, which cosign the checkpoints of all collections. See `docs/audit/verification.md`.
+    /// Witnesses, which cosign the checkpoints of all collections. See `docs/audit/witnesses.md`.
     witness: WitnessSettings {
         /// URLs and verifier keys of witnesses, as `["https://w1.example.com w1.example.com+20324abe+BCms…"]`.
         live witnesses: Vec<String> = Vec::new();
@@ -172,7 +172,7 @@ settings! {
         /// Time limit for an answer of a witness. Writes and reads never wait for it.
         live timeout_ms: u32 = 5000;
     }
-    /// Copies of signed checkpoints outside of the server. See `docs/audit/verification.md`.
+    /// Copies of signed checkpoints outside of the server. See `docs/audit/published.md`.
     publish: PublishSettings {
         /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none. The
         /// credentials of a bucket are in `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
@@ -209,7 +209,7 @@ settings! {
         /// For how many months it also keeps the last state of each.
         live keep_monthly: u32 = 12;
     }
-    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/verification.md`.
+    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/published.md`.
     timestamp: TimestampSettings {
         /// URL of the authority, as `https://tsa.example.com/tsr`. Without it, no time stamps are requested.
         live url: String = String::new();

@@ -275,10 +275,10 @@ def flipped(log, folder, flip):
 
 
 def run_the_documented_commands():
-    """Runs the auditor commands of docs/audit/verification.md in a folder with the output of a database."""
+    """Runs the auditor commands of docs/audit/other-programs.md in a folder with the output of a database."""
     if not (CORPUS / "handed").exists():
         return
-    page = pathlib.Path(__file__).parents[3] / "docs" / "audit" / "verification.md"
+    page = pathlib.Path(__file__).parents[3] / "docs" / "audit" / "other-programs.md"
     blocks = re.findall(r"^```sh\n(.*?)^```$", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     blocks = [block for block in blocks if "pip install" not in block and (aics_tlog or "aics-tlog" not in block)]
     check(len(blocks) >= 5, f"{page.name} has commands")

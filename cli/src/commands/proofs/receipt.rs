@@ -44,7 +44,7 @@ Example:
 
 leaf.bin is the leaf, proof.tlog-proof its proof with the signed checkpoint, body.bin the document
 in CBOR, and salt.bin the random value that hides the document in the leaf. receipt.cose and the
-files of the block are written if the receipt contains them. docs/audit/verification.md shows how
+files of the block are written if the receipt contains them. docs/audit/other-programs.md shows how
 third-party tools check these files. Existing files are not overwritten.")]
     Unpack {
         /// The receipt, or - for standard input

@@ -1,4 +1,4 @@
-//! The defences of docs/audit/verification.md, and the rule by which the model judges each of them.
+//! The defences of docs/concepts/detection.md, and the rule by which the model judges each of them.
 //!
 //! A defence must accept a log that continues the one that it has seen, and must refuse one that lacks a record which it has
 //! seen. After a refusal, its owner follows the advice in the message, and that must end the alarm.

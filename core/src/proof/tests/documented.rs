@@ -1,4 +1,4 @@
-//! Tests of the example in `docs/internals/format/proof.md` and `docs/audit/verification.md`, byte for byte.
+//! Tests of the example in `docs/internals/format/proof.md` and `docs/concepts/proofs.md`, byte for byte.
 
 use super::fixture::seed;
 use super::{hex, unhex};
@@ -74,9 +74,9 @@ fn the_documented_receipt_has_these_bytes_and_proves_the_documented_claims() {
     }
 }
 
-/// The bytes that `docs/audit/verification.md` shows after `label`, without comments.
+/// The bytes that `docs/concepts/proofs.md` shows after `label`, without comments.
 fn step(label: &str) -> Vec<u8> {
-    let page = include_str!("../../../../docs/audit/verification.md");
+    let page = include_str!("../../../../docs/concepts/proofs.md");
     let block = page.split("```").find(|block| block.contains("\ncommitment ")).unwrap();
     let mut lines = block.lines().skip_while(|line| !line.starts_with(label));
     let first = &lines.next().unwrap()[label.len()..];
@@ -110,7 +110,7 @@ fn the_steps_from_a_document_to_a_signature_are_as_documented() {
     );
     let proof = TlogProof::parse(&receipt.proof).unwrap();
     assert_eq!(proof.path, path);
-    let page = include_str!("../../../../docs/audit/verification.md");
+    let page = include_str!("../../../../docs/concepts/proofs.md");
     assert!(page.contains(&proof.checkpoint), "{}", proof.checkpoint);
     let keys = VerifierKeys::parse(&log.verifier().to_string()).unwrap();
     let checkpoint = VerifiedCheckpoint::verify(&proof.checkpoint, &keys).unwrap();
