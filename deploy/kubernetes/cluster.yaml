@@ -152,7 +152,7 @@ spec:
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
-          # See "Memory and disk" in docs/operate/monitoring.md.
+          # See "Memory and disk" in docs/operate/deployment.md.
           resources:
             requests:
               cpu: 500m

@@ -1,6 +1,6 @@
 //! Measures how long writes pause while one node of a cluster is in trouble: its links are slow or lose packets, or its
-//! process is paused. The nodes are real processes, and a relay between them delays their messages. This prints the table
-//! of `docs/operate/cluster.md`. It takes 11 minutes and needs idle processors:
+//! process is paused. The nodes are real processes, and a relay between them delays their messages. This prints a table
+//! of the pauses. It takes 11 minutes and needs idle processors:
 //!
 //! ```console
 //! $ ETCD=/usr/bin/etcd cargo test --release -p blockdb-cli --test cluster pauses:: -- --ignored --nocapture

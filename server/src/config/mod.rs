@@ -118,7 +118,7 @@ settings! {
         /// PEM file with the private key of `node_certificate`.
         live node_key: String = String::new();
     }
-    /// Encryption of the database's files. See `docs/operate/security.md`. Every node of a cluster has its own settings.
+    /// Encryption of the database's files. See `docs/operate/encryption.md`. Every node of a cluster has its own settings.
     encryption: EncryptionSettings {
         /// File with the master key. It replaces the one in `BLOCKDB_MASTER_KEY`.
         start master_key: String = String::new();
