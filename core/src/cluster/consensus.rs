@@ -18,10 +18,10 @@ use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, ServerState, Snaps
 use tokio::sync::Notify;
 
 use super::flushes::{Background, Syncing};
-use super::group_log::GroupLog;
 use super::leading::heartbeats;
 use super::log_store::LogStore;
 use super::piggyback::{Announced, Piggybacking};
+use super::raft_log::RaftLog;
 use super::replica::Replica;
 use super::types::{Command, GroupTypes, NodeId};
 use crate::error::{Code, Error, Result};
@@ -152,7 +152,7 @@ impl Waiting for tokio::runtime::Handle {
 /// The Raft group of a shard.
 struct Consensus<C: GroupTypes, W> {
     node: Node<C>,
-    log: GroupLog,
+    log: RaftLog,
     erasing: Mutex<Erasing>,
     log_bytes_max: u64,
     behind_bytes_max: u64,
@@ -276,7 +276,7 @@ pub struct Start<N, W> {
     /// Connections to the other nodes.
     pub network: N,
     /// The log of the group.
-    pub log: GroupLog,
+    pub log: RaftLog,
     /// How much of the log this node always keeps, in bytes.
     pub log_bytes_max: u64,
     /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes nodes

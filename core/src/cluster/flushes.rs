@@ -5,7 +5,6 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use super::group::Group;
 use super::shared::Shared;
 use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
@@ -19,7 +18,7 @@ pub type Syncing = Arc<dyn Fn(usize, Act) + Send + Sync>;
 /// Reports whether entries are durable.
 type Report = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The entries of one group that wait for a sync.
+/// The entries that wait for a sync.
 pub(super) struct Flushes {
     syncing: Syncing,
     /// The batches that contain these entries, oldest first, each with its callback.
@@ -42,24 +41,24 @@ impl Flushes {
     /// Lets another thread or this one sync `batch`, to which `bytes` were added, and then call `report`.
     pub fn add(
         self: &Arc<Self>,
-        (shared, group): (&Arc<Shared>, &Arc<Group>),
+        shared: &Arc<Shared>,
         (batch, bytes): (u64, usize),
         report: Report,
     ) {
         self.waiting.lock().push((batch, report));
-        let (flushes, shared, group) = (self.clone(), shared.clone(), group.clone());
-        (self.syncing)(bytes, Box::new(move || flushes.run(&shared, &group)));
+        let (flushes, shared) = (self.clone(), shared.clone());
+        (self.syncing)(bytes, Box::new(move || flushes.run(&shared)));
     }
 
     /// Syncs all waiting entries and reports them. Returns when no entries are waiting.
-    pub fn run(&self, shared: &Shared, group: &Group) {
+    pub fn run(&self, shared: &Shared) {
         let _turn = self.turn.lock();
         loop {
             let due = std::mem::take(&mut *self.waiting.lock());
             let Some((newest, _)) = due.last() else { return };
             let synced = match bug!("report_without_sync") {
                 true => Ok(()),
-                false => shared.commit(group, *newest).map_err(|error| error.to_string()),
+                false => shared.commit(*newest).map_err(|error| error.to_string()),
             };
             for (_, report) in due {
                 report(synced.clone().map_err(io::Error::other));

@@ -1,4 +1,4 @@
-//! State of one Raft group in the log, shared by all threads that use the group.
+//! The state of the log in memory, shared by all threads that use the log.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -7,22 +7,23 @@ use super::state::GroupState;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 
-/// State of one Raft group.
+/// The Raft group whose entries the log contains.
 #[derive(Debug)]
 pub(super) struct Group {
-    pub shard: u32,
+    /// The field `shard` of each frame.
+    pub number: u32,
     /// Changed only by the thread that holds the writer.
     pub state: Mutex<GroupState>,
     /// Code and text of the first failure.
     failure: Mutex<Option<(Code, String)>>,
-    /// Whether a [`LogStore`](super::LogStore) exists for the group.
+    /// Whether a [`LogStore`](super::LogStore) exists.
     pub taken: AtomicBool,
 }
 
 impl Group {
-    pub fn new(shard: u32, state: GroupState) -> Arc<Self> {
+    pub fn new(number: u32, state: GroupState) -> Arc<Self> {
         let (state, failure, taken) = (Mutex::new(state), Mutex::new(None), AtomicBool::new(false));
-        Arc::new(Group { shard, state, failure, taken })
+        Arc::new(Group { number, state, failure, taken })
     }
 
     /// Makes all later calls fail. Keeps the first cause.
@@ -30,17 +31,13 @@ impl Group {
         self.failure.lock().get_or_insert_with(|| (cause.code(), cause.to_string()));
     }
 
-    pub fn has_failed(&self) -> bool {
-        self.failure.lock().is_some()
-    }
-
     /// Fails if the group has failed before.
     pub fn check(&self) -> Result<()> {
         match &*self.failure.lock() {
             None => Ok(()),
             Some((code, cause)) => {
-                let shard = self.shard;
-                let detail = format!("the log of group {shard} failed; open it again: {cause}");
+                let number = self.number;
+                let detail = format!("the log of group {number} failed; open it again: {cause}");
                 Err(Error::new(*code, detail))
             }
         }

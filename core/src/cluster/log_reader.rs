@@ -14,7 +14,6 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, RaftLogReader};
 use openraft::{OptionalSend, RaftTypeConfig};
 
-use super::group::Group;
 use super::log_store::io_error;
 use super::shared::Shared;
 use super::types::{Entry, GroupTypes, LeaderId, LogId, Vote};
@@ -25,47 +24,44 @@ use crate::limits::RAFT_READ_BYTES_MAX;
 #[derive(Clone, Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,
-    group: Arc<Group>,
 }
 
 impl LogReader {
-    pub(super) fn new(shared: Arc<Shared>, group: Arc<Group>) -> Self {
-        LogReader { shared, group }
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        LogReader { shared }
     }
 
     /// Returns the newest vote.
     fn vote(&self) -> Option<Vote> {
-        self.group.state.lock().hard.vote
+        self.shared.group.state.lock().hard.vote
     }
 
     /// Returns the last entry that was deleted from the beginning of the log, or is to be deleted.
     pub(super) fn last_unneeded(&self) -> Option<LogId> {
-        self.group.state.lock().last_unneeded()
+        self.shared.group.state.lock().last_unneeded()
     }
 
     /// Returns all existing entries in a range.
     fn all(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>> {
-        self.shared.read(&self.group, bounds(range), usize::MAX, |_| Ok(()))
+        self.shared.read(bounds(range), usize::MAX, |_| Ok(()))
     }
 
     /// Returns the first part of the entries from `start` on. Fails if `start` was purged, because the caller assumes
     /// that the first returned entry is the requested one.
     fn part(&self, start: u64, end: u64) -> Result<Vec<Entry>> {
-        self.shared.read(&self.group, (start, end), RAFT_READ_BYTES_MAX, |state| {
-            match state.hard.purged {
-                Some(purged) if start < end && start <= purged.index => {
-                    let detail = format!("entry {start} was purged (last purged: {purged})");
-                    Err(Error::new(Code::NotFound, detail))
-                }
-                _ => Ok(()),
+        self.shared.read((start, end), RAFT_READ_BYTES_MAX, |state| match state.hard.purged {
+            Some(purged) if start < end && start <= purged.index => {
+                let detail = format!("entry {start} was purged (last purged: {purged})");
+                Err(Error::new(Code::NotFound, detail))
             }
+            _ => Ok(()),
         })
     }
 
     /// Limits a range to the existing entries.
     fn clamp(&self, range: impl RangeBounds<u64>) -> (u64, u64) {
         let (start, end) = bounds(range);
-        let state = self.group.state.lock();
+        let state = self.shared.group.state.lock();
         match state.index.is_empty() {
             true => (0, 0),
             false => (start.max(state.index.first_index()), end.min(state.index.end_index())),
@@ -195,7 +191,7 @@ impl<C: GroupTypes> RaftLogReader<C> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.group.check().map_err(io_error)?;
+        self.shared.group.check().map_err(io_error)?;
         Ok(self.vote())
     }
 

@@ -13,25 +13,23 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
 use super::flushes::{Flushes, Syncing};
-use super::group::Group;
 use super::log_reader::LogReader;
 use super::shared::Shared;
 use super::tail::bytes_of;
 use super::types::{Entry, GroupTypes, LogId, Vote};
 use crate::error::{Code, Error, Result};
 
-/// Writes the log of one group. There is only one writer per group at a time.
+/// Writes the log of one group. There is only one writer at a time.
 #[derive(Debug)]
 pub struct LogStore {
     shared: Arc<Shared>,
-    group: Arc<Group>,
     /// Entries that are synced in the background. `None` if every append waits for its sync.
     flushes: Option<Arc<Flushes>>,
 }
 
 impl LogStore {
-    pub(super) fn new(shared: Arc<Shared>, group: Arc<Group>) -> Self {
-        LogStore { shared, group, flushes: None }
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        LogStore { shared, flushes: None }
     }
 
     /// Lets `syncing` sync all entries that are appended from now on. They can be read before they are durable.
@@ -43,41 +41,36 @@ impl LogStore {
     /// Waits until all appended entries are durable and reported, so that later calls cannot overtake them.
     fn catch_up(&self) {
         if let Some(flushes) = &self.flushes {
-            flushes.run(&self.shared, &self.group);
+            flushes.run(&self.shared);
         }
-    }
-
-    /// Returns the number of the group.
-    pub fn shard(&self) -> u32 {
-        self.group.shard
     }
 
     /// Removes all entries, and makes the log start after `last`. The ledgers of the node must contain the effects of
     /// all entries up to `last`.
     pub fn begin_behind(&self, last: LogId) -> Result<()> {
-        self.shared.truncate(&self.group, Some(last))?;
-        self.shared.purge(&self.group, last)
+        self.shared.truncate(Some(last))?;
+        self.shared.purge(last)
     }
 
     /// Returns term and index of the last entry.
     pub fn last(&self) -> Option<LogId> {
-        self.group.state.lock().last()
+        self.shared.group.state.lock().last()
     }
 
     /// Appends entries to the log of a stopped node. Returns when they are durable.
     pub(super) fn add(&self, entries: Vec<Entry>) -> Result<()> {
-        self.shared.append(&self.group, entries)
+        self.shared.append(entries)
     }
 
     /// Creates a reader of the group's log.
     pub fn reader(&self) -> LogReader {
-        LogReader::new(self.shared.clone(), self.group.clone())
+        LogReader::new(self.shared.clone())
     }
 }
 
 impl Drop for LogStore {
     fn drop(&mut self) {
-        self.group.taken.store(false, Ordering::Release);
+        self.shared.group.taken.store(false, Ordering::Release);
     }
 }
 
@@ -96,8 +89,8 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        self.group.check().map_err(io_error)?;
-        let state = self.group.state.lock();
+        self.shared.group.check().map_err(io_error)?;
+        let state = self.shared.group.state.lock();
         Ok(LogState { last_purged_log_id: state.hard.purged, last_log_id: state.last() })
     }
 
@@ -107,16 +100,16 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.catch_up();
-        self.shared.save_vote(&self.group, *vote).map_err(io_error)
+        self.shared.save_vote(*vote).map_err(io_error)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.shared.save_committed(&self.group, committed).map_err(io_error)
+        self.shared.save_committed(committed).map_err(io_error)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.group.check().map_err(io_error)?;
-        Ok(self.group.state.lock().hard.committed)
+        self.shared.group.check().map_err(io_error)?;
+        Ok(self.shared.group.state.lock().hard.committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
@@ -127,11 +120,11 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let bytes: usize = entries.iter().map(bytes_of).sum();
         let outcome = match &self.flushes {
-            None => self.shared.append(&self.group, entries),
-            Some(flushes) => match self.shared.append_unsynced(&self.group, entries) {
+            None => self.shared.append(entries),
+            Some(flushes) => match self.shared.append_unsynced(entries) {
                 Ok(batch) => {
                     let report = Box::new(move |synced| callback.io_completed(synced));
-                    flushes.add((&self.shared, &self.group), (batch, bytes), report);
+                    flushes.add(&self.shared, (batch, bytes), report);
                     return Ok(());
                 }
                 Err(error) => Err(error),
@@ -146,10 +139,10 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         self.catch_up();
-        self.shared.truncate(&self.group, last_log_id).map_err(io_error)
+        self.shared.truncate(last_log_id).map_err(io_error)
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.shared.purge(&self.group, log_id).map_err(io_error)
+        self.shared.purge(log_id).map_err(io_error)
     }
 }

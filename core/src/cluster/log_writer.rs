@@ -1,11 +1,10 @@
-//! The writer of a node's Raft log, which all groups share. Frames are collected in the log's buffer, and one write takes
-//! all of them. Their positions are known only after the write, and are then added to the state of each group.
+//! The writer of a Raft log. Frames are collected in the log's buffer, and one write takes all of them. Their positions are
+//! known only after the write, and are then added to the state of the group.
 
 use std::sync::Arc;
 
 use super::encoding::{HardState, encode_payload};
 use super::group::Group;
-use super::tail::{Tails, bytes_of};
 use super::types::{Entry, LogId};
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_WRITE_BYTES_MAX;
@@ -22,14 +21,12 @@ pub(super) struct RaftLogWriter {
     written_bytes: u64,
     /// Number of the batch that is being collected.
     batch: u64,
-    /// The newest entries of all groups, which are in memory.
-    tails: Tails,
+    group: Arc<Group>,
 }
 
 /// A frame in the buffer.
 #[derive(Debug)]
 struct Pending {
-    group: Arc<Group>,
     frame_bytes: u32,
     what: What,
 }
@@ -47,11 +44,9 @@ fn closed() -> Error {
 }
 
 impl RaftLogWriter {
-    /// Keeps the newest entries in memory, up to `cache_bytes`.
-    pub fn new(log: LogWriter, cache_bytes: usize) -> Self {
+    pub fn new(log: LogWriter, group: Arc<Group>) -> Self {
         let (pending, pending_bytes, written_bytes) = (Vec::new(), 0, 0);
-        let tails = Tails::new(cache_bytes);
-        RaftLogWriter { log: Some(log), pending, pending_bytes, written_bytes, batch: 1, tails }
+        RaftLogWriter { log: Some(log), pending, pending_bytes, written_bytes, batch: 1, group }
     }
 
     /// Returns the log. Fails if it is closed.
@@ -64,7 +59,7 @@ impl RaftLogWriter {
         self.log.as_ref()
     }
 
-    /// Takes the log, which closes it for all groups.
+    /// Takes the log, which closes it.
     pub fn take_log(&mut self) -> Result<LogWriter> {
         self.log.take().ok_or_else(closed)
     }
@@ -75,55 +70,43 @@ impl RaftLogWriter {
     }
 
     /// Adds an entry.
-    pub fn push_entry(&mut self, group: &Arc<Group>, entry: Entry) -> Result<()> {
+    pub fn push_entry(&mut self, entry: Entry) -> Result<()> {
         let payload = encode_payload(&entry.payload)?;
-        self.push(group, FrameKind::Entry, entry.log_id, &payload, What::Entry(entry))
+        self.push(FrameKind::Entry, entry.log_id, &payload, What::Entry(entry))
     }
 
     /// Adds a truncation that removes the entries from `first_void` on.
-    pub fn push_truncation(&mut self, group: &Arc<Group>, first_void: u64) -> Result<()> {
+    pub fn push_truncation(&mut self, first_void: u64) -> Result<()> {
         let payload = first_void.to_le_bytes();
         let id = LogId::new_term_index(0, first_void);
-        self.push(group, FrameKind::Truncate, id, &payload, What::Truncation(first_void))
+        self.push(FrameKind::Truncate, id, &payload, What::Truncation(first_void))
     }
 
     /// Adds a state, which becomes the group's state. `oldest` is the first segment that is still needed. If it is
     /// `None`, the oldest existing segment is used.
-    pub fn push_state(
-        &mut self,
-        group: &Arc<Group>,
-        hard: HardState,
-        oldest: Option<u64>,
-    ) -> Result<()> {
+    pub fn push_state(&mut self, hard: HardState, oldest: Option<u64>) -> Result<()> {
         let oldest = if let Some(oldest) = oldest { oldest } else { self.log()?.segments()[0].0 };
         let id = LogId::new_term_index(0, 0);
-        self.push(group, FrameKind::State, id, &hard.encode(oldest), What::State)?;
-        group.state.lock().hard = hard;
+        self.push(FrameKind::State, id, &hard.encode(oldest), What::State)?;
+        self.group.state.lock().hard = hard;
         Ok(())
     }
 
-    fn push(
-        &mut self,
-        group: &Arc<Group>,
-        kind: FrameKind,
-        id: LogId,
-        payload: &[u8],
-        what: What,
-    ) -> Result<()> {
+    fn push(&mut self, kind: FrameKind, id: LogId, payload: &[u8], what: What) -> Result<()> {
         let frame_bytes = self.log()?.frame_bytes(0, payload.len());
         self.make_room(frame_bytes)?;
-        let (shard, term, index) = (group.shard, id.leader_id.term, id.index);
+        let (shard, term, index) = (self.group.number, id.leader_id.term, id.index);
         let meta =
             FrameMeta { shard, kind, term, index, request_id: &[], txn: [0; 16], apply_version: 1 };
         self.log()?.append(&meta, payload)?;
-        self.note(group, frame_bytes, what);
+        self.note(frame_bytes, what);
         Ok(())
     }
 
-    fn note(&mut self, group: &Arc<Group>, frame_bytes: usize, what: What) {
+    fn note(&mut self, frame_bytes: usize, what: What) {
         self.pending_bytes += frame_bytes;
         let frame_bytes = frame_bytes as u32;
-        self.pending.push(Pending { group: group.clone(), frame_bytes, what });
+        self.pending.push(Pending { frame_bytes, what });
     }
 
     /// Writes the buffer if the next frame would make it larger than `RAFT_WRITE_BYTES_MAX`.
@@ -132,37 +115,27 @@ impl RaftLogWriter {
         if full && self.pending_bytes > 0 { self.write() } else { Ok(()) }
     }
 
-    /// Writes all frames at once and updates the state of their groups. If the write fails, all groups with a frame in
-    /// it have failed.
+    /// Writes all frames at once and updates the state of the group. If the write fails, the group has failed.
     pub fn write(&mut self) -> Result<()> {
         let pending = std::mem::take(&mut self.pending);
         let pending_bytes = std::mem::take(&mut self.pending_bytes) as u64;
         let writer = self.log()?;
         if let Err(cause) = writer.write() {
-            pending.iter().for_each(|frame| frame.group.fail(&cause));
+            self.group.fail(&cause);
             return Err(cause);
         }
         // All frames of a write are adjacent in one segment, so the end of the write gives all positions.
         let end = writer.written_end();
         self.written_bytes += pending_bytes;
         let mut offset = end.offset - pending_bytes;
-        for Pending { group, frame_bytes, what } in pending {
+        let mut state = self.group.state.lock();
+        for Pending { frame_bytes, what } in pending {
             let place = FramePlace { start: Position { offset, ..end }, bytes: frame_bytes };
             offset += u64::from(frame_bytes);
-            let mut state = group.state.lock();
             match what {
-                What::Entry(entry) => {
-                    let (index, bytes) = (entry.log_id.index, bytes_of(&entry));
-                    state.push(entry, place);
-                    drop(state);
-                    self.tails.note(group, index, bytes);
-                }
-                What::Truncation(first_void) => {
-                    state.truncate(first_void);
-                    drop(state);
-                    self.tails.truncate(&group, first_void);
-                }
-                What::State => state.state_generation = Some(end.generation),
+                What::Entry(entry) => state.push(entry, place),
+                What::Truncation(first_void) => state.truncate(first_void),
+                What::State => {}
             }
         }
         Ok(())
@@ -177,11 +150,5 @@ impl RaftLogWriter {
     pub fn write_batch(&mut self) -> Result<()> {
         self.batch += 1;
         self.write()
-    }
-
-    /// Returns the number of frames in the buffer.
-    #[cfg(test)]
-    pub fn pending_frames(&self) -> usize {
-        self.pending.len()
     }
 }

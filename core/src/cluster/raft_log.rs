@@ -1,16 +1,13 @@
-//! The log of a node, shared by its Raft groups. Opens and closes the log, and creates the store of each group.
+//! The Raft log of one replica. Opens and closes the log, and creates its store.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::consensus::GROUP;
 use super::data::missing::MissingEntries;
 use super::encoding::decode_entry;
 use super::group::Group;
 use super::log_store::LogStore;
-use super::log_writer::RaftLogWriter;
 use super::shared::Shared;
 use super::state::GroupState;
 use super::types::{LogId, Payload, Vote};
@@ -18,7 +15,6 @@ use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
 use crate::log::SEGMENT_BYTES_DEFAULT;
 use crate::log::{self, Frame, FrameKind, FrameReader, LogOptions, LogWriter, Position, Recovered};
 use crate::shard::environment::Environment;
@@ -29,7 +25,7 @@ const SEGMENTS_OPEN_MAX: usize = 16;
 /// Default size of the newest entries kept in memory, in bytes.
 const CACHE_BYTES_DEFAULT: usize = 16 << 20;
 
-/// Location and sizes of a node's log.
+/// Location and sizes of a Raft log.
 #[derive(Clone, Debug)]
 pub struct RaftLogOptions {
     /// The file system.
@@ -38,9 +34,11 @@ pub struct RaftLogOptions {
     pub dir: PathBuf,
     /// Id of the database. It is part of every segment's header.
     pub database_id: [u8; 16],
+    /// Number of the Raft group. It is part of every frame.
+    pub group: u32,
     /// Size of a segment, in bytes.
     pub segment_bytes: u64,
-    /// Size of the newest entries kept in memory, in bytes, for all groups together.
+    /// Size of the newest entries kept in memory, in bytes.
     pub cache_bytes: usize,
     /// Position up to which the log is known to be synced, if this is known. Invalid data before it is corruption and
     /// not an interrupted write.
@@ -50,12 +48,13 @@ pub struct RaftLogOptions {
 }
 
 impl RaftLogOptions {
-    /// Returns options with the default sizes.
+    /// Returns options for the first group, with the default sizes.
     pub fn new(vfs: Arc<dyn Vfs>, dir: impl Into<PathBuf>, database_id: [u8; 16]) -> Self {
         RaftLogOptions {
             vfs,
             dir: dir.into(),
             database_id,
+            group: 0,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             cache_bytes: CACHE_BYTES_DEFAULT,
             known_end: None,
@@ -64,7 +63,7 @@ impl RaftLogOptions {
     }
 }
 
-/// The log of a node. Clones refer to the same log.
+/// The log of one Raft group on this node. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct RaftLog {
     shared: Arc<Shared>,
@@ -74,75 +73,54 @@ pub struct RaftLog {
 
 impl RaftLog {
     /// Opens the log, or creates it if it does not exist. Also returns what recovery found. The caller must hold the
-    /// lock of the database.
+    /// lock of the database. Fails with `corrupt` if the log has a frame of another group.
     pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, Recovered)> {
         let pool = Arc::new(FilePool::new(options.vfs.clone(), SEGMENTS_OPEN_MAX));
         let frames = FrameReader::new(pool, &options.dir, options.database_id);
-        let (groups, recovered, orders_erasure) = replay(options, &frames)?;
+        let (state, recovered, orders_erasure) = replay(options, &frames)?;
         let log_options = LogOptions {
             segment_bytes: options.segment_bytes,
             ..LogOptions::new(options.database_id)
         };
         let found = (recovered.end.generation > 0).then_some(&recovered);
         let writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, found)?;
-        let groups = groups.into_iter().map(|(shard, state)| (shard, Group::new(shard, state)));
-        let shared = Shared::new(
-            RaftLogWriter::new(writer, options.cache_bytes),
-            frames,
-            groups.collect(),
-            options,
-        );
+        let group = Group::new(options.group, state);
+        let shared = Shared::new(writer, frames, group, options.env.clone());
         Ok((RaftLog { shared: Arc::new(shared), orders_erasure }, recovered))
     }
 
-    /// Returns the store of the group `shard`. It is empty if the log contains nothing of the group. Fails with
-    /// `locked` while another store of the group exists, because a log has only one writer.
-    pub fn store(&self, shard: u32) -> Result<LogStore> {
-        let mut groups = self.shared.groups.lock();
-        let group =
-            groups.entry(shard).or_insert_with(|| Group::new(shard, GroupState::default())).clone();
-        drop(groups);
+    /// Returns the number of the group.
+    pub fn group(&self) -> u32 {
+        self.shared.group.number
+    }
+
+    /// Returns the store. Fails with `locked` while another store exists, because a log has only one writer.
+    pub fn store(&self) -> Result<LogStore> {
+        let group = &self.shared.group;
         group.check()?;
         if group.taken.swap(true, Ordering::AcqRel) {
-            let detail = format!("the log of group {shard} is in use");
+            let detail = format!("the log of group {} is in use", group.number);
             return Err(Error::new(Code::Locked, detail));
         }
-        Ok(LogStore::new(self.shared.clone(), group))
+        Ok(LogStore::new(self.shared.clone()))
     }
 
-    /// Returns the reason why the group `shard` of this node does not lack `missing`. Returns `None` if it lacks these
-    /// entries, so that the node has to copy all data.
-    pub fn refusal(&self, shard: u32, missing: &MissingEntries) -> Option<String> {
-        let group = self.shared.groups.lock().get(&shard).cloned()?;
-        let state = group.state.lock();
-        missing.refusal(&state)
+    /// Returns the reason why this node does not lack `missing`. Returns `None` if it lacks these entries, so that the
+    /// node has to copy all data.
+    pub fn refusal(&self, missing: &MissingEntries) -> Option<String> {
+        missing.refusal(&self.shared.group.state.lock())
     }
 
-    /// Returns the newest vote of the group `shard`, its last entry, and the newest entry known to be committed.
-    pub(super) fn newest(&self, shard: u32) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
-        let Some(group) = self.shared.groups.lock().get(&shard).cloned() else {
-            return (None, None, None);
-        };
-        let state = group.state.lock();
+    /// Returns the newest vote, the last entry, and the newest entry known to be committed.
+    pub(super) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
+        let state = self.shared.group.state.lock();
         (state.hard.vote, state.last(), state.hard.committed)
     }
 
-    /// Notes that the entries of the group `shard` up to `index` are to be deleted.
-    pub(super) fn note_unneeded(&self, shard: u32, index: u64) {
-        if let Some(group) = self.shared.groups.lock().get(&shard) {
-            let mut state = group.state.lock();
-            state.unneeded = state.unneeded.max(index);
-        }
-    }
-
-    /// Returns the groups that have data in the log.
-    pub fn shards(&self) -> Vec<u32> {
-        let groups = self.shared.groups.lock();
-        let is_known = |group: &Group| {
-            let state = group.state.lock();
-            state.state_generation.is_some() || !state.index.is_empty()
-        };
-        groups.values().filter(|group| is_known(group)).map(|group| group.shard).collect()
+    /// Notes that the entries up to `index` are to be deleted.
+    pub(super) fn note_unneeded(&self, index: u64) {
+        let mut state = self.shared.group.state.lock();
+        state.unneeded = state.unneeded.max(index);
     }
 
     /// Returns generation and size in bytes of every segment, oldest first.
@@ -151,9 +129,9 @@ impl RaftLog {
         writer.open_log().map(LogWriter::segments).unwrap_or_default()
     }
 
-    /// Returns the first entry of a group to keep, if the log may have at most `bytes_max` bytes in addition to the
+    /// Returns the first entry to keep, if the log may have at most `bytes_max` bytes in addition to the
     /// newest segment.
-    pub fn first_to_keep(&self, shard: u32, bytes_max: u64) -> u64 {
+    pub fn first_to_keep(&self, bytes_max: u64) -> u64 {
         let mut segments = self.segments();
         segments.pop();
         let mut kept_bytes = 0;
@@ -162,8 +140,7 @@ impl RaftLog {
             kept_bytes <= bytes_max
         });
         let Some(dropped) = segments.len().checked_sub(newer.count() + 1) else { return 0 };
-        let group = self.shared.groups.lock().get(&shard).cloned();
-        group.map_or(0, |group| group.state.lock().index.first_behind(segments[dropped].0))
+        self.shared.group.state.lock().index.first_behind(segments[dropped].0)
     }
 
     /// Whether the log contained an entry that orders the erasure of documents when it was opened. Then it may also
@@ -172,21 +149,19 @@ impl RaftLog {
         self.orders_erasure
     }
 
-    /// Begins a new segment in a new file, so that earlier segments are deleted instead of reused when no group needs
-    /// them any more. Returns its generation, and the last entry of the group `shard` in earlier segments.
-    pub fn begin_new_file(&self, shard: u32) -> Result<(u64, u64)> {
+    /// Begins a new segment in a new file, so that earlier segments are deleted instead of reused when they are not
+    /// needed any more. Returns its generation, and the last entry in earlier segments.
+    pub fn begin_new_file(&self) -> Result<(u64, u64)> {
         let generation = self.shared.begin_new_file()?;
-        let group = self.shared.groups.lock().get(&shard).cloned();
-        let last = group.and_then(|group| group.state.lock().last());
+        let last = self.shared.group.state.lock().last();
         Ok((generation, last.map_or(0, |last| last.index)))
     }
 
-    /// Whether no file contains entries of segments before `generation`. Deletes segments that no group needs.
-    pub fn is_gone_before(&self, shard: u32, generation: u64) -> Result<bool> {
+    /// Whether no file contains entries of segments before `generation`. Deletes segments that are not needed.
+    pub fn is_gone_before(&self, generation: u64) -> Result<bool> {
         let is_gone = || self.segments().first().is_none_or(|(oldest, _)| *oldest >= generation);
         if !is_gone() {
-            let group = self.shared.groups.lock().get(&shard).cloned();
-            group.map_or(Ok(()), |group| self.shared.recycle(&group))?;
+            self.shared.recycle()?;
         }
         Ok(is_gone())
     }
@@ -202,41 +177,35 @@ impl RaftLog {
         self.shared.writer.lock().open_log().map(LogWriter::synced_end)
     }
 
-    /// Returns the number of frames in the buffer.
-    #[cfg(test)]
-    pub(super) fn pending_frames(&self) -> usize {
-        self.shared.writer.lock().pending_frames()
-    }
-
     /// Closes the log and returns its end. Fails while a store exists.
     pub fn close(self) -> Result<Position> {
-        let groups = self.shared.groups.lock();
-        if let Some(group) = groups.values().find(|group| group.taken.load(Ordering::Acquire)) {
-            let detail = format!("the log of group {} is still in use", group.shard);
+        let group = &self.shared.group;
+        if group.taken.load(Ordering::Acquire) {
+            let detail = format!("the log of group {} is still in use", group.number);
             return Err(Error::new(Code::Locked, detail));
         }
         // Readers may still exist. Make them fail, so that they never read files of a log opened later.
-        let closed = Error::new(Code::Closed, "the Raft log was closed");
-        groups.values().for_each(|group| group.fail(&closed));
-        drop(groups);
+        group.fail(&Error::new(Code::Closed, "the Raft log was closed"));
         let mut writer = self.shared.writer.lock();
         writer.write()?;
         writer.take_log()?.close()
     }
 }
 
-/// Rebuilds the state of every group from the frames in the log. Also returns whether an entry orders an erasure.
-fn replay(
-    options: &RaftLogOptions,
-    frames: &FrameReader,
-) -> Result<(BTreeMap<u32, GroupState>, Recovered, bool)> {
+/// Rebuilds the state of the group from the frames in the log. Also returns whether an entry orders an erasure.
+fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState, Recovered, bool)> {
     let mut orders_erasure = false;
-    let mut groups: BTreeMap<u32, GroupState> = BTreeMap::new();
+    let mut state = GroupState::new(options.cache_bytes);
     let mut oldest_needed = 1;
     let mut take = |frame: Frame| {
-        let shard = if bug!("group_not_checked") { GROUP } else { frame.shard };
-        let group = groups.entry(shard).or_default();
-        let oldest = group.replay(&frame).map_err(|(code, what)| {
+        let replayed = match (frame.shard, options.group) {
+            (found, own) if found == own => state.replay(&frame),
+            (found, own) => Err((
+                Code::Corrupt,
+                format!("a frame of group {found} is in the log of group {own}"),
+            )),
+        };
+        let oldest = replayed.map_err(|(code, what)| {
             let (start, path) = (frame.start(), frames.segment_path(frame.start().generation));
             match code {
                 Code::Corrupt => Error::corrupt(&path, start.offset, what),
@@ -263,10 +232,8 @@ fn replay(
     if recovered.oldest_generation > oldest_needed {
         return Err(lost(format!("segment {oldest_needed} of the log is missing")));
     }
-    for (shard, group) in &groups {
-        if let Some(what) = group.missing() {
-            return Err(lost(format!("group {shard}: {what}")));
-        }
+    if let Some(what) = state.missing() {
+        return Err(lost(format!("group {}: {what}", options.group)));
     }
-    Ok((groups, recovered, orders_erasure))
+    Ok((state, recovered, orders_erasure))
 }

@@ -12,11 +12,9 @@ use crate::error::{Code, Error, Result};
 use crate::log::{Frame, FrameKind, FramePlace};
 
 /// State of one group.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct GroupState {
     pub hard: HardState,
-    /// Generation of the segment with the newest frame of kind State.
-    pub state_generation: Option<u64>,
     pub index: EntryIndex,
     pub tail: Tail,
     /// Entries up to this one are to be deleted. They still exist while another node receives them.
@@ -24,6 +22,12 @@ pub(super) struct GroupState {
 }
 
 impl GroupState {
+    /// The state of an empty log. The newest entries stay in memory, up to `cache_bytes`.
+    pub fn new(cache_bytes: usize) -> Self {
+        let (hard, index) = (HardState::default(), EntryIndex::default());
+        GroupState { hard, index, tail: Tail::new(cache_bytes), unneeded: 0 }
+    }
+
     /// Returns the newest entry, or the last purged one if there are no entries.
     pub fn last(&self) -> Option<LogId> {
         self.index.last().or(self.hard.purged)
@@ -126,7 +130,6 @@ impl GroupState {
                     self.index.purge(purged.index);
                 }
                 self.hard = hard;
-                self.state_generation = Some(frame.position.generation);
                 return Ok(Some(oldest));
             }
             FrameKind::End | FrameKind::Close => {}

@@ -118,7 +118,7 @@ mod tests {
 
     /// The contents of the file after several power losses, each of them once.
     fn after_power_loss(disk: &SimDisk) -> Vec<Vec<u8>> {
-        let images = |mode| (0..8).map(move |seed| disk.crash_image(mode, seed));
+        let images = |mode| (0..64).map(move |seed| disk.crash_image(mode, seed));
         let images = CrashMode::HONEST.into_iter().flat_map(images);
         let mut contents: Vec<Vec<u8>> = images.map(|image| image.read_file("d/f")).collect();
         contents.sort();

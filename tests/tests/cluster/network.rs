@@ -10,7 +10,7 @@ use blockdb::cluster::consensus::Node;
 use blockdb::cluster::leading::confirming;
 use blockdb::cluster::membership::returning::{Known, Probation};
 use blockdb::cluster::{
-    Command, Entry, GroupLog, LeaderId, Member, MissingEntries, NodeId, Payload, Vote,
+    Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
 use blockdb::host::simulated::Dice;
 use openraft::async_runtime::OneshotSender;
@@ -55,7 +55,7 @@ pub struct Weather {
     /// The running nodes.
     pub nodes: BTreeMap<NodeId, Node<Types>>,
     /// The log and the probation of each node that was started.
-    pub started: BTreeMap<NodeId, (GroupLog, Arc<Probation>)>,
+    pub started: BTreeMap<NodeId, (RaftLog, Arc<Probation>)>,
     /// Blocked links.
     pub blocked: BTreeSet<Link>,
     /// Messages per thousand that break their connection.

@@ -9,7 +9,7 @@ use blockdb::cluster::consensus::{self, Node, Settings, Start, Timing, Waiting};
 use blockdb::cluster::leading::rounds::Rounds;
 use blockdb::cluster::membership::founding;
 use blockdb::cluster::membership::returning::Returning;
-use blockdb::cluster::{Announced, LogId, Member, Membership, NodeId, RaftLog, RaftLogOptions};
+use blockdb::cluster::{Announced, Member, Membership, NodeId};
 use blockdb::disk::simulated::{CrashMode, SimDisk};
 use blockdb::host::Host;
 use blockdb::host::simulated::{Dice, SimClock};
@@ -42,8 +42,6 @@ mod reads;
 const NODES: [NodeId; 3] = [1, 2, 3];
 /// Number of the group of these nodes.
 const GROUP: u32 = 3;
-/// Number of a group that has a state in the same logs, but writes nothing.
-const IDLE: u32 = 0;
 const START_US: i64 = 1_767_225_600_000_000;
 const FOLDER: &str = "/db";
 /// After the last fault, writes must succeed and replicas must become equal within this time.
@@ -113,27 +111,15 @@ fn found() -> Result<BTreeMap<NodeId, SimDisk>> {
     let letters = db.create_collection("letters", CollectionOptions::new().block_records(5))?;
     letters.create_index("by_text", &["text"], IndexOptions::default())?;
     db.close()?;
-    let id = db.database().shard.env.database_id;
     let nodes = NODES.map(|node| Ok((node, Member::new(format!("{node}"), "")?)));
     let nodes = nodes.into_iter().collect::<Result<BTreeMap<_, _>>>()?;
     let members = Membership::new(vec![BTreeSet::from(NODES)], nodes).expect("three voters");
     let seat = |node| {
         let disk = disk.process_crash_image();
         founding::found(FOLDER.as_ref(), &options(&disk, node), node, [7; 16], &members)?;
-        begin_idle_group(&disk, id.0)?;
         Ok((node, disk))
     };
     NODES.into_iter().map(seat).collect()
-}
-
-/// Stores the state of another group in the log of a node.
-fn begin_idle_group(disk: &SimDisk, id: [u8; 16]) -> Result<()> {
-    let dir = founding::log_folder(FOLDER.as_ref());
-    let log = RaftLogOptions::new(Arc::new(disk.clone()), dir, id);
-    let segment_bytes = small().log_segment_bytes;
-    let (log, _) = RaftLog::open(&RaftLogOptions { segment_bytes, ..log })?;
-    log.store(IDLE)?.begin_behind(LogId::new_term_index(1, 5))?;
-    log.close().map(drop)
 }
 
 /// The options of a node with this disk and clock.
@@ -208,9 +194,6 @@ impl World {
         let database = db.database();
         let [log_bytes_max, behind_bytes_max] = self.kept_bytes;
         let log = founding::open_log(database)?;
-        if log.shards() != [IDLE, GROUP] {
-            return Err(Error::new(Code::Internal, "the log has lost the state of a group"));
-        }
         let announced = Announced::default();
         let start = Start {
             number: node,

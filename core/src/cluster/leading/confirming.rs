@@ -9,7 +9,7 @@
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
-use crate::cluster::group_log::GroupLog;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, Vote};
 
 /// The entry that only this question names as committed. A heartbeat of a new cluster can do so too. Then the answer is
@@ -39,7 +39,7 @@ pub(in crate::cluster) fn is_question<C: GroupTypes>(request: &AppendEntriesRequ
 /// because it is another request, or because the node does not follow this leader yet.
 pub fn answer<C: GroupTypes>(
     request: &AppendEntriesRequest<C>,
-    log: &GroupLog,
+    log: &RaftLog,
 ) -> Option<AppendEntriesResponse<C>> {
     if !is_question(request) {
         return None;

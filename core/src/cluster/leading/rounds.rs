@@ -42,9 +42,9 @@ use tokio::sync::Mutex;
 use super::shared_round::SharedRound;
 use super::voters::{Ballot, Voters};
 use crate::cluster::consensus::Node;
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::peer::Peers;
 use crate::cluster::piggyback::Announced;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, NodeId, TypeConfig, Vote};
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
@@ -73,7 +73,7 @@ where
     N: RaftNetworkFactory<C>,
 {
     node: Node<C>,
-    log: GroupLog,
+    log: RaftLog,
     shard: Arc<Shard>,
     announced: Announced,
     /// Time limit of a round. All later reads wait for its end.
@@ -93,7 +93,7 @@ where
     /// others through `network`.
     pub fn new(
         node: Node<C>,
-        log: GroupLog,
+        log: RaftLog,
         shard: Arc<Shard>,
         announced: Announced,
         network: N,

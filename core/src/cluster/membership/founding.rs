@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use super::ended::Ended;
 use crate::cluster::data::receiving::{begin_log, remove_within, replaced};
 use crate::cluster::encoding::{membership_bytes, membership_of};
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::raft_log::{RaftLog, RaftLogOptions};
 use crate::cluster::types::{LogId, Member, Membership, NodeId};
 use crate::collection::CollectionId;
@@ -111,9 +110,8 @@ pub fn found(
 }
 
 /// Opens the Raft log of a node whose database is open.
-pub fn open_log(database: &Database) -> Result<GroupLog> {
-    let (log, _) = RaftLog::open(&log_options(database))?;
-    Ok(GroupLog::new(log, database.shard.env.group))
+pub fn open_log(database: &Database) -> Result<RaftLog> {
+    RaftLog::open(&log_options(database)).map(|(log, _)| log)
 }
 
 /// Returns the location and the sizes of the Raft log of `database`.
@@ -125,8 +123,8 @@ fn log_options(database: &Database) -> RaftLogOptions {
     let cache_bytes = options.cache_bytes.min(env.tuning.memory_bytes as usize / CACHE_PART);
     // A node can have many groups.
     let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
-    let env = Some(env.clone());
-    RaftLogOptions { segment_bytes, cache_bytes, env, ..options }
+    let (group, env) = (env.group, Some(env.clone()));
+    RaftLogOptions { group, segment_bytes, cache_bytes, env, ..options }
 }
 
 /// Opens the Raft log of a stopped node, or creates it. The caller must hold the lock of the folder `dir`.
@@ -134,11 +132,11 @@ pub(in crate::cluster) fn open_stopped_log(
     options: &Options,
     dir: &Path,
     database_id: CollectionId,
-) -> Result<GroupLog> {
+) -> Result<RaftLog> {
     let raft = RaftLogOptions::new(options.host.vfs.clone(), log_folder(dir), database_id.0);
     let segment_bytes = options.tuning.log_segment_bytes;
-    let (log, _) = RaftLog::open(&RaftLogOptions { segment_bytes, ..raft })?;
-    Ok(GroupLog::new(log, options.group))
+    let raft = RaftLogOptions { group: options.group, segment_bytes, ..raft };
+    RaftLog::open(&raft).map(|(log, _)| log)
 }
 
 /// Creates a cluster of several nodes at once. Each gets a copy of the database in the first folder, which is created

@@ -17,7 +17,7 @@ use super::ended::Ended;
 use super::founding::open_stopped_log;
 use crate::cluster::data::receiving::replaced;
 use crate::cluster::encoding::membership_of;
-use crate::cluster::group_log::GroupLog;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{Entry, LogId, Member, Membership, NodeId, Payload};
 use crate::collection::CollectionId;
 use crate::database::{Options, group_dir, recovery};
@@ -180,7 +180,7 @@ fn open_log(
     options: &Options,
     id: CollectionId,
     restart: &RestartPoint,
-) -> Result<(GroupLog, LogId)> {
+) -> Result<(RaftLog, LogId)> {
     let log = open_stopped_log(options, dir, id)?;
     let last = log.store()?.last();
     let term = restart.member.as_ref().map_or(0, |member| member.term);

@@ -44,8 +44,8 @@ use openraft::type_config::TypeConfigExt;
 
 use crate::cluster::consensus::Node;
 use crate::cluster::data::missing::MissingEntries;
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::leading::rounds::Support;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, NodeId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -88,7 +88,7 @@ pub struct Known {
 
 impl Known {
     /// Returns what the member `node`, which uses `log`, knows about node `other`.
-    pub fn of<C: GroupTypes>(node: &Node<C>, log: &GroupLog, other: NodeId) -> Self {
+    pub fn of<C: GroupTypes>(node: &Node<C>, log: &RaftLog, other: NodeId) -> Self {
         let metrics = node.metrics().borrow_watched().clone();
         let leads = metrics.state == ServerState::Leader;
         let (vote, last, committed) = log.newest();
@@ -103,7 +103,7 @@ impl Known {
     }
 
     /// Returns the entries that the node with this `log` lacks although it has acknowledged them to this member.
-    fn lost_by(&self, log: &GroupLog) -> Option<MissingEntries> {
+    fn lost_by(&self, log: &RaftLog) -> Option<MissingEntries> {
         let (leader, last) = (self.vote?, self.acknowledged?);
         let lost = MissingEntries { leader, last };
         log.refusal(&lost).is_none().then_some(lost)
@@ -140,7 +140,7 @@ impl Probation {
         &self,
         leader: &Vote,
         node: &Node<C>,
-        log: &GroupLog,
+        log: &RaftLog,
     ) -> bool {
         if !self.was_alone || !leader.committed {
             return false;
@@ -185,7 +185,7 @@ impl Probation {
     }
 
     /// Returns what the node `own` with this `log` can state about its votes. `None` while it may have forgotten one.
-    pub fn support(&self, own: NodeId, log: &GroupLog) -> Option<Support> {
+    pub fn support(&self, own: NodeId, log: &RaftLog) -> Option<Support> {
         let (vote, ..) = self.knows_votes().then(|| log.newest())?;
         Some(Support { node: own, term: vote?.leader_id.term })
     }
@@ -202,7 +202,7 @@ impl Probation {
 /// A node on probation.
 pub struct Returning<C: GroupTypes> {
     node: Node<C>,
-    log: GroupLog,
+    log: RaftLog,
     /// The sets of voters that need a majority each.
     voters: Vec<BTreeSet<NodeId>>,
     probation: Arc<Probation>,
@@ -211,7 +211,7 @@ pub struct Returning<C: GroupTypes> {
 impl<C: GroupTypes> Returning<C> {
     /// Begins the probation of a node that has just started and uses `log`. This must happen before other nodes can reach
     /// it.
-    pub async fn begin(node: Node<C>, log: GroupLog) -> Result<Self> {
+    pub async fn begin(node: Node<C>, log: RaftLog) -> Result<Self> {
         let voters = node
             .with_raft_state(|state| state.membership_state.effective().get_joint_config().clone());
         let voters =

@@ -9,9 +9,9 @@ use tonic::Status;
 use super::convert::{self, Recipient};
 use super::service::{ON_PROBATION, check, malformed, status};
 use crate::cluster::consensus::Node;
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::leading::confirming;
 use crate::cluster::membership::returning::Probation;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::ticks::Heard;
 use crate::cluster::types::{NodeId, TypeConfig};
 use crate::collection::CollectionId;
@@ -24,7 +24,7 @@ pub(super) struct Follower {
     own: Identity,
     node: Node<TypeConfig>,
     probation: Arc<Probation>,
-    log: GroupLog,
+    log: RaftLog,
     database: Arc<Database>,
     /// The only collection that this node stores, if it is a light one.
     only: Option<CollectionId>,
@@ -35,7 +35,7 @@ impl Follower {
     pub fn new(
         own: Identity,
         node: Node<TypeConfig>,
-        (log, probation): (GroupLog, Arc<Probation>),
+        (log, probation): (RaftLog, Arc<Probation>),
         database: Arc<Database>,
     ) -> Self {
         let only =

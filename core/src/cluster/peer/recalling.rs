@@ -12,9 +12,9 @@ use super::convert::{self, Recipient};
 use super::service::{malformed, no_replica, status};
 use crate::cluster::consensus::Node;
 use crate::cluster::encoding::membership_of;
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::membership::recovering::continues;
 use crate::cluster::membership::returning::Known;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{LogId, TypeConfig};
 use crate::error::{Code, Error, Result};
 use crate::shard::replica::member::{Identity, Member};
@@ -39,7 +39,7 @@ fn standing_of(from: Identity, members: u64, own: &Member) -> Result<Standing> {
 pub(super) fn recall(
     request: &wire::RecallRequest,
     node: &Node<TypeConfig>,
-    log: &GroupLog,
+    log: &RaftLog,
     own: &Member,
 ) -> Result<wire::RecallResponse, Status> {
     let from = request.from.as_ref().ok_or_else(|| Error::invalid("the request names no node"));

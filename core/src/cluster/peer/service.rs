@@ -20,11 +20,11 @@ use crate::cluster::consensus::Node;
 use crate::cluster::data::comparing;
 use crate::cluster::data::copying;
 use crate::cluster::data::missing::MissingEntries;
-use crate::cluster::group_log::GroupLog;
 use crate::cluster::leading::rounds::{Rounds, Support};
 use crate::cluster::membership::joining;
 use crate::cluster::membership::members;
 use crate::cluster::membership::returning::Probation;
+use crate::cluster::raft_log::RaftLog;
 use crate::cluster::ticks::Heard;
 use crate::cluster::types::TypeConfig;
 use crate::database::Database;
@@ -59,7 +59,7 @@ pub struct PeerService {
     node: Node<TypeConfig>,
     rounds: Arc<Rounds>,
     database: Arc<Database>,
-    log: GroupLog,
+    log: RaftLog,
     follower: Follower,
     probation: Arc<Probation>,
     wanted: mpsc::Sender<Wanted>,
@@ -81,7 +81,7 @@ impl PeerService {
         node: Node<TypeConfig>,
         rounds: Arc<Rounds>,
         database: Arc<Database>,
-        (log, probation): (GroupLog, Arc<Probation>),
+        (log, probation): (RaftLog, Arc<Probation>),
         wanted: mpsc::Sender<Wanted>,
         prefers_lead: bool,
     ) -> Self {

@@ -7,7 +7,6 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::cluster::consensus::GROUP;
 use crate::cluster::data::receiving::{ReceivingFolder, begin_log};
 use crate::cluster::encoding::membership_bytes;
 use crate::cluster::membership::{founding, recovering};
@@ -122,7 +121,7 @@ fn a_node_keeps_its_vote_and_refuses_a_copy_without_its_entries() {
     let options = on(&disk);
     let raft = RaftLogOptions::new(Arc::new(disk), dir.join("raft"), DATABASE);
     let log = open(&raft);
-    let mut store = log.store(GROUP).unwrap();
+    let mut store = log.store().unwrap();
     append(&mut store, vec![blank(1, 1), blank(1, 2)]).unwrap();
     save_vote(&mut store, Vote::new(4, 2)).unwrap();
     drop(store);
@@ -132,7 +131,7 @@ fn a_node_keeps_its_vote_and_refuses_a_copy_without_its_entries() {
     begin_log(&options, dir, CollectionId(DATABASE), id(3, 50)).unwrap();
 
     let log = open(&raft);
-    let store = log.store(GROUP).unwrap();
+    let store = log.store().unwrap();
     assert_eq!(store.last(), Some(id(3, 50)));
     let vote = now(RaftLogReader::<TypeConfig>::read_vote(&mut store.reader())).unwrap();
     assert_eq!(vote, Some(Vote::new(4, 2)));
@@ -144,7 +143,7 @@ fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
     let options = on(&disk);
     write_node(&disk, dir);
     let log = open(&RaftLogOptions::new(Arc::new(disk.clone()), dir.join("raft"), DATABASE));
-    let mut store = log.store(GROUP).unwrap();
+    let mut store = log.store().unwrap();
     append(&mut store, vec![blank(1, 1), blank(1, 2), blank(2, 3)]).unwrap();
     save_vote(&mut store, Vote::new(4, 2)).unwrap();
     drop(store);
@@ -170,12 +169,12 @@ fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
 #[test]
 fn entries_that_are_to_be_deleted_count_as_deleted() {
     let log = open(&options(Arc::new(disk())));
-    let mut store = log.store(GROUP).unwrap();
+    let mut store = log.store().unwrap();
     append(&mut store, (1..=9).map(|index| blank(1, index)).collect()).unwrap();
     purge(&mut store, id(1, 2)).unwrap();
     let reader = store.reader();
     assert_eq!(reader.last_unneeded(), Some(id(1, 2)));
-    log.note_unneeded(GROUP, 5);
+    log.note_unneeded(5);
     assert_eq!(reader.last_unneeded(), Some(id(1, 5)));
     for last in [5, 9] {
         purge(&mut store, id(1, last)).unwrap();

@@ -1,8 +1,7 @@
-//! Simulates a power loss and a kill before every disk operation of random scripts over two groups. Afterwards the log
+//! Simulates a power loss and a kill before every disk operation of random scripts. Afterwards the log
 //! must contain everything that was acknowledged, and nothing else except for all or the first part of the call in
 //! progress. The same must hold if the power is lost again while the log is opened.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
@@ -13,10 +12,8 @@ use crate::cases::is_sampled;
 use crate::disk::simulated::CrashMode;
 use crate::host::simulated::Dice;
 
-const SHARDS: [u32; 2] = [0, 7];
-
-/// What a caller knows about one group at any moment.
-#[derive(Clone, Default)]
+/// What a caller knows about the log at any moment.
+#[derive(Clone)]
 pub struct Known {
     /// The state after the last acknowledged call.
     pub acked: Model,
@@ -27,6 +24,23 @@ pub struct Known {
 }
 
 impl Known {
+    /// A log whose whole state is durable.
+    pub fn of(found: Model) -> Self {
+        Known { committed: vec![found.committed], acked: found, pending: None }
+    }
+
+    /// Notes that the call in progress has succeeded.
+    pub fn acknowledge(&mut self) {
+        let step = self.pending.take().unwrap();
+        let before = self.acked.clone();
+        self.acked.take(&step);
+        // A call that changes nothing, such as a truncation after the end, does not sync.
+        if step.is_durable() && self.acked != before {
+            self.committed.clear();
+        }
+        self.committed.push(self.acked.committed);
+    }
+
     /// Whether a crash may leave the state `found`.
     pub fn allows(&self, found: &Model) -> bool {
         let plain = Model { committed: found.committed, ..self.acked.clone() };
@@ -42,44 +56,8 @@ impl Known {
     }
 }
 
-/// What callers know about all groups.
-#[derive(Clone)]
-pub struct Truth(pub BTreeMap<u32, Known>);
-
-impl Truth {
-    pub fn new(shards: &[u32]) -> Self {
-        let known = Known { committed: vec![None], ..Known::default() };
-        Truth(shards.iter().map(|shard| (*shard, known.clone())).collect())
-    }
-
-    pub fn begin(&mut self, shard: u32, step: &Step) {
-        self.0.get_mut(&shard).unwrap().pending = Some(step.clone());
-    }
-
-    pub fn acknowledge(&mut self, shard: u32) {
-        let known = self.0.get_mut(&shard).unwrap();
-        let step = known.pending.take().unwrap();
-        let before = known.acked.clone();
-        known.acked.take(&step);
-        // A call that changes nothing, such as a truncation after the end, does not sync.
-        match step.is_durable() && known.acked != before {
-            // All groups share one log, so the sync makes the frames of every group durable.
-            true => {
-                self.0.values_mut().for_each(|known| known.committed = vec![known.acked.committed]);
-            }
-            false => known.committed.push(known.acked.committed),
-        }
-    }
-
-    /// Continues with the state found after a crash.
-    pub fn settle(&mut self, shard: u32, found: &Model) {
-        let known = self.0.get_mut(&shard).unwrap();
-        *known = Known { acked: found.clone(), pending: None, committed: vec![found.committed] };
-    }
-}
-
-/// Opens a disk image, checks every group, and appends another entry to each.
-pub fn check_image(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
+/// Opens a disk image, checks it, and appends another entry.
+pub fn check_image(image: &SimDisk, truth: &Known, label: &str, deep: bool) {
     if deep {
         let twice = image.process_crash_image();
         let (seen, name) = (truth.clone(), label.to_owned());
@@ -96,31 +74,18 @@ pub fn check_image(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
     }
     let options = small(image);
     let log = RaftLog::open(&options).unwrap_or_else(|error| panic!("{label}: {error}")).0;
-    let mut stores = SHARDS.map(|shard| log.store(shard).unwrap());
-    let mut settled = truth.clone();
-    for store in &mut stores {
-        let shard = store.shard();
-        let found = Model::of(store).unwrap_or_else(|error| panic!("{label}: {error}"));
-        let known = &truth.0[&shard];
-        assert!(known.allows(&found), "{label}, group {shard}: {found:#?}\n{:#?}", known.acked);
-        settled.settle(shard, &found);
-    }
+    let mut store = log.store().unwrap();
+    let mut found = Model::of(&mut store).unwrap_or_else(|error| panic!("{label}: {error}"));
+    assert!(truth.allows(&found), "{label}: {found:#?}\n{:#?}", truth.acked);
     // The log can be written again, and new entries are durable.
-    for store in &mut stores {
-        let shard = store.shard();
-        let last = settled.0[&shard].acked.last();
-        let next = last.map_or((0, 0), |last| (last.leader_id.term, last.index + 1));
-        let step = Step::Append(vec![entry(next.0, next.1, 300)]);
-        settled.begin(shard, &step);
-        step.call(store).unwrap();
-        settled.acknowledge(shard);
-    }
+    let next = found.last().map_or((0, 0), |last| (last.leader_id.term, last.index + 1));
+    let step = Step::Append(vec![entry(next.0, next.1, 300)]);
+    found.take(&step);
+    step.call(&mut store).unwrap();
     let again = open(&small(&image.crash_image(CrashMode::M3, 1)));
-    for shard in SHARDS {
-        let found = Model::of(&mut again.store(shard).unwrap()).unwrap();
-        assert_eq!(found, settled.0[&shard].acked, "{label}, group {shard}, after one more entry");
-    }
-    drop(stores);
+    let kept = Model::of(&mut again.store().unwrap()).unwrap();
+    assert_eq!(kept, found, "{label}, after one more entry");
+    drop(store);
     log.close().unwrap();
 }
 
@@ -128,7 +93,7 @@ pub fn check_image(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
 /// Returns the number of images in a soak.
 fn script(seed: u64, steps: u64) -> u64 {
     let disk = disk();
-    let truth = Arc::new(Mutex::new(Truth::new(&SHARDS)));
+    let truth = Arc::new(Mutex::new(Known::of(Model::default())));
     let images = Arc::new(AtomicU64::new(0));
     let (seen, count) = (truth.clone(), images.clone());
     disk.observe(Some(Arc::new(move |disk, op| {
@@ -148,11 +113,10 @@ fn script(seed: u64, steps: u64) -> u64 {
     let options = small(&disk);
     let mut log = open(&options);
     for _ in 0..steps {
-        let shard = SHARDS[dice.below(2) as usize];
-        let step = truth.lock().0[&shard].acked.roll(&mut dice);
-        truth.lock().begin(shard, &step);
-        step.call(&mut log.store(shard).unwrap()).unwrap();
-        truth.lock().acknowledge(shard);
+        let step = truth.lock().acked.roll(&mut dice);
+        truth.lock().pending = Some(step.clone());
+        step.call(&mut log.store().unwrap()).unwrap();
+        truth.lock().acknowledge();
         if dice.chance(1, 20) {
             match dice.chance(1, 2) {
                 true => drop(log.close().unwrap()),

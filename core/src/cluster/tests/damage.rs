@@ -13,7 +13,7 @@ fn open_with(kind: FrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
     let log_options = LogOptions::new(DATABASE);
     let mut writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, None).unwrap();
     let meta = FrameMeta {
-        shard: 0,
+        shard: NUMBER,
         kind,
         term: 3,
         index: 5,
@@ -29,9 +29,9 @@ fn open_with(kind: FrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
 #[test]
 fn the_bytes_are_those_of_the_format() {
     let log = open_with(FrameKind::Entry, b"\x81\x00").unwrap();
-    assert_eq!(all(&log.store(0).unwrap()).unwrap(), [blank(3, 5)]);
+    assert_eq!(all(&log.store().unwrap()).unwrap(), [blank(3, 5)]);
     let log = open_with(FrameKind::Entry, b"\x81\x01abc").unwrap();
-    let Payload::Normal(command) = &all(&log.store(0).unwrap()).unwrap()[0].payload else {
+    let Payload::Normal(command) = &all(&log.store().unwrap()).unwrap()[0].payload else {
         panic!("a command");
     };
     assert_eq!(&command.entry()[..], b"\x81\x01abc");
@@ -47,7 +47,7 @@ fn the_bytes_are_those_of_the_format() {
     ]
     .concat();
     let log = open_with(FrameKind::Entry, &membership).unwrap();
-    let Payload::Membership(found) = &all(&log.store(0).unwrap()).unwrap()[0].payload else {
+    let Payload::Membership(found) = &all(&log.store().unwrap()).unwrap()[0].payload else {
         panic!("a membership");
     };
     let member = |peer: &str, client: &str| crate::cluster::Member::new(peer, client).unwrap();
@@ -66,7 +66,7 @@ fn the_bytes_are_those_of_the_format() {
     let mut state = vec![0x81, 15];
     (1..=7_u64).for_each(|word| state.extend_from_slice(&word.to_le_bytes()));
     let log = open_with(FrameKind::State, &state).unwrap();
-    let found = super::model::Model::of(&mut log.store(0).unwrap()).unwrap();
+    let found = super::model::Model::of(&mut log.store().unwrap()).unwrap();
     assert_eq!(found.vote, Some(Vote::new_committed(2, 3)));
     assert_eq!((found.committed, found.purged), (Some(id(4, 5)), Some(id(6, 7))));
 }
@@ -91,7 +91,7 @@ fn no_bytes_make_an_opening_panic() {
             continue;
         }
         match open_with(kind, &payload) {
-            Ok(log) => drop(all(&log.store(0).unwrap()).unwrap()),
+            Ok(log) => drop(all(&log.store().unwrap()).unwrap()),
             Err(error) => assert!(matches!(error.code(), Code::Corrupt | Code::Unsupported)),
         }
     }
@@ -106,11 +106,21 @@ fn a_log_without_a_cluster_and_a_log_of_a_newer_version_have_specific_errors() {
     assert!(error.detail().contains("newer"), "{error}");
 }
 
+#[test]
+fn the_log_of_another_group_is_refused_and_stays_unchanged() {
+    let disk = long_log();
+    let ops = disk.ops();
+    let error = RaftLog::open(&RaftLogOptions { group: 0, ..small(&disk) }).unwrap_err();
+    assert_eq!(error.code(), Code::Corrupt);
+    assert!(error.detail().contains("a frame of group 7 is in the log of group 0"), "{error}");
+    assert_eq!(disk.ops(), ops);
+}
+
 /// Creates a log with many segments, all of which are needed.
 fn long_log() -> SimDisk {
     let disk = disk();
     let log = open(&small(&disk));
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     for index in 0..30 {
         append(&mut store, vec![entry(1, index, 1000)]).unwrap();
     }
@@ -145,7 +155,7 @@ fn an_entry_that_was_damaged_while_the_log_was_open_stops_the_group() {
     let disk = long_log();
     let options = RaftLogOptions { cache_bytes: 0, ..small(&disk) };
     let log = open(&options);
-    let store = log.store(1).unwrap();
+    let store = log.store().unwrap();
     let second = log.segments()[1].0;
     disk.flip(format!("{DIR}/wal_{second:010}.log"), 64 + 500, 4);
     let error = all(&store).unwrap_err();

@@ -1,49 +1,34 @@
 //! Tests with failing disks. The call that hits the fault fails, and so do all later ones. After the log is opened
 //! again, it contains everything that was acknowledged.
 
-use super::crash::{Truth, check_image};
+use super::crash::{Known, check_image};
 use super::model::Model;
 use super::*;
 use crate::cases::sample;
 use crate::disk::simulated::{CrashMode, Fault};
 use crate::host::simulated::Dice;
 
-const SHARDS: [u32; 2] = [0, 7];
-
 /// Executes random steps until a fault occurs. Returns false if none did.
 fn run(seed: u64, at: u64, fault: Fault) -> bool {
     let disk = disk();
     let label = format!("seed {seed}, {fault:?} at {at}");
-    let mut truth = Truth::new(&SHARDS);
+    let mut truth = Known::of(Model::default());
     let mut dice = Dice::new(seed);
     let log = open(&small(&disk));
     disk.fail_at(disk.ops() + at, fault);
     for _ in 0..40 {
-        let shard = SHARDS[dice.below(2) as usize];
-        let step = truth.0[&shard].acked.roll(&mut dice);
-        truth.begin(shard, &step);
-        let mut store = log.store(shard).unwrap();
+        let step = truth.acked.roll(&mut dice);
+        truth.pending = Some(step.clone());
+        let mut store = log.store().unwrap();
         let Err(error) = step.call(&mut store) else {
-            truth.acknowledge(shard);
+            truth.acknowledge();
             continue;
         };
         assert!(error.to_string().contains("storage_f"), "{label}: {error}");
         disk.clear_faults();
         check_dead(&mut store, &label);
         drop(store);
-        assert!(log.store(shard).is_err(), "{label}");
-        // If the log itself is still usable, the other group continues. This must not damage the failed group.
-        let other = SHARDS[usize::from(shard == SHARDS[0])];
-        let mut store = log.store(other);
-        for _ in 0..10 {
-            let Ok(store) = &mut store else { break };
-            let step = truth.0[&other].acked.roll(&mut dice);
-            truth.begin(other, &step);
-            match step.call(store) {
-                Ok(()) => truth.acknowledge(other),
-                Err(_) => break,
-            }
-        }
+        assert!(log.store().is_err(), "{label}");
         for mode in CrashMode::HONEST {
             check_image(
                 &disk.crash_image(mode, seed),
@@ -98,10 +83,9 @@ fn an_error_stops_the_group_and_loses_nothing_acknowledged() {
 
 #[test]
 fn calls_that_violate_the_rules_of_raft_are_refused() {
-    let disk = disk();
-    let log = open(&small(&disk));
-    let refused = |shard: u32, call: &dyn Fn(&mut LogStore) -> std::io::Result<()>| {
-        let mut store = log.store(shard).unwrap();
+    let refused = |call: &dyn Fn(&mut LogStore) -> std::io::Result<()>| {
+        let log = open(&small(&disk()));
+        let mut store = log.store().unwrap();
         append(&mut store, (0..5).map(|index| blank(2, index)).collect()).unwrap();
         save_vote(&mut store, Vote::new_committed(2, 1)).unwrap();
         save_committed(&mut store, Some(id(2, 2))).unwrap();
@@ -109,21 +93,21 @@ fn calls_that_violate_the_rules_of_raft_are_refused() {
         assert!(error.to_string().contains("refuse"), "{error}");
         check_dead(&mut store, "refused");
     };
-    refused(1, &|store| append(store, vec![blank(2, 6)]));
-    refused(2, &|store| append(store, vec![blank(2, 4)]));
-    refused(3, &|store| append(store, vec![blank(2, 5), blank(2, 7)]));
-    refused(4, &|store| append(store, vec![blank(1, 5)]));
-    refused(5, &|store| truncate(store, Some(id(2, 1))));
-    refused(6, &|store| truncate(store, None));
-    refused(7, &|store| save_vote(store, Vote::new(1, 4)));
-    refused(8, &|store| save_vote(store, Vote::new(2, 1)));
-    refused(9, &|store| save_vote(store, Vote::new_committed(2, 3)));
+    refused(&|store| append(store, vec![blank(2, 6)]));
+    refused(&|store| append(store, vec![blank(2, 4)]));
+    refused(&|store| append(store, vec![blank(2, 5), blank(2, 7)]));
+    refused(&|store| append(store, vec![blank(1, 5)]));
+    refused(&|store| truncate(store, Some(id(2, 1))));
+    refused(&|store| truncate(store, None));
+    refused(&|store| save_vote(store, Vote::new(1, 4)));
+    refused(&|store| save_vote(store, Vote::new(2, 1)));
+    refused(&|store| save_vote(store, Vote::new_committed(2, 3)));
 }
 
 #[test]
 fn a_node_votes_for_one_node_in_each_term() {
     let log = open(&small(&disk()));
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     save_vote(&mut store, Vote::new(1, 1)).unwrap();
     // The others have elected node 2.
     save_vote(&mut store, Vote::new_committed(1, 2)).unwrap();
@@ -133,19 +117,19 @@ fn a_node_votes_for_one_node_in_each_term() {
 }
 
 #[test]
-fn a_group_has_one_writer_and_the_log_closes_only_without_writers() {
+fn a_log_has_one_writer_and_closes_only_without_it() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);
-    let store = log.store(1).unwrap();
-    assert_eq!(log.store(1).unwrap_err().code(), crate::error::Code::Locked);
+    let store = log.store().unwrap();
+    assert_eq!(log.store().unwrap_err().code(), crate::error::Code::Locked);
     assert_eq!(log.clone().close().unwrap_err().code(), crate::error::Code::Locked);
     let mut reader = store.reader();
     drop(store);
-    drop(log.store(1).unwrap());
+    drop(log.store().unwrap());
     log.clone().close().unwrap();
     let late = now(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, 0, 1));
     assert!(late.is_err());
-    assert!(log.store(1).is_err());
-    assert!(open(&options).store(1).is_ok());
+    assert!(log.store().is_err());
+    assert!(open(&options).store().is_ok());
 }

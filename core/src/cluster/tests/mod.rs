@@ -30,6 +30,8 @@ use crate::disk::simulated::SimDisk;
 use crate::shard::replica::agreed::ENTRY_HEAD;
 
 const DATABASE: [u8; 16] = [7; 16];
+/// The number of the group in most tests.
+const NUMBER: u32 = 7;
 const DIR: &str = "db/log";
 
 /// Creates a simulated disk that contains only the folder of the database.
@@ -40,7 +42,7 @@ fn disk() -> SimDisk {
 }
 
 fn options(vfs: Arc<dyn Vfs>) -> RaftLogOptions {
-    RaftLogOptions::new(vfs, DIR, DATABASE)
+    RaftLogOptions { group: NUMBER, ..RaftLogOptions::new(vfs, DIR, DATABASE) }
 }
 
 /// Options with segments of one page, so that segments are recycled often, and with a very small cache.

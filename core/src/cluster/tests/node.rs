@@ -32,7 +32,7 @@ fn config() -> Arc<Config> {
 /// Starts node `number` on `disk`.
 async fn start(nodes: &Nodes, number: NodeId, disk: &SimDisk, machine: &Machine) -> RaftLog {
     let log = open(&small(disk));
-    let store = log.store(1).unwrap();
+    let store = log.store().unwrap();
     let node = Node::new(number, config(), nodes.of(number), store, machine.clone()).await.unwrap();
     nodes.nodes.lock().insert(number, node);
     log

@@ -1,15 +1,8 @@
-//! Compares several groups with the model during random steps, and after the log is closed or abandoned and opened
-//! again.
+//! Compares the log with the model during random steps, and after the log is closed or abandoned and opened again.
 
 use super::model::Model;
 use super::*;
 use crate::host::simulated::Dice;
-
-const SHARDS: [u32; 3] = [0, 1, 900];
-
-fn stores(log: &RaftLog) -> Vec<LogStore> {
-    SHARDS.iter().map(|shard| log.store(*shard).unwrap()).collect()
-}
 
 fn walk(seed: u64, steps: u64) {
     let mut dice = Dice::new(seed);
@@ -18,40 +11,36 @@ fn walk(seed: u64, steps: u64) {
     let segment_bytes = [4096, 16_384][dice.below(2) as usize];
     let options = RaftLogOptions { segment_bytes, cache_bytes, ..small(&disk) };
     let mut log = open(&options);
-    let mut stores = stores(&log);
-    let mut models = vec![Model::default(); SHARDS.len()];
+    let (mut store, mut model) = (log.store().unwrap(), Model::default());
     for number in 0..steps {
-        let which = dice.below(SHARDS.len() as u64) as usize;
-        let (store, model) = (&mut stores[which], &mut models[which]);
         let step = model.roll(&mut dice);
         model.take(&step);
         let label = format!("seed {seed}, step {number}: {step:?}");
-        step.call(store).unwrap_or_else(|error| panic!("{label}: {error}"));
-        assert_eq!(Model::of(store).unwrap(), *model, "{label}");
-        check_parts(store, model, &mut dice, &label);
+        step.call(&mut store).unwrap_or_else(|error| panic!("{label}: {error}"));
+        assert_eq!(Model::of(&mut store).unwrap(), model, "{label}");
+        check_parts(&store, &model, &mut dice, &label);
         if dice.chance(1, 12) {
-            drop(stores);
+            drop(store);
             let closed = dice.chance(1, 2);
             match closed {
                 true => drop(log.close().unwrap()),
                 false => drop(log),
             }
             log = open(&options);
-            stores = self::stores(&log);
-            for (store, model) in stores.iter_mut().zip(&mut models) {
-                let found = Model::of(store).unwrap();
-                if !closed {
-                    // The last `committed` is written together with the next frame, and there was none.
-                    assert!(found.committed <= model.committed, "{label}");
-                    model.committed = found.committed;
-                }
-                assert_eq!(found, *model, "{label}, opened again");
+            store = log.store().unwrap();
+            let found = Model::of(&mut store).unwrap();
+            if !closed {
+                // The last `committed` is written together with the next frame, and there was none.
+                assert!(found.committed <= model.committed, "{label}");
+                model.committed = found.committed;
             }
+            assert_eq!(found, model, "{label}, opened again");
         }
     }
-    let bytes: u64 = log.segments().iter().map(|(_, bytes)| bytes).sum();
-    let held: u64 = models.iter().map(|model| model.entries.len() as u64).sum();
-    assert!(held > 0 || bytes < 2 * segment_bytes, "{bytes} bytes for nothing");
+    // A purge keeps only the newest segment, and the one that its own frame may begin.
+    let behind = model.last().map_or(0, |last| last.index + 1);
+    purge(&mut store, id(u64::MAX, behind)).unwrap();
+    assert!(log.segments().len() <= 2, "seed {seed}: {:?}", log.segments());
 }
 
 /// Reads a random range of entries with each kind of read.

@@ -38,7 +38,7 @@ struct Inner {
 impl Inner {
     fn open(&mut self) {
         let log = open(&self.options);
-        let store = log.store(5).unwrap();
+        let store = log.store().unwrap();
         self.current = Some((log, store));
     }
 }

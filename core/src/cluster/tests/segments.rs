@@ -19,43 +19,39 @@ fn purging_recycles_segments_and_states_outlive_them() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);
-    let (mut busy, mut idle) = (log.store(1).unwrap(), log.store(2).unwrap());
-    save_vote(&mut idle, Vote::new_committed(7, 3)).unwrap();
-    append(&mut idle, vec![blank(7, 0)]).unwrap();
-    save_committed(&mut idle, Some(id(7, 0))).unwrap();
-    purge(&mut idle, id(7, 0)).unwrap();
-    save_vote(&mut busy, Vote::new(1, 9)).unwrap();
+    let mut store = log.store().unwrap();
+    save_vote(&mut store, Vote::new_committed(1, 9)).unwrap();
+    append(&mut store, vec![blank(1, 0)]).unwrap();
+    save_committed(&mut store, Some(id(1, 0))).unwrap();
     for round in 0..20 {
-        let last = fill(&mut busy, 10);
+        let last = fill(&mut store, 10);
         assert!(log.segments().len() >= 3, "round {round}");
-        purge(&mut busy, last).unwrap();
-        assert_eq!(log.segments().len(), 1, "round {round}");
+        purge(&mut store, last).unwrap();
+        // The frame of the purge can begin another segment.
+        assert!(log.segments().len() <= 2, "round {round}");
     }
     assert!(log.segments()[0].0 > 50);
-    let expected = [Model::of(&mut busy).unwrap(), Model::of(&mut idle).unwrap()];
-    assert_eq!(expected[1].vote, Some(Vote::new_committed(7, 3)));
-    assert_eq!((expected[1].committed, expected[1].purged), (Some(id(7, 0)), Some(id(7, 0))));
+    let expected = Model::of(&mut store).unwrap();
+    assert_eq!(expected.vote, Some(Vote::new_committed(1, 9)));
+    assert_eq!((expected.committed, expected.purged), (Some(id(1, 0)), Some(id(1, 200))));
     let killed = open(&small(&disk.crash_image(crate::disk::simulated::CrashMode::M3, 5)));
-    for (shard, expected) in [1, 2].into_iter().zip(expected) {
-        assert_eq!(Model::of(&mut killed.store(shard).unwrap()).unwrap(), expected);
-    }
-    assert_eq!(killed.shards(), [1, 2]);
+    assert_eq!(Model::of(&mut killed.store().unwrap()).unwrap(), expected);
 }
 
 #[test]
 fn after_a_new_file_purged_entries_are_in_no_file() {
     let disk = disk();
     let log = open(&small(&disk));
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     fill(&mut store, 10);
     purge(&mut store, id(1, 5)).unwrap();
     fill(&mut store, 10);
-    let (first_kept, last) = log.begin_new_file(1).unwrap();
+    let (first_kept, last) = log.begin_new_file().unwrap();
     assert_eq!(last, 19);
-    assert!(!log.is_gone_before(1, first_kept).unwrap());
+    assert!(!log.is_gone_before(first_kept).unwrap());
     append(&mut store, vec![entry(1, 20, 100)]).unwrap();
     purge(&mut store, id(1, last)).unwrap();
-    assert!(log.is_gone_before(1, first_kept).unwrap());
+    assert!(log.is_gone_before(first_kept).unwrap());
     for index in 0..=last {
         let Payload::Normal(command) = entry(1, index, 1000).payload else { unreachable!() };
         let part = &command.entry()[500..600];
@@ -69,24 +65,11 @@ fn after_a_new_file_purged_entries_are_in_no_file() {
 }
 
 #[test]
-fn a_group_that_was_not_purged_keeps_its_segment_and_is_named() {
-    let disk = disk();
-    let log = open(&small(&disk));
-    let (mut busy, mut idle) = (log.store(1).unwrap(), log.store(2).unwrap());
-    append(&mut idle, vec![blank(1, 0), blank(1, 1)]).unwrap();
-    let last = fill(&mut busy, 20);
-    purge(&mut busy, last).unwrap();
-    assert_eq!(log.segments()[0].0, 1);
-    purge(&mut idle, id(1, 1)).unwrap();
-    assert_eq!(log.segments().len(), 1);
-}
-
-#[test]
 fn a_purge_keeps_all_later_entries() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     fill(&mut store, 50);
     let mut expected = Model::of(&mut store).unwrap();
     for upto in [0, 9, 10, 31, 48] {
@@ -97,7 +80,7 @@ fn a_purge_keeps_all_later_entries() {
         purge(&mut store, id(1, upto / 2)).unwrap();
         let image = disk.crash_image(crate::disk::simulated::CrashMode::M3, upto);
         let again = open(&small(&image));
-        assert_eq!(Model::of(&mut again.store(1).unwrap()).unwrap(), expected);
+        assert_eq!(Model::of(&mut again.store().unwrap()).unwrap(), expected);
     }
     assert!(log.segments().len() <= 2);
 }
@@ -107,7 +90,7 @@ fn a_truncated_suffix_stays_void_in_every_segment() {
     let disk = disk();
     let options = small(&disk);
     let log = open(&options);
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     for term in 1..=30 {
         let first = term % 5;
         truncate(&mut store, (first > 0).then(|| id(0, first - 1))).unwrap();
@@ -119,7 +102,7 @@ fn a_truncated_suffix_stays_void_in_every_segment() {
     let expected = Model::of(&mut store).unwrap();
     assert_eq!(expected.entries.keys().copied().collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
     drop((store, log));
-    assert_eq!(Model::of(&mut open(&options).store(1).unwrap()).unwrap(), expected);
+    assert_eq!(Model::of(&mut open(&options).store().unwrap()).unwrap(), expected);
 }
 
 #[test]
@@ -127,7 +110,7 @@ fn reads_and_appends_are_bounded() {
     let disk = disk();
     let options = RaftLogOptions { cache_bytes: 0, ..options(Arc::new(disk.clone())) };
     let log = open(&options);
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     let sizes = [300_000, 300_000, 300_000, 300_000, 5_000_000, 10, 10, 2_000_000];
     let entries: Vec<Entry> =
         sizes.iter().enumerate().map(|(n, bytes)| entry(1, n as u64, *bytes)).collect();
@@ -152,7 +135,7 @@ fn a_stream_ends_when_another_leads_or_entries_are_gone() {
     let disk = disk();
     let options = RaftLogOptions { cache_bytes: 0, ..options(Arc::new(disk.clone())) };
     let log = open(&options);
-    let mut store = log.store(1).unwrap();
+    let mut store = log.store().unwrap();
     append(&mut store, (0..6).map(|index| entry(1, index, 600_000)).collect()).unwrap();
     let vote = Vote::new_committed(1, 4);
     save_vote(&mut store, vote).unwrap();

@@ -21,7 +21,7 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, LogStore, Machine> for InMemory {
     async fn build(&self) -> Result<((), LogStore, Machine), StorageError<TypeConfig>> {
         let log = open(&options(Arc::new(disk())));
-        Ok(((), log.store(3).unwrap(), Machine::default()))
+        Ok(((), log.store().unwrap(), Machine::default()))
     }
 }
 
@@ -38,7 +38,7 @@ fn on_files() -> (TempDir, RaftLogOptions) {
 impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for OnFiles {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let (dir, options) = on_files();
-        Ok((dir, open(&options).store(0).unwrap(), Machine::default()))
+        Ok((dir, open(&options).store().unwrap(), Machine::default()))
     }
 }
 

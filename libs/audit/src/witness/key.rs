@@ -7,6 +7,7 @@ use blockdb::disk::replace::{Readers, Replacement};
 use blockdb::host::Host;
 use blockdb::proof::WitnessKey;
 use blockdb::{Error, Result};
+use zeroize::Zeroizing;
 
 /// The name of the file in the witness's folder.
 const NAME: &str = "witness.key";
@@ -44,7 +45,7 @@ pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
     seed.fill(0);
     let key = key?;
     let path = dir.join(NAME);
-    let line = [key.to_text().as_bytes(), b"\n"].concat();
+    let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
     let file = Replacement::of(&path).through(path.with_extension("tmp"));
     file.readers(Readers::Owner).write(&*host.vfs, &line)?;
     Ok(key)

@@ -10,7 +10,7 @@ use blockdb::cluster::consensus::Node;
 use blockdb::cluster::membership::members;
 use blockdb::cluster::membership::returning::Probation;
 use blockdb::cluster::peer::{Peer, Peers};
-use blockdb::cluster::{GroupLog, TypeConfig};
+use blockdb::cluster::{RaftLog, TypeConfig};
 use blockdb::database::leader::{CommonEnd, Leader};
 use blockdb::document::Document;
 use blockdb::shard::replica::member::Identity;
@@ -30,7 +30,7 @@ pub struct Way {
     node: Node<TypeConfig>,
     peers: Peers,
     /// The log with the votes of this node, and whether they are complete.
-    votes: (GroupLog, Arc<Probation>),
+    votes: (RaftLog, Arc<Probation>),
     runtime: Handle,
 }
 
@@ -46,7 +46,7 @@ impl Way {
         identity: Identity,
         node: Node<TypeConfig>,
         peers: Peers,
-        votes: (GroupLog, Arc<Probation>),
+        votes: (RaftLog, Arc<Probation>),
     ) -> Self {
         Way { identity, node, peers, votes, runtime: Handle::current() }
     }

@@ -36,7 +36,7 @@ use blockdb::cluster::leading::rounds::Rounds;
 use blockdb::cluster::membership::joining::Role;
 use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
 use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
-use blockdb::cluster::{GroupLog, TypeConfig};
+use blockdb::cluster::{RaftLog, TypeConfig};
 use blockdb::database::Database;
 use blockdb::groups::{Lead, RaftLead};
 use blockdb::shard::operations::EffortStats;
@@ -91,7 +91,7 @@ pub enum Leader {
 pub struct Cluster {
     identity: Identity,
     node: Node<TypeConfig>,
-    log: GroupLog,
+    log: RaftLog,
     database: Arc<Database>,
     /// Confirms the lead for reads of all nodes.
     rounds: Arc<Rounds>,

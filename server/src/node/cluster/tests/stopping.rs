@@ -5,7 +5,6 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::consensus::GROUP;
 use blockdb::cluster::membership::founding;
 use blockdb::cluster::{RaftLog, RaftLogOptions, TypeConfig};
 use blockdb::host::Host;
@@ -63,7 +62,7 @@ fn a_node_that_was_stopped_applies_its_log_again_without_the_others() {
     let (id, restart) = node.restart_point();
     let dir = founding::log_folder(&node.folder.path().join("data"));
     let (log, _) = RaftLog::open(&RaftLogOptions::new(Host::real().vfs, dir, id.0)).unwrap();
-    let mut store = log.store(GROUP).unwrap();
+    let mut store = log.store().unwrap();
     let committed = RaftLogStorage::<TypeConfig>::read_committed(&mut store);
     let committed = node.runtime.block_on(committed).unwrap().unwrap();
     let seen = restart.member.unwrap().seen;
