@@ -193,7 +193,15 @@ export function check<D extends object = Document>(
       throw invalid(`a receipt must be a Buffer or Uint8Array, found ${typeof receipt}`)
     }
     if (options === undefined) throw invalid('check needs options with a verifierKey')
-    checkOptions(options, 'verifierKey', 'since', 'origin', 'key', 'witnesses', 'timestampAuthority')
+    checkOptions(
+      options,
+      'verifierKey',
+      'since',
+      'origin',
+      'key',
+      'witnesses',
+      'timestampAuthority',
+    )
     const { verifierKey, since, origin, key, witnesses, timestampAuthority } = options
     return [receipt, verifierKey, since, origin, key, witnesses, timestampAuthority]
   }

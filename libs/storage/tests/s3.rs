@@ -16,8 +16,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::{Code, Db, doc};
-use blockdb_storage::{Place, PlaceOptions, Published, name_of, publish};
+use blockdb::{Code, Db, Options, Timestamp, doc};
+use blockdb_storage::backup::{self, Source, Sums};
+use blockdb_storage::{Place, PlaceOptions, Published, RestoreOptions, name_of, publish, restore};
 use moto::{Fault, Moto, proxy};
 use tokio::runtime::Runtime;
 
@@ -203,4 +204,49 @@ async fn a_service_without_conditional_writes_is_refused_by_this_name() {
         error.code() == Code::Unsupported && error.detail().contains("If-None-Match"),
         "{error}"
     );
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains() {
+    let (moto, dir) = (Moto::start(), tempfile::tempdir().unwrap());
+    let (db, folder) = (Db::open(":memory:").unwrap(), dir.path().join("copy"));
+    let events = db.create_collection("events", Default::default()).unwrap();
+    for key in ["e-1", "e-2"] {
+        events.insert((key, doc! {})).unwrap();
+        db.backup(&folder).unwrap();
+    }
+    let times = Options::new().backup_times(&folder).unwrap();
+    let sums = &Sums::default().update(&folder).unwrap().unwrap();
+    let time_us = times[1].micros();
+    let source =
+        Source { folder: &folder, sums, copy: "c", database: "d", incarnation: 1, time_us };
+    backup::store(&Place::open("s3://plain/shop", &moto.options).unwrap(), source).await.unwrap();
+
+    // The parent folder is missing, and the caller's thread belongs to a runtime.
+    let parent = dir.path().join("restored");
+    let restore_at = |address: &str, name: &str, at: Option<Timestamp>| {
+        let options = RestoreOptions { at, place: moto.options.clone(), ..Default::default() };
+        restore(&Options::new(), address, parent.join(name), &options)
+    };
+    for (name, at, time, records) in
+        [("new", None, times[1], 2), ("old", Some(times[0]), times[0], 1)]
+    {
+        let report = restore_at("s3://plain/shop", name, at).unwrap();
+        assert_eq!(report.time, time.to_string());
+        assert_eq!(
+            Db::open(parent.join(name)).unwrap().collection("events").count().unwrap(),
+            records
+        );
+    }
+    for (address, at) in
+        [("s3://plain/other", None), ("s3://plain/shop", Some(Timestamp::from_micros(0)))]
+    {
+        let error = restore_at(address, "none", at).unwrap_err();
+        assert!(error.code() == Code::NotFound && error.detail().contains(address), "{error}");
+    }
+    let names = std::fs::read_dir(&parent).unwrap().map(|entry| entry.unwrap().file_name());
+    let mut names: Vec<_> = names.collect();
+    names.sort();
+    assert_eq!(names, ["new", "old"]);
 }

@@ -26,6 +26,7 @@ pub fn run() -> anyhow::Result<()> {
     format.run()?;
     let options = ["--test", "--test-reporter=spec", "--test-timeout=120000"];
     let test = Step::cargo("node tests", options).program("node");
+    let test = test.env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?));
     test.args(test_files(&source())?).env("BLOCKDB_COMMAND", word(&products::command())).run()?;
     pack_unoptimised().map(drop)
 }

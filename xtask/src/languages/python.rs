@@ -163,7 +163,7 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
             "--pythonpath".to_owned(),
             word(&python),
         ]),
-        tests(&python),
+        tests(&python).env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?)),
     ])
 }
 

@@ -1,6 +1,6 @@
 //! Tests that a record keeps its first time stamp in a cluster with groups.
 
-#[path = "../../../../server/tests/authority/mod.rs"]
+#[path = "../../../../libs/audit/tests/audit/authority.rs"]
 mod authority;
 
 use std::time::{Duration, Instant};

@@ -24,6 +24,7 @@ impl Download {
     pub fn begin(database: &Path) -> Result<Download> {
         let parent = database.parent().filter(|it| !it.as_os_str().is_empty());
         let parent = parent.unwrap_or(Path::new("."));
+        fs::create_dir_all(parent).map_err(|error| Error::storage("create", parent, error))?;
         let unlisted = |error| Error::storage("list", parent, error);
         for entry in fs::read_dir(parent).map_err(unlisted)? {
             let entry = entry.map_err(unlisted)?;

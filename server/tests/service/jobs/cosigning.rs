@@ -1,5 +1,4 @@
-//! Witnesses and the logs that ask them, over loopback connections: a server with its configuration, and databases
-//! without a server.
+//! A server that asks witnesses over loopback connections.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -7,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use blockdb::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{Code, Collection, Db, check_with, doc};
-use blockdb_audit::cosigning::{Address, ask_now, ask_once};
+use blockdb::{Collection, Db, check_with, doc};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
 use tokio::runtime::Runtime;
 
-use crate::serving::{PATIENCE, Served, config, copy_folder, wait_until};
+use crate::serving::{PATIENCE, Served, config, wait_until};
 
 /// How long the server waits for the answer of a witness.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -160,56 +158,4 @@ fn a_witness_that_hangs_does_not_delay_the_next_checkpoints_of_others() {
         }
     }
     served.stop();
-}
-
-#[test]
-fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
-    let db = Db::open(":memory:").unwrap();
-    let events = db.create_collection("events", Default::default()).unwrap();
-    let keys = db.verifier_key().unwrap();
-    let good = witness(&runtime, dir.path(), "w1.example", &keys, "127.0.0.1:0");
-    let absent = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let key = verifier_keys(&dir.path().join("w2.example"), Some("w2.example")).unwrap();
-    let both = [setting(&good), format!("http://{absent} {}", key[0])];
-    let asked = ask_now(&events, &both, "1 of 2").unwrap();
-    assert_eq!(
-        (&*asked.witnesses, &*asked.failures[0].0),
-        (&["w1.example".into()][..], "w2.example")
-    );
-    assert_eq!(events.last_checkpoint().unwrap(), Some(asked.note));
-    let error = ask_now(&events, &both, "all").unwrap_err();
-    assert_eq!(error.code(), Code::Unavailable);
-    assert!(error.detail().contains("only 1 of 2 needed witnesses"), "{error}");
-    let twice = [setting(&good), setting(&good)];
-    assert_eq!(ask_now(&events, &twice, "all").unwrap_err().code(), Code::InvalidArgument);
-}
-
-#[test]
-fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
-    let (path, other) = (dir.path().join("data"), dir.path().join("copy"));
-    let db = Db::open(&path).unwrap();
-    db.create_collection("events", Default::default()).unwrap();
-    let keys = db.verifier_key().unwrap();
-    db.close().unwrap();
-    // The copy has the same signing keys, so both can write a history of the same log.
-    copy_folder(&path, &other);
-    let witness = witness(&runtime, dir.path(), "w1.example", &keys, "127.0.0.1:0");
-    let address = Address::parse(&setting(&witness)).unwrap();
-    let ask = |path: &Path, number: i64| {
-        let db = Db::open(path).unwrap();
-        let events = db.collection("events");
-        events.insert(("e-1", doc! { "n": number })).unwrap();
-        ask_once(&events, std::slice::from_ref(&address), 1, PATIENCE).unwrap()
-    };
-    assert_eq!(ask(&path, 1).witnesses, ["w1.example"]);
-    let refused = ask(&other, 2);
-    assert_eq!(refused.failures[0].1.code(), Code::IntegrityViolation);
-    let logs = std::fs::read_dir(dir.path().join("w1.example/logs")).unwrap();
-    let evidence = logs.map(|entry| entry.unwrap().path());
-    let evidence = evidence.filter(|path| path.to_str().unwrap().contains(".evidence-"));
-    let evidence: Vec<_> = evidence.collect();
-    let kept = std::fs::read_to_string(&evidence[0]).unwrap();
-    assert!(evidence.len() == 1 && kept.contains(refused.note.lines().nth(2).unwrap()), "{kept}");
 }

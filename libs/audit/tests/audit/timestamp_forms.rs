@@ -1,17 +1,11 @@
 //! The forms of time stamps that authorities send. OpenSSL makes and confirms them.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests use real files and processes"
-)]
 
-mod authority;
-
-use authority::{Tsa, answer_with, openssl};
 use blockdb::{Code, Result};
 use blockdb_audit::timestamp::Request;
 use der::asn1::Any;
 use der::{Decode, Encode, Reader, SliceReader, Tag, TagNumber, Tagged};
+
+use crate::authority::{Tsa, answer_with, openssl};
 
 const TEXT: &str = "text\n";
 const ALWAYS: (&str, &str) = ("20200101000000Z", "20991231235959Z");

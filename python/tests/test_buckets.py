@@ -1,0 +1,71 @@
+"""Restores the backup that a server has stored in a bucket of moto, an S3-compatible server."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from conftest import CHECKOUT, Server
+
+import blockdb
+from blockdb import aio, results
+
+PLACE = "s3://plain/shop"
+
+
+@pytest.fixture
+def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Runs moto on a loopback port, and sets the variables of AWS for it."""
+    python = os.environ.get("BLOCKDB_MOTO_PYTHON")
+    if python is None:
+        pytest.skip("needs moto, which `cargo xtask test --only python` installs")
+    arguments = [python, str(CHECKOUT / "libs/storage/tests/moto/serve.py")]
+    pipe = subprocess.PIPE
+    # It ends when its standard input is closed.
+    with subprocess.Popen(arguments, stdin=pipe, stdout=pipe, text=True) as moto:
+        assert moto.stdout is not None
+        names = ["AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
+        for name, value in zip(names, moto.stdout.readline().split(), strict=True):
+            monkeypatch.setenv(name, value)
+        monkeypatch.setenv("AWS_REGION", "us-east-1")
+        monkeypatch.delenv("AWS_SESSION_TOKEN", raising=False)
+        yield
+
+
+@pytest.mark.usefixtures("bucket")
+def test_a_bucket_is_restored_with_the_options_of_a_folder(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BLOCKDB_BACKUP_PLACE", PLACE)
+    monkeypatch.setenv("BLOCKDB_BACKUP_COPY", str(folder / "copy"))
+    server = Server(folder)
+    try:
+        with blockdb.connect(server.url) as db:
+            events = db.create_collection("events")
+            events.insert({"n": 1}, key="e-1")
+            db.backup("")
+            first = blockdb.restore(PLACE, folder / "first")
+            events.insert({"n": 2}, key="e-2")
+            db.backup("")
+            events.erase(["e-1"], reason="request 1")
+            erasures = db.erasures()
+    finally:
+        server.stop()
+    assert (first.collections[0].records, first.erasures) == (1, None)
+
+    newest = blockdb.restore(PLACE, folder / "newest", erasures=erasures)
+    assert newest.time > first.time
+    assert newest.erasures == results.AppliedErasures(records=1, not_applied=[])
+    with blockdb.open(folder / "newest") as db:
+        assert [record.key for record in db["events"].scan()] == ["e-2"]
+    assert asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time)) == first
+
+    with pytest.raises(blockdb.NotFound, match="no backup in s3://plain/other"):
+        blockdb.restore("s3://plain/other", folder / "none")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    with pytest.raises(blockdb.InvalidArgument, match="no credentials"):
+        blockdb.restore(PLACE, folder / "none")
