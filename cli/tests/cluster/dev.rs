@@ -107,3 +107,14 @@ fn the_first_example_of_the_documentation_works() {
     assert!(run("get events e-2").contains("u2"));
     dev.end();
 }
+
+#[cfg(unix)]
+#[test]
+fn the_nodes_end_when_the_reader_of_the_output_has_ended() {
+    let (shell, port) = (Shell::new(), free_port_for_dev());
+    // `head` ends after the first line, and `dev` notices this when it prints the log of the node.
+    let first = shell.ok(&format!("blockdb --db try dev --port {port} | head -n 1"));
+    let process = first.split("process ").nth(1).unwrap().split(':').next().unwrap();
+    // This also ends a node that still runs.
+    assert_ne!(shell.run(&format!("kill -9 {process}")).status, 0, "{first}");
+}

@@ -92,15 +92,27 @@ impl Dev {
             })
             .collect();
         drop(say);
+        let mut printed: Outcome = Ok(());
         for Said { node, text } in said {
-            output.line(&format!("node {node} | {text}"))?;
-            output.flush()?;
+            if printed.is_ok() {
+                printed = print(output, &format!("node {node} | {text}"));
+            }
+            // The reader of the output may have ended. No node must outlive this process.
+            if printed.is_err() {
+                ending.store(true, Ordering::Release);
+            }
         }
         for node in nodes {
             node.join().map_err(|_| Error::new(Code::Internal, "a thread panicked"))??;
         }
-        Ok(())
+        printed
     }
+}
+
+fn print(output: &mut Output, line: &str) -> Outcome {
+    output.line(line)?;
+    output.flush()?;
+    Ok(())
 }
 
 /// Whether the folder contains a node. In any other folder, `serve` would create a separate database at the address of

@@ -100,7 +100,8 @@ internal class Cluster(folder: Path) : AutoCloseable {
         runCatching { ServerSocket(port, 1, InetAddress.getLoopbackAddress()).close() }.isSuccess
 
     override fun close() {
-        process.destroy()
+        // `Process.destroy` would also close the pipe to which `dev` prints while its nodes end.
+        process.toHandle().destroy()
         process.waitFor()
     }
 
