@@ -14,7 +14,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 packages=${CARGO_TARGET_DIR:-$here/../../target}/openapi
 if ! cmp -s "$here/requirements.txt" "$packages/installed"; then
     python3 -m venv --clear "$packages"
-    "$packages/bin/pip" install --quiet --requirement "$here/requirements.txt"
+    "$packages/bin/pip" install --quiet --no-compile --requirement "$here/requirements.txt"
     cp "$here/requirements.txt" "$packages/installed"
 fi
 if [ "$url" = install ]; then

@@ -137,6 +137,12 @@ impl Campaign {
         }
     }
 
+    /// Lets a debug build run `cases` cases instead of a twentieth, for a test whose cases are slow.
+    pub fn in_debug_build(self, cases: u64) -> Self {
+        let is_default = crate::is_debug_build() && variable::<u64>("BLOCKDB_IMAGES").is_none();
+        if is_default { Campaign { cases, ..self } } else { self }
+    }
+
     /// Names the package of a suite that is not in `tests`.
     pub fn in_package(self, package: &'static str) -> Self {
         Campaign { package, ..self }

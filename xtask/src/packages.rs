@@ -108,8 +108,9 @@ impl Python {
             let environment = self.run("python venv", ["-m", "venv"]);
             let environment = environment.arg(word(&folder.join("venv")));
             let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+            // Most modules are never imported, so compiling all of them would take longer than the tests.
             let install = Step::cargo("python packages", install)
-                .args(["--only-binary=:all:", "-r"].map(str::to_owned))
+                .args(["--no-compile", "--only-binary=:all:", "-r"].map(str::to_owned))
                 .arg(word(pins))
                 .program(&own);
             Ok(vec![environment, install])

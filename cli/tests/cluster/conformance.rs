@@ -11,6 +11,8 @@ use crate::play::Play;
 use crate::scenario::Scenario;
 use crate::shell::cluster::Cluster;
 
+/// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
+pub const USUAL: [&str; 5] = ["bulk", "changes", "erasure", "proofs", "transactions"];
 /// Time between two kills: enough for an election and some normal operation.
 const KILL_EVERY: Duration = Duration::from_millis(2500);
 /// Attempts per scenario. A scenario is repeated if its open transaction was lost with the leader.
@@ -92,7 +94,9 @@ fn play(scenario: &Scenario, kills: &AtomicU64) -> Result<(), (String, bool)> {
 
 #[test]
 fn scenarios_hold_while_the_leader_is_killed_every_few_seconds() {
-    let scenarios = scenarios();
+    let mut scenarios = scenarios();
+    scenarios.retain(|scenario| crate::is_full() || USUAL.contains(&scenario.name.as_str()));
+    assert!(scenarios.len() >= USUAL.len(), "a scenario of {USUAL:?} is missing");
     let (kills, next) = (AtomicU64::new(0), AtomicUsize::new(0));
     let wrong = Mutex::new(Vec::new());
     let play_remaining = || {

@@ -1,5 +1,5 @@
 //! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery, backups and groups.
-//! `BLOCKDB_FULL=1` repeats more reads, kills and drains.
+//! `BLOCKDB_FULL=1` repeats more reads, kills and drains, and plays all scenarios.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 #[path = "../../../server/tests/conformance/answer.rs"]

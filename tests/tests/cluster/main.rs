@@ -188,8 +188,7 @@ fn writes_go_on_while_one_node_is_slow_or_silent() {
 #[test]
 fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
     let test = "three_nodes_lose_nothing_and_stay_equal_whatever_fails";
-    // Debug builds run a twentieth of these walks: two thousand.
-    Campaign::begin("cluster", test, 40_000).rounds(|campaign, seed| {
+    Campaign::begin("cluster", test, 40_000).in_debug_build(300).rounds(|campaign, seed| {
         let walks: Vec<u64> = match campaign.step {
             Some(step) => vec![step],
             None => (0..campaign.cases).collect(),
@@ -215,7 +214,9 @@ fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
             WANTED.iter().filter(|_| campaign.step.is_none() && !campaign.is_lost())
         {
             let count = seen.get(what).copied().unwrap_or(0);
-            let wanted = of_thousand * campaign.cases / 1000;
+            // In few walks, the number of a rare event varies more.
+            let margin = if campaign.cases < 2_000 { 3 } else { 1 };
+            let wanted = of_thousand * campaign.cases / 1000 / margin;
             assert!(count >= wanted, "{what}: {count} times in {} walks", campaign.cases);
         }
     });

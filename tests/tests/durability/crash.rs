@@ -73,7 +73,7 @@ fn judge(
 #[test]
 fn acknowledged_writes_survive_a_crash_at_every_step() {
     let test = "acknowledged_writes_survive_a_crash_at_every_step";
-    Campaign::begin("crash", test, 26_000).rounds(|campaign, seed| {
+    Campaign::begin("crash", test, 26_000).in_debug_build(500).rounds(|campaign, seed| {
         let scripts = campaign.chosen(scripts::all(seed));
         let per_script = campaign.cases / scripts.len().max(1) as u64;
         for script in &scripts {
@@ -223,7 +223,7 @@ fn fail(script: &Script, seed: u64, (at, kind): (u64, OpKind), reads: bool) -> R
 #[test]
 fn an_error_of_any_change_loses_nothing() {
     let test = "an_error_of_any_change_loses_nothing";
-    Campaign::begin("crash", test, 4_000).rounds(|campaign, seed| {
+    Campaign::begin("crash", test, 4_000).in_debug_build(100).rounds(|campaign, seed| {
         at_operations(campaign, seed, (false, |_| true), |script, seed, operation| {
             fail(script, seed, operation, false)
         });

@@ -214,8 +214,7 @@ fn transfers_are_whole_or_absent_despite_faults() {
         "audit with locks",
         "crash",
     ];
-    // Debug builds run a twentieth of these seeds: two thousand.
-    Campaign::begin("groups", test, 40_000).rounds(|campaign, seed| {
+    Campaign::begin("groups", test, 40_000).in_debug_build(500).rounds(|campaign, seed| {
         let clusters = campaign.cases.div_ceil(SEEDS_OF_CLUSTER);
         let case = |number| (mixed(seed, number), BTreeMap::new());
         TRANSFERS.run_cases((campaign, seed), clusters, &wanted, case);

@@ -95,7 +95,13 @@ fn built(module: &str, packages: &[&str]) -> anyhow::Result<Option<PathBuf>> {
     Step::cargo(&format!("go {module}"), ["-C"])
         .program("go")
         .arg(word(&source(module)))
-        .args(["build".to_owned(), "-o".to_owned(), word(&programs)])
+        // Without optimisation and inlining, the programs compile faster, and they run only briefly.
+        .args([
+            "build".to_owned(),
+            "-gcflags=all=-N -l".to_owned(),
+            "-o".to_owned(),
+            word(&programs),
+        ])
         .args(packages.iter().map(|package| (*package).to_owned()))
         .env("GOMODCACHE", word(&folder.join("go")))
         .env("GOFLAGS", "-modcacherw -mod=readonly -buildvcs=false")

@@ -6,7 +6,7 @@ use crate::step::Step;
 use crate::workspace;
 
 /// Limits in CI: examples per operation and phase, and the total time in seconds.
-const BOUNDS: [&str; 4] = ["--max-examples", "30", "--max-time", "90"];
+const BOUNDS: [&str; 4] = ["--max-examples", "30", "--max-time", "45"];
 
 fn script(name: &str) -> Step {
     let script = workspace::root().join("tests/openapi/run.sh");

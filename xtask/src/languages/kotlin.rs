@@ -85,7 +85,11 @@ fn maven(name: &str, pom: &Path, folder: &Path) -> Step {
     let quiet = ["--batch-mode", "--quiet", "--no-transfer-progress", "--file"];
     // Without this option, the compiler daemon would keep running.
     let ends = "-Dkotlin.compiler.daemon=false";
-    Step::cargo(name, quiet).program("mvn").arg(word(pom)).arg(repository).arg(ends)
+    // These runs are too short for the optimising compiler of the JVM to pay off.
+    let own = std::env::var("MAVEN_OPTS").unwrap_or_default();
+    let options = format!("{own} -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m");
+    let maven = Step::cargo(name, quiet).program("mvn").env("MAVEN_OPTS", options.trim());
+    maven.arg(word(pom)).arg(repository).arg(ends)
 }
 
 /// The folder in which JNA expects a native library within a jar.

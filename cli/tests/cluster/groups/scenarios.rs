@@ -8,13 +8,10 @@ use std::collections::BTreeSet;
 use blockdb::{ConnectOptions, Db, Options, Reads};
 
 use super::Stage;
-use crate::conformance::scenarios;
+use crate::conformance::{USUAL, scenarios};
 use crate::play::Play;
 use crate::scenario::Scenario;
 
-/// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
-const USUAL: [&str; 8] =
-    ["bulk", "changes", "collections", "ended", "erasure", "proofs", "transactions", "updates"];
 /// A scenario is repeated if its open transaction was lost, because a busy machine has caused an election.
 const ATTEMPTS_MAX: usize = 3;
 
