@@ -44,7 +44,7 @@ use machines::{MACHINES, Machines};
 use rustix::process::{Pid, Signal, kill_process};
 use work::{SHELVES, Work};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+use crate::shell::PATIENCE;
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())

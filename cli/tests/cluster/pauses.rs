@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 use relay::Links;
 use systems::{BlockDb, Etcd, System};
 
+use crate::shell::PATIENCE;
 use crate::shell::process::Signal;
 
 const NODES: usize = 3;
@@ -36,7 +37,6 @@ const NODES: usize = 3;
 const WRITE_EVERY: Duration = Duration::from_millis(50);
 /// Time without trouble before the next one.
 const HEALED: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The longest pauses that BlockDB allows while the leader or a follower is in trouble.
 const LEADER_MAX: Duration = Duration::from_secs(5);
 const FOLLOWER_MAX: Duration = Duration::from_secs(1);

@@ -22,10 +22,10 @@ use tokio::runtime::Runtime;
 use zip::ZipArchive;
 
 use crate::shell;
+use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::server::Server;
 
-const PATIENCE: Duration = Duration::from_secs(120);
 const SHOP: [&str; 4] = ["orders", "users", "notes", "events"];
 
 /// An unpacked archive.

@@ -20,13 +20,13 @@ use blockdb::{
     Code, CollectionOptions, Db, Durability, LogBound, Options, Place, VerifyOptions, doc,
 };
 
+use crate::shell::PATIENCE;
+
 /// What a process does: a word and two numbers.
 const ROLE: &str = "BLOCKDB_TEST_ROLE";
 const FOLDER: &str = "BLOCKDB_TEST_FOLDER";
 /// Begins the lines in which a process reports its progress. The others are those of the test program.
 const REPORT: char = '@';
-/// No step takes nearly as long.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)

@@ -19,11 +19,10 @@ use rcgen::{
     Issuer, KeyPair, date_time_ymd,
 };
 
+use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, free_ports};
 use crate::shell::server::Server;
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn code<T>(result: Result<T>) -> Code {
     result.map(drop).unwrap_err().code()
@@ -214,12 +213,13 @@ fn clients_that_stop_in_the_handshake_do_not_delay_others() {
     // New clients can still connect, and the server disconnects the silent ones.
     options.connect(&server.url).unwrap();
     let begun = Instant::now();
+    let disconnected_within = Duration::from_secs(20);
     for stream in &mut silent {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(disconnected_within)).unwrap();
         let ended = stream.read(&mut [0; 64]);
         assert!(ended.as_ref().is_ok_and(|count| *count < 64) || ended.is_err(), "{ended:?}");
     }
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < disconnected_within);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
 use blockdb_storage::{Place, PlaceOptions, name_of};
 use moto::{Fault, Moto, proxy};
 
+use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::server::Server;
 
@@ -29,8 +30,6 @@ const BACKUPS: &str = "s3://plain/backup";
 const CHECKPOINTS: &str = "s3://plain/audit";
 /// About as many requests as a backup of this test sends.
 const REQUESTS: u64 = 28;
-/// No step takes nearly as long.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)

@@ -20,9 +20,8 @@ use blockdb::proof::WitnessKey;
 use blockdb::proof::{Checkpoint, Note, VerifierKey};
 use blockdb_tests::simulation::{Machine, tiny};
 
+use crate::shell::PATIENCE;
 use crate::shell::Shell;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A process that is killed at the end of the test.
 struct Process(Child);

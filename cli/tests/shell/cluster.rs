@@ -17,9 +17,8 @@ use blockdb::cluster::membership::founding;
 use blockdb::{ConnectOptions, Db, Options};
 use blockdb_server::node::cluster::{Question, ask_as};
 
+use super::PATIENCE;
 use super::server::Server;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster whose nodes store their data below one folder.
 pub struct Cluster {

@@ -18,8 +18,12 @@ pub mod server;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
+
+/// How long a test waits for something that must happen. It takes far less time, also on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The environment variables that a shell sets.
 type Variables = [(&'static str, OsString); 2];

@@ -15,7 +15,7 @@ use blockdb::{
 
 /// A call counts as blocked if its lock wait lasts this long. A transaction that is aborted to break a deadlock ends
 /// sooner.
-const PATIENCE: Duration = Duration::from_millis(300);
+const BLOCKED_AFTER: Duration = Duration::from_millis(300);
 
 /// A transaction, and its blocked call if there is one.
 struct Player {
@@ -58,7 +58,7 @@ impl Player {
         let before = locks.figures().waiting;
         let running = std::thread::spawn(move || call(&tx));
         let mut waits_since = Instant::now();
-        while waits_since.elapsed() < PATIENCE {
+        while waits_since.elapsed() < BLOCKED_AFTER {
             if running.is_finished() {
                 return outcome(running.join().expect("it does not panic"));
             }
