@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::checks::compiler;
+use crate::checks::{compiler, leftovers};
 use crate::{terminal, workspace};
 
 thread_local! {
@@ -143,6 +143,7 @@ impl Step {
         if let Some(output) = terminal::collecting()? {
             command.stdout(output.try_clone()?).stderr(output);
         }
+        leftovers::mark(&mut command);
         if self.lints {
             command.envs(compiler::environment()?);
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 const TITLE: Style = AnsiColor::Cyan.on_default().bold();
 const GOOD: Style = AnsiColor::Green.on_default();
 const BAD: Style = AnsiColor::Red.on_default().bold();
+const SKIPPED: Style = AnsiColor::Yellow.on_default();
 const FAINT: Style = Style::new().dimmed();
 
 thread_local! {
@@ -63,8 +64,13 @@ pub fn failed(reason: &str) {
 
 /// Prints a row of the final table.
 pub fn row(good: bool, cells: &str) {
-    let (style, word) = if good { (GOOD, "ok    ") } else { (BAD, "failed") };
+    let (style, word) = if good { (GOOD, "ok     ") } else { (BAD, "failed ") };
     line(format_args!("{style}{word}{style:#} {cells}"));
+}
+
+/// Prints a row for a check that did not run.
+pub fn skipped(cells: &str) {
+    line(format_args!("{SKIPPED}skipped{SKIPPED:#} {cells}"));
 }
 
 /// Formats a duration in minutes and seconds.

@@ -76,6 +76,15 @@ pub fn has_library(target: &str) -> anyhow::Result<bool> {
     Ok(output.status.success() && Path::new(folder.trim()).exists())
 }
 
+/// Installs the standard library of a target, unless the toolchain has it.
+pub fn add_library(target: &str) -> anyhow::Result<()> {
+    if has_library(target)? {
+        return Ok(());
+    }
+    let add = Step::cargo("standard library", ["target", "add", target]).program("rustup");
+    add.run().with_context(|| format!("the standard library for {target} cannot be installed"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

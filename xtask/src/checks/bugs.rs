@@ -94,7 +94,7 @@ pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::
             missed.push(bug.name);
         }
         let took = terminal::seconds(took);
-        let row = format!("{:<26} {took:>10}  {verdict}\n{:>9}{}", bug.name, "", bug.what);
+        let row = format!("{:<26} {took:>10}  {verdict}\n{:>10}{}", bug.name, "", bug.what);
         terminal::row(is_caught, &row);
     }
     if !missed.is_empty() {

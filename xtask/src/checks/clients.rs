@@ -21,7 +21,7 @@ pub fn python() -> anyhow::Result<PathBuf> {
 pub fn run() -> anyhow::Result<()> {
     let python = python()?;
     let server = Server::start("clients-data")?;
-    Step::cargo("clients", ["-m", "pytest", "-q", "-rxs", "-p", "no:cacheprovider", "--url"])
+    Step::cargo("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
         .program(python)
         .arg(&server.url)
         .arg(word(&source()))

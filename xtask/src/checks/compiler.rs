@@ -1,5 +1,6 @@
 //! Compiler wrapper for `test`: compiles each crate of the workspace, runs clippy on it and checks its documentation
-//! in one pass. It also checks the engine and the command without the server ([`embedded`]).
+//! in one pass. It also checks the engine and the command without the server, and the library for phones
+//! ([`embedded`]).
 //!
 //! `cargo clippy` and `cargo doc` would analyse some 400 dependencies again, because cargo stores the results of
 //! `check` and `build` separately. That takes longer than all lints. `clippy-driver` is the compiler with additional
@@ -17,6 +18,12 @@ use crate::workspace;
 
 /// Set when cargo runs this program as the compiler. The value is the output folder for the documentation.
 const VARIABLE: &str = "BLOCKDB_XTASK_DOC";
+/// With the value 1, the engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile
+/// cannot do this: it would also apply to these unit tests, which then take minutes longer to compile.
+const OPTIMISE: &str = "BLOCKDB_OPTIMISE_ENGINE";
+/// Optimisation switches assertions off by default. One unit takes the least processor time.
+const OPTIMISED: [&str; 4] =
+    ["-Copt-level=1", "-Ccodegen-units=1", "-Cdebug-assertions=on", "-Coverflow-checks=on"];
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
 pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
@@ -55,6 +62,9 @@ pub fn run_as_compiler() -> Option<ExitCode> {
     let words: Vec<OsString> = words.collect();
     let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
     clippy.arg(&rustc).args(&words);
+    if std::env::var_os(OPTIMISE).is_some_and(|value| value == "1") && is_engine(&words) {
+        clippy.args(OPTIMISED);
+    }
     let mut rustdoc = documented(&words).map(|words| {
         let mut rustdoc = Command::new(rustc.with_file_name("rustdoc"));
         rustdoc.args(words).arg("-Dwarnings").arg("--out-dir").arg(&folder);
@@ -80,8 +90,15 @@ pub fn run_as_compiler() -> Option<ExitCode> {
     Some(ExitCode::SUCCESS)
 }
 
-/// Returns the arguments of `rustdoc` if `cargo doc` would document this crate: libraries and programs, but no tests
-/// and no build scripts.
+/// Whether these arguments compile the library of the engine. The command has the same name.
+fn is_engine(words: &[OsString]) -> bool {
+    let has =
+        |option: &str, value: &str| words.windows(2).any(|it| it[0] == option && it[1] == value);
+    has("--crate-name", "blockdb") && has("--crate-type", "lib")
+}
+
+/// Returns the arguments of `rustdoc` if `cargo doc` would document this crate: libraries and programs, but no tests,
+/// examples or build scripts.
 fn documented(words: &[OsString]) -> Option<Vec<OsString>> {
     let value = |name: &str| {
         let place = words.iter().position(|word| word == name)?;
@@ -89,7 +106,8 @@ fn documented(words: &[OsString]) -> Option<Vec<OsString>> {
     };
     let (name, kind) = (value("--crate-name")?, value("--crate-type")?);
     let is_test = words.iter().any(|word| word == "--test");
-    if is_test || name == "build_script_build" || name == "___" {
+    let is_example = value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
+    if is_test || is_example || name == "build_script_build" || name == "___" {
         return None;
     }
     let mut kept = Vec::new();
@@ -121,6 +139,14 @@ mod tests {
     }
 
     #[test]
+    fn only_the_library_of_the_engine_is_optimised() {
+        assert!(is_engine(&words("--crate-name blockdb core/src/lib.rs --crate-type lib")));
+        assert!(!is_engine(&words("--crate-name blockdb core/src/lib.rs --test")));
+        assert!(!is_engine(&words("--crate-name blockdb cli/src/main.rs --crate-type bin")));
+        assert!(!is_engine(&words("--crate-name blockdb_server src/lib.rs --crate-type lib")));
+    }
+
+    #[test]
     fn libraries_and_programs_are_documented_and_tests_are_not() {
         let line = "--crate-name a --edition=2024 src/lib.rs --json=artifacts --crate-type lib --emit=link -C metadata=1 --out-dir x -L y";
         let kept = "--crate-name a --edition=2024 src/lib.rs --json=diagnostic-rendered-ansi --crate-type lib -L y";
@@ -130,6 +156,7 @@ mod tests {
             Some(10)
         );
         assert_eq!(documented(&words(&format!("{line} --test"))), None);
+        assert_eq!(documented(&words(&line.replace("dir x", "dir x/examples"))), None);
         assert_eq!(documented(&words(&line.replace("-name a", "-name build_script_build"))), None);
     }
 }

@@ -1,8 +1,8 @@
 //! Checks that the command compiles without the server, as for `cargo xtask demo`, while the compiler wrapper compiles
-//! it with the server.
+//! it with the server. The library for phones is checked in the same way.
 //!
 //! Cargo enables the features of the server in all crates of a build. A build without them would compile some 300
-//! dependencies again. So this module runs the compiler once more on the engine and on the command. It removes the
+//! dependencies again. So this module runs the compiler once more on these crates. It removes the
 //! features of the server and the dependencies that only these features enable, and generates no code.
 
 use std::ffi::OsString;
@@ -18,7 +18,7 @@ struct Variant {
     dependencies: &'static [&'static str],
 }
 
-const VARIANTS: [Variant; 2] = [
+const VARIANTS: [Variant; 3] = [
     Variant {
         name: "blockdb",
         is_program: false,
@@ -50,6 +50,13 @@ const VARIANTS: [Variant; 2] = [
             "parquet",
             "rcgen",
         ],
+    },
+    // Packages for phones have only the feature `client`. The part `sql` checks the engine with only this feature.
+    Variant {
+        name: "blockdb_mobile",
+        is_program: false,
+        features: &["bindgen", "default", "published", "shared", "witnesses"],
+        dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage"],
     },
 ];
 
@@ -113,6 +120,7 @@ mod tests {
     use super::*;
 
     const ENGINE: &str = include_str!("../../../core/Cargo.toml");
+    const MOBILE: &str = include_str!("../../../bindings/mobile/Cargo.toml");
     const COMMAND: &str = include_str!("../../../cli/Cargo.toml");
 
     #[test]
@@ -133,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_list_names_all_optional_dependencies() {
-        for (variant, manifest) in VARIANTS.iter().zip([ENGINE, COMMAND]) {
+        for (variant, manifest) in VARIANTS.iter().zip([ENGINE, COMMAND, MOBILE]) {
             let optional = manifest.lines().filter(|line| line.contains("optional = true"));
             let names =
                 optional.map(|line| line.split(['.', ' ']).next().unwrap().replace('-', "_"));

@@ -9,10 +9,11 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use super::skipped;
 use crate::packages::{node_with, python_with};
 use crate::step::Step;
+use crate::workspace;
 use crate::workspace::word;
-use crate::{terminal, workspace};
 
 /// Installs the packages of all languages and returns the steps.
 pub fn steps() -> anyhow::Result<Vec<Step>> {
@@ -23,10 +24,14 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
         ["--test", "evidence", "--", "foreign::", "--nocapture"],
     );
     let mut steps = vec![crates.env("BLOCKDB_FOREIGN_CORPUS", word(&corpora))];
+    let import = Step::cargo("aics-tlog", ["-c", "import aics_tlog"]).program(interpreter()?);
+    if import.output().is_err() {
+        skipped::note("in foreign", "the checker aics-tlog needs Python 3.12 or later");
+    }
     let mut languages = vec![("python", python()?), ("node", node()?)];
     match go()? {
         Some(step) => languages.push(("go", step)),
-        None => terminal::row(false, "foreign go and witness skipped: they need Go 1.25 or later"),
+        None => skipped::note("in foreign", "checkers and witnesses in Go need Go 1.25 or later"),
     }
     for (language, step) in languages {
         for corpus in ["parts", "database"] {
@@ -46,9 +51,14 @@ fn source(language: &str) -> PathBuf {
     workspace::root().join("tests/foreign").join(language)
 }
 
+/// The interpreter of the environment with the pinned checkers.
+fn interpreter() -> anyhow::Result<PathBuf> {
+    python_with("foreign/python", &source("python").join("requirements.txt"))
+}
+
 /// The Python checks, without the path of the corpus.
 pub fn python() -> anyhow::Result<Step> {
-    let own = python_with("foreign/python", &source("python").join("requirements.txt"))?;
+    let own = interpreter()?;
     Ok(Step::cargo("foreign python", []).program(own).arg(word(&source("python").join("check.py"))))
 }
 

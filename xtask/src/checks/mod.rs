@@ -2,29 +2,34 @@
 //! compilation. If a part fails, the others still run, except after a failed build.
 //!
 //! A full run installs packages during the build. After the Rust tests it runs two parts at a time, because most of these
-//! parts keep only one processor busy.
+//! parts keep only one processor busy. Checks of types run in the background of all tests.
 
 pub mod bugs;
 pub mod clients;
 pub mod compiler;
 pub mod embedded;
 pub mod foreign;
+pub mod leftovers;
 pub mod network;
 pub mod openapi;
 pub mod schema;
+pub mod skipped;
 pub mod soak;
 pub mod sql;
 pub mod storage;
 pub mod suites;
+mod table;
+mod types;
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::ValueEnum;
 
+use self::table::{Outcome, Spent, spend};
 use crate::languages::{kotlin, node, python, verifier};
 use crate::parallel::each;
-use crate::step::{self, Step};
+use crate::step::Step;
 use crate::{products, terminal, tools, workspace};
 
 /// A part of `cargo xtask test` that can be run alone.
@@ -36,7 +41,7 @@ pub enum Part {
     Fmt,
     /// Licences, sources and duplicates of the dependencies
     Deny,
-    /// Compile all crates and tests once, with clippy and documentation, warnings denied
+    /// Compile all crates, tests, examples and benchmarks once, with clippy and documentation, warnings denied
     Build,
     /// Only clippy, without code generation
     Clippy,
@@ -44,6 +49,10 @@ pub enum Part {
     Doc,
     /// Check that the command compiles without the server, as for `cargo xtask demo`
     Demo,
+    /// Check the types of `blockdb-sql`
+    Sql,
+    /// Check the types of the command, the server and the engine for Windows and ARM
+    Cross,
     /// `unit` and `suites` together
     Tests,
     /// Unit and integration tests of all crates except tests/
@@ -74,9 +83,17 @@ pub enum Part {
     Network,
 }
 
-/// The first parts of a full run, which use all processors. `build` includes `clippy`, `doc` and `demo`, and `tests` includes
-/// `unit`, `suites` and `schedules`.
-const ALONE: [Part; 4] = [Part::Fmt, Part::Build, Part::Tests, Part::Doctest];
+/// The groups of parts of a full run, in the order in which they begin.
+const FULL: [&[Part]; 5] = [&FIRST, &IN_BACKGROUND, &ALONE, &IN_PAIRS, &LAST];
+
+/// `build` includes `clippy`, `doc` and `demo`.
+const FIRST: [Part; 2] = [Part::Fmt, Part::Build];
+
+/// These parts use the processors while the tests of all later parts wait for timers, disks and other processes.
+const IN_BACKGROUND: [Part; 2] = [Part::Sql, Part::Cross];
+
+/// These parts use all processors. `tests` includes `unit`, `suites` and `schedules`.
+const ALONE: [Part; 2] = [Part::Tests, Part::Doctest];
 
 /// The next parts of a full run, of which two run at a time. They are sorted by duration.
 const IN_PAIRS: [Part; 9] = [
@@ -91,6 +108,9 @@ const IN_PAIRS: [Part; 9] = [
     Part::Deny,
 ];
 
+/// `network` uses the packages that `python` and `node` have built.
+const LAST: [Part; 1] = [Part::Network];
+
 /// The parts of `--only lint` and `cargo xtask lint`.
 const LINT: [Part; 3] = [Part::Fmt, Part::Deny, Part::Clippy];
 
@@ -99,52 +119,54 @@ const LINT: [Part; 3] = [Part::Fmt, Part::Deny, Part::Clippy];
 /// often.
 pub const SUITES: [&str; 5] = ["-p", "blockdb-tests", "--profile", "suites", "--locked"];
 
-/// Compile time and remaining run time of a part.
-struct Spent {
-    part: Part,
-    compiling: Duration,
-    running: Duration,
-    outcome: anyhow::Result<()>,
+impl Part {
+    /// The name on the command line.
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
 }
 
-impl Spent {
-    /// Whether later parts would fail too.
-    fn is_hopeless(&self) -> bool {
-        self.part == Part::Build && self.outcome.is_err()
-    }
+/// Whether later parts would fail too.
+fn is_hopeless(spent: &Spent) -> bool {
+    spent.part == Part::Build && spent.outcome == Outcome::Failed
 }
 
 /// Runs the chosen parts, or all of them, and prints a table. Returns an error if a part failed.
 pub fn run(only: &[Part]) -> anyhow::Result<()> {
     let started = Instant::now();
     let spent = if only.is_empty() { full()? } else { in_turn(&chosen(only), run_part) };
-    table(&spent, started.elapsed());
-    let failed: Vec<String> =
-        spent.iter().filter(|part| part.outcome.is_err()).map(|spent| name(spent.part)).collect();
+    let mut left_out = skipped::take();
+    if only.is_empty() {
+        let unreached =
+            FULL.into_iter().flatten().filter(|part| spent.iter().all(|ran| ran.part != **part));
+        left_out.extend(unreached.map(|part| (part.name(), "the build has failed".to_owned())));
+        left_out.extend(skipped::ON_REQUEST.map(|(check, why)| (check.to_owned(), why.to_owned())));
+    }
+    table::print(&spent, &left_out, started.elapsed());
+    let failed = spent.iter().filter(|spent| spent.outcome == Outcome::Failed);
+    let failed: Vec<String> = failed.map(|spent| spent.part.name()).collect();
     anyhow::ensure!(failed.is_empty(), "{} failed; see the errors above", failed.join(", "));
     Ok(())
 }
 
 /// Runs all parts.
 fn full() -> anyhow::Result<Vec<Spent>> {
-    let mut spent = in_turn(&ALONE, |part| match part {
+    let mut spent = in_turn(&FIRST, |part| match part {
         Part::Build => build_and_install(),
         part => run_part(part),
     });
-    if spent.iter().any(Spent::is_hopeless) {
+    if spent.iter().any(is_hopeless) {
         return Ok(spent);
     }
-    let folder = workspace::target().join("output");
-    std::fs::create_dir_all(&folder)?;
-    spent.extend(each(&IN_PAIRS, |part| {
-        let file = folder.join(name(*part)).with_extension("txt");
-        let note = format!("(its output follows at its end; until then see {})", file.display());
-        terminal::begin(&name(*part), &note);
-        Ok(terminal::collect(&file, || spend(*part, run_part))?)
-    })?);
-    // This part uses the packages that `python` and `node` have built.
-    spent.push(spend(Part::Network, run_part));
-    Ok(spent)
+    std::thread::scope(|scope| {
+        let background = scope.spawn(|| in_pairs(&IN_BACKGROUND));
+        spent.extend(in_turn(&ALONE, run_part));
+        spent.extend(in_pairs(&IN_PAIRS)?);
+        spent.extend(in_turn(&LAST, run_part));
+        let joined = background.join().map_err(|_| anyhow::anyhow!("a check of types panicked"));
+        spent.extend(joined.flatten()?);
+        Ok(spent)
+    })
 }
 
 /// Runs parts one at a time, until a build fails.
@@ -152,28 +174,27 @@ fn in_turn(parts: &[Part], work: impl Fn(Part) -> anyhow::Result<()>) -> Vec<Spe
     let mut spent = Vec::new();
     for part in parts {
         spent.push(spend(*part, &work));
-        if spent.last().is_some_and(Spent::is_hopeless) {
+        if spent.last().is_some_and(is_hopeless) {
             break;
         }
     }
     spent
 }
 
-/// Runs a part with `work`, and measures it.
-fn spend(part: Part, work: impl Fn(Part) -> anyhow::Result<()>) -> Spent {
-    let (started, compiled) = (Instant::now(), step::compiling());
-    let outcome = work(part);
-    let compiling = step::compiling() - compiled;
-    let running = started.elapsed().saturating_sub(compiling);
-    if let Err(error) = &outcome {
-        terminal::row(false, &format!("{}: {error:#}", name(part)));
-    }
-    Spent { part, compiling, running, outcome }
-}
-
-/// The name of a part on the command line.
-fn name(part: Part) -> String {
-    format!("{part:?}").to_lowercase()
+/// Runs parts two at a time. The output of each is printed at its end.
+fn in_pairs(parts: &[Part]) -> anyhow::Result<Vec<Spent>> {
+    let folder = workspace::target().join("output");
+    std::fs::create_dir_all(&folder)?;
+    each(parts, |part| {
+        let file = folder.join(part.name()).with_extension("txt");
+        let note = format!("(its output follows at its end; until then see {})", file.display());
+        terminal::begin(&part.name(), &note);
+        let spent = terminal::collect(&file, || spend(*part, run_part))?;
+        for test in skipped::of_pytest(&String::from_utf8_lossy(&std::fs::read(&file)?)) {
+            skipped::note(&format!("in {}", part.name()), test);
+        }
+        Ok(spent)
+    })
 }
 
 /// Returns the parts selected by `only`.
@@ -210,25 +231,9 @@ fn install_packages() -> anyhow::Result<()> {
     storage::python()?;
     foreign::go()?;
     foreign::witness()?;
-    verifier::library()?;
-    kotlin::packages()
-}
-
-/// Prints the times of all parts, their sums, and the duration of the run. The sums are larger if parts ran at the same
-/// time.
-fn table(spent: &[Spent], elapsed: Duration) {
-    let row = |is_ok: bool, name: &str, compiling: Duration, running: Duration| {
-        let (compiling, running) = (terminal::seconds(compiling), terminal::seconds(running));
-        terminal::row(is_ok, &format!("{name:<10} {compiling:>14} {running:>14}"));
-    };
-    terminal::row(true, &format!("{:<10} {:>14} {:>14}", "part", "compiling", "running"));
-    for Spent { part, compiling, running, outcome } in spent {
-        row(outcome.is_ok(), &name(*part), *compiling, *running);
-    }
-    let sum = |of: fn(&Spent) -> Duration| spent.iter().map(of).sum();
-    let is_ok = spent.iter().all(|part| part.outcome.is_ok());
-    row(is_ok, "sum", sum(|part| part.compiling), sum(|part| part.running));
-    terminal::row(is_ok, &format!("{:<10} {:>29}", "duration", terminal::seconds(elapsed)));
+    kotlin::packages()?;
+    // One after the other, because rustup cannot install two at once. A part without its library reports this.
+    verifier::library().and(types::library())
 }
 
 fn run_part(part: Part) -> anyhow::Result<()> {
@@ -236,16 +241,18 @@ fn run_part(part: Part) -> anyhow::Result<()> {
         Part::Lint => run(&LINT),
         Part::Fmt => {
             Step::cargo("fmt", ["fmt", "--all", "--check"]).run()?;
-            crate::checks::sql::format().run()
+            sql::format().run()
         }
         Part::Deny => Step::cargo("deny", ["--locked", "check", "bans", "licenses", "sources"])
             .program(tools::tool("cargo-deny")?)
             .run(),
-        Part::Build => {
-            Step::tree("build", ["build"], ["--lib", "--bins", "--tests", "--keep-going"])
-                .compiles()
-                .run()
-        }
+        Part::Build => Step::tree(
+            "build",
+            ["build", "--keep-going"],
+            ["--lib", "--bins", "--tests", "--examples"],
+        )
+        .compiles()
+        .run(),
         Part::Clippy => Step::cargo("clippy", ["clippy"])
             .args(workspace::TREE.map(str::to_owned))
             .args(["--all-targets", "--", "-D", "warnings"].map(str::to_owned))
@@ -261,6 +268,8 @@ fn run_part(part: Part) -> anyhow::Result<()> {
         Part::Demo => {
             Step::cargo("demo", ["check"]).args(workspace::DEMO.map(str::to_owned)).compiles().run()
         }
+        Part::Sql => types::sql(),
+        Part::Cross => types::windows_and_arm(),
         Part::Tests => tests("tests", &format!("not {ENGINE_AGAIN} or {EXPLORED}")),
         Part::Unit => tests("unit", &format!("not (package(blockdb-tests) or {ENGINE_AGAIN})")),
         Part::Suites => tests("suites", "package(blockdb-tests)"),
@@ -288,6 +297,7 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
     .compiles()
     .run()?;
     let nextest = tools::tool("cargo-nextest")?;
+    note_missing_rights();
     // This includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
     // of the Python and Node packages, which have no tests.
     let threads = tests_at_once().to_string();
@@ -296,6 +306,23 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
         .program(nextest)
         .env("BLOCKDB_SEED", seed().to_string())
         .run()
+}
+
+/// Notes the checks that Rust tests leave out on this machine. The output of a test that passes is not shown.
+fn note_missing_rights() {
+    if !network::has_namespaces() {
+        skipped::note("cut links", "faults of links between real nodes need root and iproute2");
+    }
+    let mounts = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).output();
+    if !mounts.is_ok_and(|ran| ran.status.success()) {
+        skipped::note(
+            "full disk",
+            "the import into a full disk needs `unshare` and private mounts",
+        );
+    }
+    if !tools::is_installed("script") {
+        skipped::note("terminal", "tests of questions on a terminal need `script` of util-linux");
+    }
 }
 
 /// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.
@@ -336,13 +363,23 @@ mod own_tests {
     }
 
     #[test]
+    fn the_build_includes_every_benchmark() {
+        let folder = workspace::root().join("tests/benchmarks");
+        let compiled = std::fs::read_to_string(folder.join("compiled/Cargo.toml")).unwrap();
+        for entry in std::fs::read_dir(folder.join("src/bin")).unwrap() {
+            let path = format!("../src/bin/{}", entry.unwrap().file_name().display());
+            assert!(compiled.contains(&path), "add {path} to tests/benchmarks/compiled/Cargo.toml");
+        }
+    }
+
+    #[test]
     fn a_full_run_includes_every_part_once() {
         let included = |part: &Part| match part {
             Part::Lint | Part::Clippy | Part::Doc | Part::Demo => Part::Build,
             Part::Unit | Part::Suites | Part::Schedules => Part::Tests,
             part => *part,
         };
-        let full = [&ALONE[..], &IN_PAIRS, &[Part::Network]].concat();
+        let full = FULL.concat();
         for part in Part::value_variants().iter().map(included) {
             assert_eq!(full.iter().filter(|other| **other == part).count(), 1, "{part:?}");
         }

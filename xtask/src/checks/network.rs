@@ -3,20 +3,26 @@
 
 use std::process::Command;
 
+use super::skipped::Skipped;
 use crate::languages::python;
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{products, terminal, workspace};
+use crate::{products, workspace};
+
+/// Whether this process may create network namespaces.
+pub fn has_namespaces() -> bool {
+    let name = format!("blockdb-try-{}", std::process::id());
+    ["add", "delete"].into_iter().all(|act| {
+        let ran = Command::new("ip").args(["netns", act, &name]).output();
+        ran.is_ok_and(|ran| ran.status.success())
+    })
+}
 
 /// Uses the Python and Node packages built by the parts `python` and `node`.
 pub fn run() -> anyhow::Result<()> {
-    let name = format!("blockdb-try-{}", std::process::id());
-    let netns = |act: &str| Command::new("ip").args(["netns", act, &name]).output();
-    if !netns("add").is_ok_and(|made| made.status.success()) {
-        terminal::row(false, "network skipped: it needs root and iproute2");
-        return Ok(());
+    if !has_namespaces() {
+        return Err(Skipped("it needs root and iproute2".to_owned()).into());
     }
-    netns("delete")?;
     products::build()?;
     let folder = products::command().parent().map(word).unwrap_or_default();
     let path = std::env::var("PATH").unwrap_or_default();

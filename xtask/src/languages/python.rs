@@ -121,7 +121,7 @@ fn install(python: &Path, wheel: &Path) -> anyhow::Result<()> {
 /// The tests, run with the installed package.
 fn tests(python: &Path) -> Step {
     module("python tests", python, "pytest")
-        .args(words(["-q", "-p", "no:cacheprovider", "-c"]))
+        .args(words(["-q", "-rfEs", "-p", "no:cacheprovider", "-c"]))
         .args(["pyproject.toml", "tests"].map(|part| word(&source().join(part))))
         .env("BLOCKDB_COMMAND", word(&products::command()))
 }

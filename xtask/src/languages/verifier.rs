@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde_json::Value;
 
+use crate::checks::skipped::Skipped;
 use crate::languages::node;
 use crate::step::Step;
 use crate::workspace::word;
@@ -17,13 +18,10 @@ fn source() -> PathBuf {
     workspace::root().join("node").join("verifier")
 }
 
-/// Builds, tests and packs the package. Machines that cannot install the standard library for WebAssembly skip this and
-/// say so, because all other checks are possible there.
+/// Builds, tests and packs the package. Machines that cannot install the standard library for WebAssembly skip this,
+/// because all other checks are possible there.
 pub fn run() -> anyhow::Result<()> {
-    if let Err(error) = library() {
-        println!("skipped: {error:#}");
-        return Ok(());
-    }
+    library().map_err(|error| Skipped(format!("{error:#}")))?;
     make(&workspace::target().join("verifier"))
 }
 
@@ -41,11 +39,7 @@ fn make(out: &Path) -> anyhow::Result<()> {
 
 /// Installs the standard library for WebAssembly, unless it is installed.
 pub fn library() -> anyhow::Result<()> {
-    if tools::has_library(TARGET)? {
-        return Ok(());
-    }
-    let add = Step::cargo("wasm library", ["target", "add", TARGET]).program("rustup");
-    add.run().with_context(|| format!("install the standard library for {TARGET}"))
+    tools::add_library(TARGET)
 }
 
 /// Builds the package in the source tree.

@@ -86,7 +86,10 @@ fn main() -> Result<()> {
         println!("| {name} | {seconds:.2} | {rate:.0} | {longest_ms:.0} |");
     }
     let written: u64 = work.iter().map(|work| work.written.load(Ordering::Relaxed)).sum();
-    ensure!(events.count()? == records - 2 * erased - alone + written, "the number of records is wrong");
+    ensure!(
+        events.count()? == records - 2 * erased - alone + written,
+        "the number of records is wrong"
+    );
     let report = db.verify(&Default::default(), &|_, _| {})?;
     ensure!(report.is_clean(), "verify found faults: {:?}", report.faults);
     Ok(db.close()?)

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "blockdb")]
 mod blockdb;
+#[cfg(feature = "peers")]
 mod fjall;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
@@ -16,6 +17,8 @@ use std::path::Path;
 
 use crate::data::{Item, Key};
 
+#[cfg(not(feature = "peers"))]
+const NO_FJALL: &str = "this program was built without the feature `peers`";
 #[cfg(not(feature = "rocksdb"))]
 const NO_ROCKSDB: &str = "this program was built without the feature `rocksdb`";
 
@@ -116,7 +119,10 @@ impl Kind {
             }
             #[cfg(not(feature = "rocksdb"))]
             Self::Rocksdb | Self::RocksdbCheck => NO_ROCKSDB.to_owned(),
+            #[cfg(feature = "peers")]
             Self::Fjall => fjall::options(settings),
+            #[cfg(not(feature = "peers"))]
+            Self::Fjall => NO_FJALL.to_owned(),
             Self::Sqlite => sqlite::options(settings),
         }
     }
@@ -132,7 +138,10 @@ impl Kind {
             }
             #[cfg(not(feature = "rocksdb"))]
             Self::Rocksdb | Self::RocksdbCheck => anyhow::bail!(NO_ROCKSDB),
+            #[cfg(feature = "peers")]
             Self::Fjall => Box::new(fjall::Fjall::open(dir, settings)?),
+            #[cfg(not(feature = "peers"))]
+            Self::Fjall => anyhow::bail!(NO_FJALL),
             Self::Sqlite => Box::new(sqlite::Sqlite::open(dir, settings)?),
         })
     }

@@ -1,0 +1,60 @@
+//! Checks that a run has left out, each with its reason. The last table lists them, so that `ok` never stands for a check that
+//! did not run.
+
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+
+use crate::terminal;
+
+/// The error of a part that cannot run on this machine. It contains the reason, and does not make the run fail.
+#[derive(Debug)]
+pub struct Skipped(pub String);
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Skipped {}
+
+/// The checks that no full run includes, and the commands that run them.
+pub const ON_REQUEST: [(&str, &str); 5] = [
+    ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
+    ("sql tests", "they take 20 minutes to build; run `cargo xtask sql`"),
+    ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
+    ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
+    ("seeded defects", "they need an optimised build; run `cargo xtask soak bugs`"),
+];
+
+/// The checks that were left out of parts that ran.
+static NOTED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
+
+/// Reports that a part runs without `check`, now and again in the last table.
+pub fn note(check: &str, reason: &str) {
+    terminal::skipped(&format!("{check}: {reason}"));
+    let mut noted = NOTED.lock().unwrap_or_else(PoisonError::into_inner);
+    noted.push((check.to_owned(), reason.to_owned()));
+}
+
+/// Returns the checks that were noted since the last call, with their reasons.
+pub fn take() -> Vec<(String, String)> {
+    std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+/// The skipped tests in the output of `pytest -rs`, each as its place and its reason.
+pub fn of_pytest(output: &str) -> impl Iterator<Item = &str> {
+    output.lines().filter_map(|line| Some(line.strip_prefix("SKIPPED [")?.split_once("] ")?.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reasons_of_pytest_are_found() {
+        let output = ".s..\nSKIPPED [1] test_events.py:24: there is no Chromium in PATH\n3 passed, 1 skipped\n";
+        let found: Vec<&str> = of_pytest(output).collect();
+        assert_eq!(found, ["test_events.py:24: there is no Chromium in PATH"]);
+    }
+}
