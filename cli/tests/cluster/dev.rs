@@ -111,10 +111,16 @@ fn the_first_example_of_the_documentation_works() {
 #[cfg(unix)]
 #[test]
 fn the_nodes_end_when_the_reader_of_the_output_has_ended() {
-    let (shell, port) = (Shell::new(), free_port_for_dev());
-    // `head` ends after the first line, and `dev` notices this when it prints the log of the node.
-    let first = shell.ok(&format!("blockdb --db try dev --port {port} | head -n 1"));
-    let process = first.split("process ").nth(1).unwrap().split(':').next().unwrap();
-    // This also ends a node that still runs.
-    assert_ne!(shell.run(&format!("kill -9 {process}")).status, 0, "{first}");
+    let (shell, addresses) = (Shell::new(), crate::shell::cluster::free_ports(12));
+    let (_, port) = addresses[0].split_once(':').unwrap();
+    let mut command = shell.blockdb(&format!("--db try dev --nodes 2 --port {port}"));
+    let mut dev = command.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let process =
+        |line: String| Some(line.split_once("| process ")?.1.split(':').next()?.to_owned());
+    // This closes the pipe. `dev` notices that when it prints the next line, at the latest about the killed node.
+    let nodes: Vec<String> = lines.filter_map(process).take(2).collect();
+    shell.run(&format!("kill -9 {}", nodes[0]));
+    assert!(dev.wait().unwrap().success());
+    assert_ne!(shell.run(&format!("kill -0 {}", nodes[1])).status, 0, "the other node still runs");
 }

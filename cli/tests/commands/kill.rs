@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 use blockdb::host::simulated::Dice;
 use blockdb::{Options, VerifyOptions};
 
+use crate::shell::server::Server;
+
 const BATCH: u64 = 20;
 const WRITERS: usize = 2;
 
@@ -240,11 +242,7 @@ fn a_server_logs_a_damaged_last_write() {
     damage_last_write(&db);
     let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
     command.arg("--db").arg(&db).args(["serve", "--listen", "127.0.0.1:0"]);
-    let mut server = command.stderr(Stdio::piped()).spawn().expect("the command starts");
-    let log = BufReader::new(server.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    let log: Vec<String> = log.take_while(|line| !line.contains("the server is ready")).collect();
-    server.kill().expect("it can be killed");
-    server.wait().expect("it ends");
+    let server = Server::of(command);
     let words = "does not match its checksum and was cut off";
-    assert!(log.iter().any(|line| line.contains(words)), "{log:?}");
+    assert!(server.beginning.contains(words), "{}", server.beginning);
 }

@@ -8,7 +8,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 
 use super::process;
@@ -17,6 +17,8 @@ pub struct Server {
     child: Child,
     /// The URL of the server, with `http://` or `https://`.
     pub url: String,
+    /// The log lines until the server accepted requests.
+    pub beginning: String,
     log: Arc<Mutex<String>>,
 }
 
@@ -39,6 +41,15 @@ impl Server {
         if !arguments.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
         }
+        let mut server = Server::of(command);
+        if arguments.contains(&"--certs") {
+            server.url = server.url.replace("http:", "https:");
+        }
+        server
+    }
+
+    /// Runs `command`, which is `blockdb serve` without TLS. Returns when the server accepts requests.
+    pub fn of(mut command: Command) -> Server {
         command.env("BLOCKDB_LOG_FORMAT", "json").stderr(Stdio::piped()).stdout(Stdio::null());
         let mut child = command.spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
@@ -52,7 +63,6 @@ impl Server {
                 break format!("http://{address}");
             }
         };
-        let url = if arguments.contains(&"--certs") { url.replace("http:", "https:") } else { url };
         let read = Arc::<Mutex<String>>::default();
         let target = read.clone();
         // Read the log continuously, because a full pipe would block the server.
@@ -61,7 +71,12 @@ impl Server {
                 *target.lock().unwrap() += &(line + "\n");
             }
         });
-        Server { child, url, log: read }
+        Server { child, url, beginning: before, log: read }
+    }
+
+    /// The id of the process.
+    pub fn id(&self) -> u32 {
+        self.child.id()
     }
 
     /// The log lines since the server started to accept requests.

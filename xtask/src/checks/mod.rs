@@ -232,6 +232,7 @@ fn install_packages() -> anyhow::Result<()> {
     foreign::go()?;
     foreign::witness()?;
     kotlin::packages()?;
+    types::packages()?;
     // One after the other, because rustup cannot install two at once. A part without its library reports this.
     verifier::library().and(types::library())
 }
@@ -313,15 +314,13 @@ fn note_missing_rights() {
     if !network::has_namespaces() {
         skipped::note("cut links", "faults of links between real nodes need root and iproute2");
     }
-    let mounts = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).output();
+    let mounts =
+        Command::new("unshare").args(["--user", "--map-root-user", "--mount", "true"]).output();
     if !mounts.is_ok_and(|ran| ran.status.success()) {
         skipped::note(
             "full disk",
             "the import into a full disk needs `unshare` and private mounts",
         );
-    }
-    if !tools::is_installed("script") {
-        skipped::note("terminal", "tests of questions on a terminal need `script` of util-linux");
     }
 }
 

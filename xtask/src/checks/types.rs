@@ -16,6 +16,13 @@ const TARGET: &str = "aarch64-pc-windows-msvc";
 /// result for this value. So the check needs no C compiler for the target.
 const C_LIBRARIES: [&str; 3] = ["mimalloc", "ring_core_0_17_14_", "zstd"];
 
+/// Downloads the dependencies of both checks. With their low priority, they would hold Cargo's lock on downloads for long.
+pub fn packages() -> anyhow::Result<()> {
+    ["Cargo.toml", sql::MANIFEST].into_iter().try_for_each(|manifest| {
+        Step::cargo("crates", ["fetch", "--locked", "--quiet", "--manifest-path", manifest]).run()
+    })
+}
+
 /// Checks the program `blockdb-sql`.
 pub fn sql() -> anyhow::Result<()> {
     check("sql").args(["--manifest-path", sql::MANIFEST].map(str::to_owned)).run()

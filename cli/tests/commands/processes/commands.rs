@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use blockdb::{Code, CollectionOptions, ConnectOptions, Durability, Options, doc};
 
 use super::{PATIENCE, open, owner};
+use crate::shell::server::Server;
 
 /// A working directory with the database `data`.
 struct Place(tempfile::TempDir);
@@ -52,17 +53,9 @@ impl Place {
         Running(command.spawn().unwrap())
     }
 
-    /// Starts a server, and returns it with its address when it is ready.
-    fn serve(&self, options: &str) -> (Running, String) {
-        let line = format!("--wait 60 serve --listen 127.0.0.1:0{options}");
-        let mut command = self.command(&line);
-        command.env("BLOCKDB_LOG_FORMAT", "json").stderr(Stdio::piped());
-        let mut server = Running(command.spawn().unwrap());
-        let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map(Result::unwrap);
-        let ready = log.find(|line| line.contains("the server is ready")).expect("it starts");
-        std::thread::spawn(move || log.count());
-        let ready: serde_json::Value = serde_json::from_str(&ready).unwrap();
-        (server, format!("http://{}", ready["address"].as_str().unwrap()))
+    /// Starts a server, and returns it when it is ready.
+    fn serve(&self, options: &str) -> Server {
+        Server::of(self.command(&format!("--wait 60 serve --listen 127.0.0.1:0{options}")))
     }
 }
 
@@ -135,17 +128,17 @@ fn an_import_from_a_pipe_shares_its_folder_and_takes_it_over() {
 #[test]
 fn a_server_shares_its_folder_and_gets_it_back_after_a_restart() {
     let place = Place::new();
-    let (server, _) = place.serve("");
+    let server = place.serve("");
     let db = open(&place.folder());
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     drop(server);
     events.insert(doc! {}).unwrap();
     assert_eq!(owner(&place.folder()), Some(std::process::id()));
 
-    let (server, url) = place.serve("");
+    let server = place.serve("");
     events.insert(doc! {}).unwrap();
-    assert_eq!(owner(&place.folder()), Some(server.0.id()));
-    assert_eq!(place.ok(&format!("--db {url} count events")), "2\n");
+    assert_eq!(owner(&place.folder()), Some(server.id()));
+    assert_eq!(place.ok(&format!("--db {} count events", server.url)), "2\n");
     drop(server);
     db.close().unwrap();
     assert!(!place.ok("verify").contains("LOCK"));
@@ -170,12 +163,12 @@ fn a_server_with_tokens_lets_only_the_user_of_its_files_in_without_one() {
     };
     #[cfg(unix)]
     assert_eq!(mode("LOCK"), 0o666);
-    let (_server, url) = place.serve(" --auth");
+    let server = place.serve(" --auth");
     #[cfg(unix)]
     assert_eq!(mode("SOCKET"), 0o600);
 
     let token = place.ok("token create app --role reader");
-    let client = ConnectOptions::new().token(token.trim()).connect(&url).unwrap();
+    let client = ConnectOptions::new().token(token.trim()).connect(&server.url).unwrap();
     assert_eq!(client.collection("events").count().unwrap(), 0);
     place.ok("token revoke app");
     assert_eq!(client.collection("events").count().unwrap_err().code(), Code::Unauthenticated);
