@@ -26,11 +26,13 @@
 //! other modules are internal, and can change at any time. The feature `internals` shows them in this documentation, and
 //! `docs/internals/architecture.md` describes them.
 
+// The build that explores thread schedules leaves out the other unit tests, so their helpers are unused there.
+#![cfg_attr(explored, allow(dead_code, unused_imports))]
+
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod access;
 pub mod api;
 #[cfg(test)]
-#[cfg_attr(explored, allow(dead_code))]
 mod cases;
 #[cfg(feature = "cluster")]
 #[cfg_attr(not(feature = "internals"), doc(hidden))]

@@ -95,6 +95,7 @@ fn shorten<T: Serialize>(list: &mut Vec<T>, items_max: usize, bytes_max: usize) 
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::access::BUILT_IN;

@@ -24,6 +24,7 @@ mod tenant;
 mod token;
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 /// The earlier name, which programs that call `Db::manage_access` use.

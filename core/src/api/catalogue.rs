@@ -119,6 +119,7 @@ pub const ADMINISTRATION: &[Administration] = &[
 ];
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

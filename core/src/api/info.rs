@@ -246,6 +246,7 @@ impl BlockInfo {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use crate::{Db, doc};
 

@@ -46,6 +46,7 @@ impl Mark {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

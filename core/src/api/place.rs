@@ -193,6 +193,7 @@ pub struct Event {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::collection::CollectionId;

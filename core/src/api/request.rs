@@ -80,6 +80,7 @@ fn lane_of(caller: &str, name: &[u8]) -> [u8; 16] {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -86,6 +86,7 @@ impl Retries {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::host::simulated::{SimClock, SimRandom};

@@ -144,6 +144,7 @@ fn text(object: &Object, field: &str) -> Result<String> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -30,6 +30,7 @@ pub fn is_reserved(name: &str) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

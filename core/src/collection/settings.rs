@@ -334,6 +334,7 @@ fn wrong(key: &str, expected: &str, found: &Value) -> Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

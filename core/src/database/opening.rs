@@ -165,4 +165,5 @@ pub fn span(ms: i64) -> String {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

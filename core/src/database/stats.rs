@@ -246,6 +246,7 @@ pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use crate::{Db, doc};
 

@@ -143,6 +143,7 @@ fn pieces(
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::host::simulated::Dice;

@@ -117,6 +117,7 @@ impl Damages {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

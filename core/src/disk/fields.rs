@@ -153,6 +153,7 @@ impl Field for Bytes {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

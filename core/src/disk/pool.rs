@@ -254,4 +254,5 @@ fn out_of_handles(error: &io::Error) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

@@ -100,6 +100,7 @@ pub(crate) fn unzigzag(coded: u64) -> i64 {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

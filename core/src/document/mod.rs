@@ -36,6 +36,7 @@ mod to_json;
 mod value;
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::fmt;

@@ -25,6 +25,7 @@ impl Backoff {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

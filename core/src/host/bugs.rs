@@ -58,6 +58,7 @@ const fn is_listed(name: &str) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -66,6 +66,7 @@ fn ticks(wall_us: i64) -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::host::Clock;

@@ -28,6 +28,7 @@ impl Drop for Restored {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -61,6 +61,7 @@ pub fn give_up() -> io::Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

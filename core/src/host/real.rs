@@ -165,6 +165,7 @@ fn system_bytes(bytes: &mut [u8]) {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -175,6 +175,7 @@ impl Threads for LimitedThreads {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -92,6 +92,7 @@ impl SteadyClock {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::host::simulated::SimClock;

@@ -43,6 +43,7 @@ impl StripedCounter {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -301,6 +301,7 @@ fn wrong_bytes(bytes: &[u8], expected: u32) -> impl Iterator<Item = (usize, u8)>
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -39,6 +39,7 @@ mod position;
 mod read;
 mod store;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 mod tree;
 mod verify;

@@ -48,6 +48,7 @@ mod replay;
 mod sync;
 mod tail;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 mod window;
 mod writer;

@@ -122,6 +122,7 @@ impl Erasures {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::doc;

@@ -123,4 +123,5 @@ fn violation(detail: impl Into<String>) -> Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

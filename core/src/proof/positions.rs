@@ -153,6 +153,7 @@ impl FromIterator<u64> for Positions {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use std::collections::BTreeSet;
 

@@ -226,6 +226,7 @@ impl BlockCache {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

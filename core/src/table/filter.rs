@@ -123,6 +123,7 @@ impl FilterBuilder {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -152,6 +152,7 @@ impl Footer {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use proptest::prelude::*;

@@ -222,6 +222,7 @@ pub(crate) fn separator(last: &[u8], next: &[u8], out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

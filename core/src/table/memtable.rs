@@ -371,4 +371,5 @@ fn key_bytes(key: &MemKey) -> Vec<u8> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

@@ -60,6 +60,7 @@ mod verify;
 pub mod writer;
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 pub use cache::BlockCache;

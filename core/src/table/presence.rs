@@ -117,6 +117,7 @@ fn mask(hash: u64) -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -172,6 +172,7 @@ impl Run {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -74,6 +74,7 @@ pub(crate) fn not_utf8(text: &[u8], fault: std::str::Utf8Error) -> Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

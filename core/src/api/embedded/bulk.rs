@@ -340,4 +340,5 @@ fn lost() -> Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

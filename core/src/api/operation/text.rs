@@ -111,6 +111,7 @@ impl JsonSchema for Object {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

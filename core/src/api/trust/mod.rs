@@ -32,6 +32,7 @@ pub(super) mod omissions;
 mod state;
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::collections::HashMap;

@@ -99,6 +99,7 @@ pub fn query_hash(scope: &[u8], filter: &Filter, sort: &Sort) -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::doc;

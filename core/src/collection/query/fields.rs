@@ -108,6 +108,7 @@ fn select(object: &Object, routes: &[Route<'_>]) -> Object {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::doc;

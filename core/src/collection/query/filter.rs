@@ -10,6 +10,7 @@ mod element;
 mod parse;
 mod render;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::cmp::Ordering;

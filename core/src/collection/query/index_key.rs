@@ -287,6 +287,7 @@ fn encode_field(field: &IndexField, value: &Value, out: &mut Vec<u8>) -> Result<
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::doc;

@@ -274,6 +274,7 @@ fn clip(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use proptest::prelude::*;
 

@@ -19,6 +19,7 @@
 
 mod decode;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::cmp::Ordering;

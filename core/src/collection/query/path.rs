@@ -264,6 +264,7 @@ impl fmt::Display for Target {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

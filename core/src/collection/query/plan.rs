@@ -22,6 +22,7 @@ mod model;
 mod order;
 mod own;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::ops::Bound;

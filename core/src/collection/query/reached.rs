@@ -120,6 +120,7 @@ impl<'a> Reached<'a> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::doc;

@@ -123,6 +123,7 @@ fn put_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::collection::query::Encoded;

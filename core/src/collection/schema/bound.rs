@@ -143,6 +143,7 @@ pub(super) fn is_multiple(number: Number, unit: Number) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -203,6 +203,7 @@ fn write_object(f: &mut fmt::Formatter<'_>, fields: &Object) -> fmt::Result {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

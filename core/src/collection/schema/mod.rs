@@ -49,6 +49,7 @@ mod reference;
 mod subject;
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::fmt;

@@ -58,6 +58,7 @@ impl fmt::Display for Number {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -209,6 +209,7 @@ fn reason(drawing: &str) -> String {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -42,6 +42,7 @@ impl Database {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use crate::{Code, Db, doc};
 

@@ -199,6 +199,7 @@ fn witness_count(note: &Note, origin: &str) -> usize {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

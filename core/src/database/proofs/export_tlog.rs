@@ -8,6 +8,7 @@
 
 mod folder;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::path::Path;

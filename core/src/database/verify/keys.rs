@@ -253,6 +253,7 @@ fn check_revisions(system: &View, pair: &KeyPair) -> Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::proof::{KeyKind, SigningKey};

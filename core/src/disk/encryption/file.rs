@@ -465,4 +465,5 @@ fn load_newest(file: &dyn VfsFile, key: &DataKey) -> io::Result<(Slots, Tail)> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

@@ -384,6 +384,7 @@ pub fn has_keys(files: &dyn Vfs, dir: &Path, keys: &FolderKeys) -> Result<bool> 
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;

@@ -167,6 +167,7 @@ pub fn unwrap(key: &DataKey, bound_to: &[u8], wrapped: &[u8; WRAPPED_BYTES]) -> 
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::host::simulated::SimRandom;

@@ -179,6 +179,7 @@ fn read(files: &dyn Vfs, path: &Path) -> Result<Vec<Secret>> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;

@@ -27,6 +27,7 @@ mod page;
 pub(crate) mod preamble;
 mod rewrite;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 mod vfs;
 

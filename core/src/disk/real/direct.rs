@@ -101,6 +101,7 @@ impl DirectWriter {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -95,6 +95,7 @@ fn accept_unsupported(synced: io::Result<()>) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use rustix::io::Errno;
 

@@ -36,6 +36,7 @@ mod vfs;
 #[cfg(test)]
 mod contract;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 
 use std::collections::BTreeSet;

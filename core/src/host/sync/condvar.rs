@@ -99,6 +99,7 @@ impl Condvar {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use parking_lot::Mutex;
 

@@ -150,6 +150,7 @@ pub(in crate::ledger) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> 
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

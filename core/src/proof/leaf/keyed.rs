@@ -73,6 +73,7 @@ pub(in crate::proof) fn document_of(leaf: &Leaf, mut body: Vec<u8>) -> Vec<u8> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::proof::commitment;

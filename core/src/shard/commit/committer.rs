@@ -351,4 +351,5 @@ pub(in crate::shard) fn no_log(read_only: bool) -> Error {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;

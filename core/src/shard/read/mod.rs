@@ -376,6 +376,7 @@ impl Iterator for Leaves {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -158,6 +158,7 @@ impl Trail {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::disk::fields::Field;

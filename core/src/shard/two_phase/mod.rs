@@ -70,6 +70,7 @@ mod step;
 mod stored;
 mod terms;
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests;
 mod trail;
 

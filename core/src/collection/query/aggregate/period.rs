@@ -211,6 +211,7 @@ fn civil(seconds: i64) -> DateTime {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -188,6 +188,7 @@ impl Limbs {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 

@@ -100,6 +100,7 @@ fn combinations(fields: &[Encodings]) -> Vec<Vec<u8>> {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
     use crate::error::Code;

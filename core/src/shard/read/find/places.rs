@@ -263,6 +263,7 @@ impl Places {
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use super::*;
 
