@@ -316,7 +316,7 @@ change. It needs no database and removes its temporary files.")]
     Witness(crate::commands::proofs::witness::Witness),
     /// Verify a server from another machine, and raise alarms
     #[cfg(feature = "server")]
-    Monitor(crate::commands::monitor::Monitor),
+    Monitor(crate::commands::proofs::monitor::Monitor),
     /// Print a completion script for a shell
     Completions(manual::Completions),
     /// Print a manual page

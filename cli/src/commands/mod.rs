@@ -7,8 +7,6 @@ pub mod export;
 #[path = "../../../libs/transfer/src/export/extended_json.rs"]
 mod extended_json;
 pub mod import;
-#[cfg(feature = "server")]
-pub mod monitor;
 pub mod proofs;
 pub mod protection;
 pub mod records;

@@ -3,6 +3,8 @@
 pub mod check;
 pub mod checkpoint;
 pub mod export_tlog;
+#[cfg(feature = "server")]
+pub mod monitor;
 pub mod prove;
 mod published;
 pub mod receipt;
