@@ -25,8 +25,14 @@ pub const OPTIONS_TOPIC: &str = "options";
 /// server lacks some of the commands.
 const HEADINGS: [(&str, &str); 6] = [
     ("Collections", "create collections describe configure schema index drop"),
-    ("Records", "import export insert put txn get scan find count aggregate sql history diff watch"),
-    ("Proofs", "verify prove check verifier-key receipt checkpoint seal export-tlog witness monitor"),
+    (
+        "Records",
+        "import export insert put txn get scan find count aggregate sql history diff watch",
+    ),
+    (
+        "Proofs",
+        "verify prove check verifier-key receipt checkpoint seal export-tlog witness monitor",
+    ),
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
     ("Servers", "serve health cluster dev"),
     ("Tools", "backup restore repair stats top bench demo completions man"),
@@ -94,10 +100,7 @@ fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
 /// The text of `blockdb --help`. clap would list all commands under one heading.
 fn overview(root: &Command) -> StyledStr {
     let (heading, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-    let mut lines = vec![
-        about(root),
-        format!("\n{heading}Start here:{heading:#}\n{FIRST_STEPS}"),
-    ];
+    let mut lines = vec![about(root), format!("\n{heading}Start here:{heading:#}\n{FIRST_STEPS}")];
     for (title, names) in HEADINGS {
         let mut commands = commands_of(root, names).peekable();
         if commands.peek().is_some() {

@@ -74,7 +74,8 @@ fn row(option: &Arg) -> String {
         if !names.is_empty() {
             text += &format!(" [values: {}]", names.join(", "));
         }
-        if let ([value], false) = (option.get_default_values(), option.is_hide_default_value_set()) {
+        if let ([value], false) = (option.get_default_values(), option.is_hide_default_value_set())
+        {
             text += &format!(" [default: {}]", value.to_string_lossy());
         }
     }

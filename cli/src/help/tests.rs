@@ -57,7 +57,8 @@ fn parse(line: &str) -> String {
     // Every second part is inside single quotes.
     let unquoted: String = line.split('\'').step_by(2).collect();
     assert!(!unquoted.contains(['$', '`', '"']), "a shell would change this example:\n{line}");
-    let words = shlex::split(&line.replace("\\\n", " ")).unwrap_or_else(|| panic!("a quote is open:\n{line}"));
+    let words = shlex::split(&line.replace("\\\n", " "))
+        .unwrap_or_else(|| panic!("a quote is open:\n{line}"));
     let call = words.into_iter().skip_while(|word| word != "blockdb");
     let call = call.take_while(|word| !["|", ">", ">>"].contains(&word.as_str()));
     let matches = Cli::definition().try_get_matches_from(call);
@@ -96,8 +97,9 @@ fn every_command_is_under_exactly_one_heading() {
 fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
     let root = Cli::command();
     let topic = help("help options");
-    let rows: Vec<String> =
-        global_options(&root).map(|option| format!("  --{} <", option.get_long().unwrap())).collect();
+    let rows: Vec<String> = global_options(&root)
+        .map(|option| format!("  --{} <", option.get_long().unwrap()))
+        .collect();
     assert_eq!(rows.iter().find(|row| !topic.contains(*row)), None, "{topic}");
     for (name, _) in all_commands() {
         for flag in ["-h", "--help"] {
