@@ -37,8 +37,8 @@
 //! Every run follows from one seed, and a failure prints the command that repeats it. [`simulation::campaign`] lists
 //! the environment variables.
 //!
-//! - `cargo xtask test --only suites` runs an unoptimised build with a twentieth of each count. Its seed changes with
-//!   the sources of the engine.
+//! - `cargo xtask test --only suites` runs an unoptimised build with a twentieth of each count, or less for the
+//!   slowest tests. Its seed changes with the sources of the engine.
 //! - `cargo xtask soak SUITE` runs an optimised build with half of each count and all assertions of BlockDB, for the time
 //!   given. The profile `suites` in `Cargo.toml` describes how to switch on those of Raft.
 //! - `cargo test -p blockdb-tests --release` runs the full counts without assertions.

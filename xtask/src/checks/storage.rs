@@ -1,4 +1,4 @@
-//! `storage`: tests buckets with a real S3-compatible server (`storage/tests/s3.rs`), and a server that keeps its backups and
+//! `storage`: tests buckets with a real S3-compatible server (`libs/storage/tests/s3.rs`), and a server that keeps its backups and
 //! checkpoints there (`cli/tests/servers/storage_faults.rs`). The S3-compatible server is moto, with pinned versions. Each test starts
 //! its own one on a free loopback port.
 
