@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use blockdb::{Code, Error, Violation};
+use blockdb_transfer::steps;
 use clap::error::ErrorKind as UsageKind;
 use serde_json::{Map, Value, json};
 
@@ -45,6 +46,16 @@ impl Failure {
         match error.code() {
             Code::IntegrityViolation => Failure::Refused(error),
             _ => Failure::Error(error),
+        }
+    }
+}
+
+impl From<steps::Failure> for Failure {
+    fn from(failure: steps::Failure) -> Self {
+        match failure {
+            steps::Failure::Error(error) => Failure::Error(error),
+            steps::Failure::Output(error) => Failure::Output(error),
+            steps::Failure::Rejected => Failure::Rejected,
         }
     }
 }

@@ -15,16 +15,12 @@ mod exit;
     allow(dead_code, reason = "only commands for servers write files")
 )]
 mod files;
-#[path = "../../libs/transfer/src/input/mod.rs"]
 mod help;
 mod input;
 mod interrupt;
 mod open;
 mod output;
-#[path = "../../libs/transfer/src/period.rs"]
 mod period;
-#[path = "../../libs/transfer/src/spreadsheet/mod.rs"]
-mod spreadsheet;
 mod stopwatch;
 
 use std::process::ExitCode;

@@ -5,7 +5,8 @@
 use std::fmt::Write as _;
 use std::io::{BufWriter, IsTerminal, Stdout, Write};
 
-use blockdb::Record;
+use blockdb::{Find, Record};
+use blockdb_transfer::similar;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
@@ -316,6 +317,11 @@ pub fn note(format: Format, sentence: &str) {
         }
         Format::Table => writeln!(std::io::stderr(), "note: {}", printable(sentence)),
     };
+}
+
+/// Prints the notes about the types in a query.
+pub fn note_types(find: &Find, has_matches: bool, format: Format) {
+    similar::type_notes(find, has_matches).iter().for_each(|sentence| note(format, sentence));
 }
 
 #[cfg(test)]

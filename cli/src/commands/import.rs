@@ -1,104 +1,27 @@
-//! `import`: reads JSON in any layout into a collection. One thread reads, decompresses and parses the inputs; another
-//! writes batches. The channel between them is short, which bounds memory for inputs of any length. A batch is
-//! durable before its last line is acknowledged. While the input delivers nothing, a smaller batch is written.
-//!
-//! ```text
-//!   sources ──▶ inputs ──thread: parse──▶ batches ──state──▶ store (existing) ──▶ the collection
-//! ```
-//!
-//! The first batch is read before the database or the collection is created, so that an unreadable input leaves
-//! nothing behind.
+//! `import`: reads files into a collection. The crate `blockdb-transfer` does the work. The command opens the input before the
+//! database, so that an unreadable input leaves no new database behind.
 
-#[path = "../../../libs/transfer/src/import/batches.rs"]
-mod batches;
-#[path = "../../../libs/transfer/src/import/collection.rs"]
-mod collection;
-#[path = "../../../libs/transfer/src/import/columns.rs"]
-mod columns;
-#[path = "../../../libs/transfer/src/import/state/contents.rs"]
-mod contents;
-#[path = "../../../libs/transfer/src/import/dots.rs"]
-mod dots;
-#[path = "../../../libs/transfer/src/import/exports/dynamodb.rs"]
-mod dynamodb;
-#[path = "../../../libs/transfer/src/import/equality.rs"]
-mod equality;
-#[path = "../../../libs/transfer/src/import/existing.rs"]
-mod existing;
-#[path = "../../../libs/transfer/src/import/exports/mod.rs"]
-mod exports;
-#[path = "../../../libs/transfer/src/import/state/generated.rs"]
-mod generated;
-#[path = "../../../libs/transfer/src/import/inputs.rs"]
-mod inputs;
-#[path = "../../../libs/transfer/src/import/state/interrupted.rs"]
-mod interrupted;
-#[path = "../../../libs/transfer/src/import/exports/journald.rs"]
-mod journald;
-#[path = "../../../libs/transfer/src/import/keys.rs"]
-mod keys;
-#[path = "../../../libs/transfer/src/import/missing.rs"]
-mod missing;
-#[path = "../../../libs/transfer/src/import/exports/mongodb.rs"]
-mod mongodb;
-#[path = "../../../libs/transfer/src/import/state/neighbours.rs"]
-mod neighbours;
-#[path = "../../../libs/transfer/src/import/parse.rs"]
-mod parse;
-#[path = "../../../libs/transfer/src/import/pass.rs"]
-mod pass;
-#[path = "../../../libs/transfer/src/import/state/position.rs"]
-mod position;
-#[path = "../../../libs/transfer/src/import/preview.rs"]
-mod preview;
+mod console;
 mod question;
-#[path = "../../../libs/transfer/src/import/repeats.rs"]
-mod repeats;
-#[path = "../../../libs/transfer/src/import/state/resume.rs"]
-mod resume;
-#[path = "../../../libs/transfer/src/import/row.rs"]
-mod row;
-#[path = "../../../libs/transfer/src/import/seen.rs"]
-mod seen;
-#[path = "../../../libs/transfer/src/import/sources.rs"]
-mod sources;
-#[path = "../../../libs/transfer/src/import/state/mod.rs"]
-mod state;
-#[path = "../../../libs/transfer/src/import/store.rs"]
-mod store;
 mod summary;
-#[path = "../../../libs/transfer/src/import/thread.rs"]
-mod thread;
-#[path = "../../../libs/transfer/src/import/times.rs"]
-mod times;
+mod table;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
-use blockdb::collection::name::validate_name;
-use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Error, OnError, Result};
+use blockdb::{Error, OnError};
+use blockdb_transfer::steps::{self, Sources};
+use blockdb_transfer::{Caller, Encoding, ImportOptions, OnExisting};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::rejected::{Rejected, is_about_item};
-use crate::commands::similar;
 use crate::exit::{Failure, Outcome};
-use crate::input::{Encoding, Place, StoredTypes, TableOptions};
-use crate::interrupt;
 use crate::output::{Output, note};
 use crate::stopwatch::Stopwatch;
 
-use batches::Batches;
-use existing::OnExisting;
-use inputs::Inputs;
-use missing::Missing;
-use parse::{Batch, Parse};
-use sources::Source;
-use state::State;
-use store::Store;
-use summary::acknowledge;
-use times::Times;
+use console::Console;
+use table::TableOptions;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -156,10 +79,10 @@ pub struct Import {
     #[arg(
         long,
         value_enum,
-        default_value_t = OnExisting::Reject,
+        default_value_t = Existing::Reject,
         value_name = "skip|revise|reject"
     )]
-    on_existing: OnExisting,
+    on_existing: Existing,
     /// Mark records as ended whose keys are not in the input. Needs --on-existing revise and a complete input
     #[arg(long, conflicts_with = "state")]
     mark_missing: bool,
@@ -209,290 +132,107 @@ pub struct Import {
     table: TableOptions,
 }
 
-/// Added to the error that ends an import before the setup of the exported collection is applied.
-const SETUP_LEFT_OUT: &str =
-    "the new collection has not got the settings, the schema and the indexes of the exported one";
-
-/// The advice for rejected documents in an import with a state file.
-const NOT_TRIED_AGAIN: &str = "--state does not read rejected lines of a stored file again, even with other options; \
-                               import them without --state from a new file outside the input, in a table with its header";
+/// What to do with a document whose key exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Existing {
+    /// Leave the stored document alone
+    Skip,
+    /// Append the document as the next revision, unless it is equal
+    Revise,
+    /// Reject the document
+    Reject,
+}
 
 /// What to do with a rejected document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Refused {
+enum Refused {
     /// Report it and continue
     Skip,
     /// End the import
     Stop,
 }
 
-/// An input whose first batch has been read.
-struct Begun {
-    first: Option<Batch>,
-    rest: Batches,
-    /// The names of the inputs.
-    files: Vec<String>,
-}
-
 impl Import {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let console = Arc::new(Console::new(cli.output));
+        let rejected = self.import(cli, &console, output);
+        console.clear();
+        if rejected? == 0 { Ok(()) } else { Err(Failure::Rejected) }
+    }
+
+    /// Imports and prints the result. Returns the number of rejected lines.
+    fn import(&self, cli: &Cli, console: &Arc<Console>, output: &mut Output) -> Outcome<u64> {
         let clock = Stopwatch::start();
-        // Check the name first, so that an invalid one leaves no new database behind.
-        validate_name(&self.name)?;
-        if self.mark_missing && self.on_existing != OnExisting::Revise {
-            return Err(Error::invalid("--mark-missing needs --on-existing revise").into());
+        let mut import = self.open(cli, console)?;
+        // Until here a read from standard input may block, and nothing is stored yet. So Ctrl-C may end the process.
+        console.watch_interrupts()?;
+        if self.dry_run {
+            let db = cli.has_database().then(|| cli.open_to_read()).transpose()?;
+            let preview = import.preview(db.as_ref())?;
+            console.clear();
+            summary::print_preview(&preview, output)?;
+            output.flush()?;
+            note(cli.output, "nothing was stored");
+            return Ok(preview.rejected);
         }
-        let mut sources = self.sources(cli)?;
-        // A folder or a pattern can have several files next time, so messages name the file.
-        let are_several = !matches!(&sources[..], [source] if source.path == self.files[0]);
-        let mut state = self.state.as_deref().map(State::open).transpose()?;
-        if let Some(state) = &mut state {
-            if state.is_begun() && !cli.has_database() {
-                return Err(Error::invalid(format!(
-                    "there is no database in {}, but --state names the state of an earlier import; delete \
-                     this file to import everything again",
-                    cli.db.display()
-                ))
-                .into());
-            }
-            sources = unfinished(cli, state, sources)?;
+        // The key field of an existing collection is needed before reading. Without a database there is none.
+        if !cli.has_database() {
+            import = import.read_ahead()?;
+        }
+        let report = cli.write_or_create(|db| {
+            let report = import.store(db);
+            console.clear();
+            Ok(report?)
+        })?;
+        self.print(output, &report, clock.seconds())?;
+        Ok(report.rejected)
+    }
+
+    /// Finds the files, asks before a new collection, and opens the input.
+    fn open(&self, cli: &Cli, console: &Arc<Console>) -> Outcome<steps::Import> {
+        let options = ImportOptions { observer: Some(console.clone()), ..self.options() };
+        let mut sources =
+            Sources::find(&self.name, &self.files, &options, Some(&cli.db), Duration::ZERO)?;
+        if sources.is_resumed() && !cli.has_database() {
+            return Err(Error::invalid(format!(
+                "there is no database in {}, but --state names the state of an earlier import; delete \
+                 this file to import everything again",
+                cli.db.display()
+            ))
+            .into());
         }
         if !self.dry_run && question::can_ask() && cli.has_database() {
             question::confirm_collection(&cli.open_to_read()?, &self.name)?;
+            sources.confirm();
         }
-        let (contents, tables) = state.as_ref().map(|it| (it.contents(), it.tables())).unzip();
-        let tables = TableOptions { is_plain: self.as_is, tables, ..self.table.clone() };
-        let mut inputs = Inputs::new(sources, are_several, self.encoding, self.place(), tables)?;
-        inputs.contents = contents;
-        let progress = inputs.progress();
-        // Until here a read from standard input may block, and nothing is stored yet. So Ctrl-C may end the process.
-        let stop = interrupt::watch()?;
-        let mut rejected = Rejected::new(cli.output, progress.clone());
-        if self.dry_run {
-            return self.preview(cli, inputs, &stop, rejected, output);
-        }
-        // The key field of an existing collection is needed before reading. Without a database there is none.
-        let mut begun = None;
-        let mut inputs = Some(inputs);
-        if !cli.has_database() {
-            let begin = |inputs| self.begin(inputs, None, &stop, &mut rejected);
-            begun = inputs.take().map(begin).transpose()?;
-        }
-        let store = cli.write_or_create(|db| {
-            let info = self.existing_collection(db)?;
-            if let Some(state) = &mut state {
-                state.check(&db.collection(&self.name), info.as_ref())?;
-            }
-            let _types = info.as_ref().map(|_| self.use_stored_types(db));
-            let begun = match (begun, inputs) {
-                (Some(begun), _) => begun,
-                (None, Some(inputs)) => self.begin(inputs, info.as_ref(), &stop, &mut rejected)?,
-                (None, None) => {
-                    return Err(Error::new(Code::Internal, "the input was taken").into());
-                }
-            };
-            let store = self.import(db, info.as_ref(), begun, rejected, state, output);
-            progress.finish_and_clear();
-            store
-        })?;
-        store.rejected.finish();
-        self.print(output, &store, clock.seconds())?;
-        if store.rejected.count() == 0 { Ok(()) } else { Err(Failure::Rejected) }
+        Ok(sources.open()?)
     }
 
-    /// Finds the files. The database and the state file can be in a folder that is imported, but do not belong to it.
-    fn sources(&self, cli: &Cli) -> Result<Vec<Source>> {
-        let left_out: Vec<&Path> = [Some(&cli.db), self.state.as_ref()]
-            .into_iter()
-            .flatten()
-            .map(PathBuf::as_path)
-            .collect();
-        let sources = sources::find(&self.files, &left_out)?;
-        if self.acks && sources.len() > 1 {
-            return Err(Error::invalid("--acks prints line numbers, so it needs a single file"));
-        }
-        if self.state.is_some() && sources.iter().any(|source| source.path == Path::new("-")) {
-            return Err(Error::invalid(
-                "--state needs files, because standard input cannot be read again from its beginning",
-            ));
-        }
-        Ok(sources)
-    }
-
-    /// Gives the columns of tables the types of the stored fields, until the result is dropped.
-    fn use_stored_types(&self, db: &Db) -> StoredTypes {
-        let collection = db.collection(&self.name);
-        self.table.known.set_stored(move || columns::stored_types(&collection))
-    }
-
-    /// The place of the documents in the input.
-    fn place(&self) -> Place {
-        match &self.records_at {
-            Some(path) => Place::List(path.split('.').map(str::to_owned).collect()),
-            None if self.as_is || self.records => Place::Values,
-            None => Place::Detected,
-        }
-    }
-
-    /// Starts the reading thread, and waits for the first batch. `info` describes the collection if it exists.
-    fn begin(
-        &self,
-        inputs: Inputs,
-        info: Option<&CollectionInfo>,
-        stop: &Arc<AtomicBool>,
-        rejected: &mut Rejected,
-    ) -> Outcome<Begun> {
-        let own_key_field = || info.and_then(|info| info.settings.key_field.clone());
-        let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !self.as_is);
-        let parse = Parse {
-            key_field: self.key_field.clone().or_else(own_key_field),
+    fn options(&self) -> ImportOptions {
+        ImportOptions {
+            key_field: self.key_field.clone(),
+            on_existing: match self.on_existing {
+                Existing::Skip => OnExisting::Skip,
+                Existing::Revise => OnExisting::Revise,
+                Existing::Reject => OnExisting::Reject,
+            },
+            on_error: match self.on_error {
+                Refused::Skip => OnError::Skip,
+                Refused::Stop => OnError::Stop,
+            },
+            mark_missing: self.mark_missing,
+            missing_max: self.missing_max,
+            state: self.state.clone(),
+            batch: self.batch as usize,
+            records_at: self.records_at.clone(),
             records: self.records,
             as_is: self.as_is,
-            rounds: self.round_decimals,
-            expands_dots: self.expand_dots,
-            times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
-            batch: self.batch as usize,
-            skips_inputs: inputs.are_several && self.on_error == Refused::Skip,
-            is_tracked: self.state.is_some(),
-            repeats: self.on_existing != OnExisting::Reject,
-        };
-        let skips_inputs = parse.skips_inputs;
-        let name = |file: usize| inputs.source(file).path.display().to_string();
-        let files = (0..inputs.len()).map(name).collect();
-        let mut rest = thread::spawn(inputs, parse, Arc::clone(stop))?;
-        let mut first = rest.next().transpose().map_err(|error| match error.code() {
-            Code::Unavailable => error.note("nothing was stored"),
-            _ => error,
-        })?;
-        if first.is_none() && self.state.is_none() && !self.mark_missing {
-            rejected.note("the input has no documents");
+            round_decimals: self.round_decimals,
+            expand_dots: self.expand_dots,
+            encoding: self.encoding,
+            acks: self.acks,
+            caller: Caller::Command,
+            ..self.table.options()
         }
-        if self.on_existing != OnExisting::Reject && first.as_ref().is_some_and(lacks_keys) {
-            return Err(Error::invalid(
-                "--on-existing compares keys, but the documents have none; name the field that contains \
-                 the key with --key-field",
-            )
-            .into());
-        }
-        if let Some(batch) = first.as_mut().filter(|batch| skips_inputs && batch.items.is_empty())
-            && !batch.rejected.is_empty()
-        {
-            // None of the files has a document.
-            let refused = std::mem::take(&mut batch.rejected);
-            let count = refused.len() as u64;
-            rejected.tell(refused, count);
-            rejected.note("nothing was stored");
-            return Err(Failure::Rejected);
-        }
-        Ok(Begun { first, rest, files })
     }
-
-    fn import(
-        &self,
-        db: &Db,
-        info: Option<&CollectionInfo>,
-        mut begun: Begun,
-        mut rejected: Rejected,
-        mut state: Option<State>,
-        output: &mut Output,
-    ) -> Outcome<Store> {
-        let first = begun.first.as_ref();
-        first.into_iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
-        if info.is_none() {
-            let mut options =
-                CollectionOptions::new().revisions(self.on_existing == OnExisting::Revise);
-            if let Some(field) = first.and_then(|batch| batch.key_field.as_ref()) {
-                options = options.key_field(field);
-            } else if let Some(field) = &self.key_field {
-                options = options.key_field(field);
-            }
-            if !question::can_ask()
-                && let Some(other) = similar::collection(db, &self.name)?
-            {
-                let name = &self.name;
-                rejected.note(&format!("the collection {name:?} is new; there is also {other:?}"));
-            }
-            db.create_collection(&self.name, options)?;
-        }
-        let on_error = match self.on_error {
-            Refused::Skip => OnError::Skip,
-            Refused::Stop => OnError::Stop,
-        };
-        let existing = self.existing(db, info)?;
-        let mut store = Store::new(db, &self.name, on_error, existing, rejected);
-        store.turns_on_revisions = info.is_none() && self.on_existing != OnExisting::Revise;
-        store.begin_seq = info.map_or(0, |info| info.size);
-        let ended_field =
-            self.mark_missing.then(|| missing::prepare(&store.collection)).transpose()?;
-        let mut missing = match self.mark_missing {
-            true => Some(Missing::new(&store.collection, begun.files, self.missing_max)?),
-            false => None,
-        };
-        let setup = first.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
-        begun.rest.reports_pauses =
-            store.existing.as_ref().is_some_and(|existing| existing.may_wait);
-        let mut has_marks = false;
-        for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
-            let written = batch.and_then(|mut batch| {
-                if batch.is_empty() {
-                    store.settle()?;
-                }
-                has_marks = has_marks || missing::has_marks(&batch);
-                if let Some(missing) = &mut missing {
-                    missing.add(&batch);
-                }
-                if let Some(state) = &mut state {
-                    state.send(&store.collection, &mut batch)?;
-                }
-                let last_line = batch.last_line;
-                store.write(batch).map(|()| last_line)
-            });
-            // The batches before a rejected document are stored completely.
-            let written = match written {
-                Err(error) if is_about_item(error.code()) => store.settle().and(Err(error)),
-                written => written,
-            };
-            let last_line = written.map_err(|error| match setup {
-                None => store.ended(error),
-                Some(_) => store.ended(error).note(SETUP_LEFT_OUT),
-            })?;
-            if self.acks {
-                acknowledge(output, last_line)?;
-            }
-        }
-        store.settle().map_err(|error| store.ended(error))?;
-        if let Some((missing, field)) = missing.zip(ended_field) {
-            let marked = missing.mark(db, &store.collection, &field, &mut store.rejected);
-            store.marked = Some(marked.map_err(|error| store.ended(error))?);
-        }
-        if let Some(state) = &mut state {
-            state.finish()?;
-            if store.rejected.count() > 0 {
-                store.rejected.note(NOT_TRIED_AGAIN);
-            }
-        }
-        if let Some(setup) = setup {
-            self.apply(&setup, &mut store)?;
-        }
-        if has_marks {
-            self.note_marks(&mut store)?;
-        }
-        Ok(store)
-    }
-}
-
-/// Removes the files that are completely stored.
-fn unfinished(cli: &Cli, state: &mut State, sources: Vec<Source>) -> Result<Vec<Source>> {
-    let count = sources.len();
-    let left = state.begin(sources)?;
-    if left.len() < count {
-        let stored = count - left.len();
-        note(cli.output, &format!("{stored} of {count} files are stored already"));
-    }
-    Ok(left)
-}
-
-/// Whether the documents of an import get generated keys.
-fn lacks_keys(first: &Batch) -> bool {
-    first.key_field.is_none() && first.items.iter().any(|item| item.key.is_none())
 }

@@ -4,22 +4,12 @@
 
 pub mod collection;
 pub mod export;
-#[path = "../../../libs/transfer/src/export/extended_json.rs"]
-mod extended_json;
 pub mod import;
 pub mod proofs;
 pub mod protection;
 pub mod records;
-#[path = "../../../libs/transfer/src/import/rejected.rs"]
-pub mod rejected;
-#[path = "../../../libs/transfer/src/export/salvage.rs"]
-mod salvage;
 #[cfg(feature = "server")]
 pub mod servers;
-#[path = "../../../libs/transfer/src/setup.rs"]
-mod setup;
-#[path = "../../../libs/transfer/src/similar.rs"]
-mod similar;
 pub mod tools;
 
 use crate::args::{Cli, Command};

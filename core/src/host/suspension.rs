@@ -169,7 +169,7 @@ pub(crate) fn repeatable<T>(act: impl FnOnce() -> T) -> T {
 }
 
 /// Runs code that must not run again, inside a call that otherwise could. Its waits block the thread.
-pub(crate) fn blocking<T>(act: impl FnOnce() -> T) -> T {
+pub fn blocking<T>(act: impl FnOnce() -> T) -> T {
     let _before = Before::replace(None);
     act()
 }

@@ -1,17 +1,16 @@
-//! The options `--since` and `--until`, which limit a command to the records that were committed in a period.
+//! The options `since` and `until`, which limit an export or a command to the records that were committed in a period.
 //!
-//! Both ends are inclusive. A day stands for all its moments, so `--since` takes its first one and `--until` its last one.
+//! Both ends are inclusive. A day stands for all its moments, so `since` takes its first one and `until` its last one.
 
 use std::sync::OnceLock;
 
-use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::host::Host;
+use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::{Error, LogBound, Object, Place, Result, Timestamp, Value};
-use clap::Args;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use crate::args::parsed;
+use crate::advice::{AFTER, Opt, SINCE, UNTIL};
 
 const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
                      2026-03-03, or a time such as 2026-03-03T12:00:00Z";
@@ -19,25 +18,22 @@ const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d o
 const DAY_CHARS: usize = 10;
 
 /// A period of commit times. The default is all time.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Period {
-    /// Only records committed at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
     since: Option<When>,
-    /// Only records committed up to this time, or to the end of this day
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
     until: Option<When>,
-    /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
-    #[arg(long, value_name = "ZONE")]
-    pub time_zone: Option<String>,
+    time_zone: Option<String>,
     /// The present, in microseconds since the epoch. It is read once, so that all uses of the period agree.
-    #[arg(skip)]
     now_us: OnceLock<i64>,
 }
 
-/// One end of a period, as the user wrote it.
+/// One end of a period. Make it from a text, a [`Timestamp`] or a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum When {
+pub struct When(Form);
+
+/// A [`When`] as the user wrote it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Form {
     /// A time with an offset.
     Time(Timestamp),
     /// A time without an offset.
@@ -53,27 +49,43 @@ enum When {
 }
 
 impl When {
-    fn parse(text: &str) -> Result<When> {
+    /// Parses `today`, `yesterday`, `now`, a time ago such as `15m`, `2h` or `7d`, a day such as `2026-03-03`, a time with or
+    /// without an offset, or a position in a log.
+    pub fn parse(text: &str) -> Result<When> {
         let when = match text.to_ascii_lowercase().as_str() {
-            "now" => Some(When::Ago(0)),
-            "today" => Some(When::DaysAgo(0)),
-            "yesterday" => Some(When::DaysAgo(1)),
+            "now" => Some(Form::Ago(0)),
+            "today" => Some(Form::DaysAgo(0)),
+            "yesterday" => Some(Form::DaysAgo(1)),
             _ => match LogBound::parse(text) {
-                Ok(LogBound::Place(Place::Time(time))) => Some(When::Time(time)),
-                Ok(record) => Some(When::Record(record)),
-                Err(_) => duration_us(text).map(When::Ago).or_else(|| When::of_calendar(text)),
+                Ok(LogBound::Place(Place::Time(time))) => Some(Form::Time(time)),
+                Ok(record) => Some(Form::Record(record)),
+                Err(_) => duration_us(text).map(Form::Ago).or_else(|| Form::of_calendar(text)),
             },
         };
-        when.ok_or_else(|| Error::invalid(format!("{text:?} is not a time; {FORMS}")))
+        when.map(When).ok_or_else(|| Error::invalid(format!("{text:?} is not a time; {FORMS}")))
     }
+}
 
-    fn of_calendar(text: &str) -> Option<When> {
+impl From<Timestamp> for When {
+    fn from(time: Timestamp) -> Self {
+        When(Form::Time(time))
+    }
+}
+
+impl From<u64> for When {
+    fn from(seq: u64) -> Self {
+        When(Form::Record(seq.into()))
+    }
+}
+
+impl Form {
+    fn of_calendar(text: &str) -> Option<Form> {
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
-            return Some(When::Time(Timestamp::from_micros(time.as_microsecond())));
+            return Some(Form::Time(Timestamp::from_micros(time.as_microsecond())));
         }
         // The parser of local times would ignore the zone in `2026-03-03T12:00[Asia/Tokyo]`.
         let local: DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
-        Some(if text.len() <= DAY_CHARS { When::Day(local.date()) } else { When::Local(local) })
+        Some(if text.len() <= DAY_CHARS { Form::Day(local.date()) } else { Form::Local(local) })
     }
 }
 
@@ -84,7 +96,12 @@ fn duration_us(text: &str) -> Option<i64> {
 }
 
 impl Period {
-    /// Whether neither `--since` nor `--until` is given.
+    /// Days begin in `time_zone`, by default in UTC.
+    pub fn new(since: Option<When>, until: Option<When>, time_zone: Option<String>) -> Self {
+        Period { since, until, time_zone, now_us: OnceLock::new() }
+    }
+
+    /// Whether neither `since` nor `until` is given.
     pub fn is_open(&self) -> bool {
         self.since.is_none() && self.until.is_none()
     }
@@ -95,16 +112,16 @@ impl Period {
         Ok(with_times(filter, first, last))
     }
 
-    /// Adds only `--since` to a filter, for a query that reads the state at the end of [`Period::span`].
+    /// Adds only `since` to a filter, for a query that reads the state at the end of [`Period::span`].
     pub fn narrow_since(&self, filter: Object) -> Result<Object> {
         Ok(with_times(filter, self.first()?, None))
     }
 
-    /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `--after`. Here
-    /// `--until` may also be a sequence number.
+    /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `after`. Here
+    /// `until` may also be a sequence number.
     pub fn span(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
         let (first, until) = match self.until {
-            Some(When::Record(record)) => (self.first()?, record),
+            Some(When(Form::Record(record))) => (self.first()?, record),
             _ => {
                 let (first, last) = self.times()?;
                 (first, last.map_or(LogBound::Open, LogBound::from))
@@ -112,7 +129,9 @@ impl Period {
         };
         let after = match (after, first) {
             (Some(_), Some(_)) => {
-                return Err(Error::invalid("--after and --since are both given; use one of them"));
+                return Err(Error::invalid(format!(
+                    "{AFTER} and {SINCE} are both given; use one of them"
+                )));
             }
             (None, Some(first)) => Timestamp::from_micros(first.micros() - 1).into(),
             (after, None) => after.unwrap_or_default(),
@@ -122,10 +141,10 @@ impl Period {
 
     /// The first and the last moment of the period.
     pub fn times(&self) -> Result<(Option<Timestamp>, Option<Timestamp>)> {
-        let last = self.until.map(|until| self.time("--until", until, true)).transpose()?;
+        let last = self.until.map(|until| self.time(UNTIL, until, true)).transpose()?;
         match (self.first()?, last) {
             (Some(first), Some(last)) if first > last => Err(Error::invalid(format!(
-                "the period is empty: --since is {first}, but --until is {last}; give the earlier time to --since"
+                "the period is empty: {SINCE} is {first}, but {UNTIL} is {last}; give the earlier time to {SINCE}"
             ))),
             times => Ok(times),
         }
@@ -142,7 +161,7 @@ impl Period {
     fn first(&self) -> Result<Option<Timestamp>> {
         // An unknown zone is refused even if the period does not need one.
         self.zone()?;
-        self.since.map(|since| self.time("--since", since, false)).transpose()
+        self.since.map(|since| self.time(SINCE, since, false)).transpose()
     }
 
     fn zone(&self) -> Result<TimeZone> {
@@ -154,7 +173,7 @@ impl Period {
     }
 
     /// The moment that `option` names. Of a day, it is the last one if `is_end` is true.
-    fn time(&self, option: &str, when: When, is_end: bool) -> Result<Timestamp> {
+    fn time(&self, option: Opt, when: When, is_end: bool) -> Result<Timestamp> {
         let zone = self.zone()?;
         let now_us = *self.now_us.get_or_init(|| Host::real().clock.wall_us());
         let of_local = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
@@ -162,16 +181,16 @@ impl Period {
             true => Some(of_local(day.tomorrow().ok()?.into())? - 1),
             false => of_local(day.into()),
         };
-        let micros = match when {
-            When::Time(time) => Some(time.micros()),
-            When::Local(local) => of_local(local),
-            When::Day(day) => of_day(day),
-            When::DaysAgo(days) => jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
+        let micros = match when.0 {
+            Form::Time(time) => Some(time.micros()),
+            Form::Local(local) => of_local(local),
+            Form::Day(day) => of_day(day),
+            Form::DaysAgo(days) => jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
                 let today = zone.to_datetime(now).date();
                 of_day(if days == 0 { today } else { today.yesterday().ok()? })
             }),
-            When::Ago(micros) => now_us.checked_sub(micros),
-            When::Record(record) => {
+            Form::Ago(micros) => now_us.checked_sub(micros),
+            Form::Record(record) => {
                 return Err(Error::invalid(format!("{option} {record} is not a time; {FORMS}")));
             }
         };

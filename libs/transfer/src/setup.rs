@@ -99,15 +99,10 @@ impl Setup {
         Ok(())
     }
 
-    /// The arguments of `blockdb configure` for the retention periods, which [`Setup::apply`] leaves out. `None` if there
-    /// are no such periods.
-    pub fn retention(&self) -> Option<String> {
-        let periods = RETENTION.iter().filter_map(|name| {
-            let days = self.settings.get(*name)?;
-            Some(format!("{name}={days}"))
-        });
-        let periods: Vec<String> = periods.collect();
-        (!periods.is_empty()).then(|| periods.join(" "))
+    /// The retention periods, which [`Setup::apply`] leaves out.
+    pub fn retention(&self) -> Vec<(&'static str, Value)> {
+        let period = |name| Some((name, self.settings.get(name)?.clone()));
+        RETENTION.into_iter().filter_map(period).collect()
     }
 }
 
@@ -139,14 +134,14 @@ mod tests {
         let unique = IndexOptions { unique: true, ..IndexOptions::default() };
         people.create_index("by_mail", &["mail", "-age"], unique).unwrap();
         let setup = Setup::of(&people.describe().unwrap()).unwrap();
-        assert_eq!(setup.retention().as_deref(), Some("retain_min_days=30"));
+        assert_eq!(setup.retention(), [("retain_min_days", json!(30))]);
 
         let copy = db.create_collection("copy", CollectionOptions::new()).unwrap();
         assert_eq!(Setup::of(&copy.describe().unwrap()), None);
         let read: Setup = serde_json::from_str(&json!(setup).to_string()).unwrap();
         read.apply(&copy).unwrap();
         let copied = Setup::of(&copy.describe().unwrap()).unwrap();
-        assert_eq!(copied.retention(), None);
+        assert!(copied.retention().is_empty());
         let mut expected = setup;
         expected.settings.retain(|name, _| name != "retain_min_days");
         assert_eq!(copied, expected);

@@ -1,12 +1,10 @@
-//! Finds the name that the user may have meant, if a collection or a field does not exist. Also prints the notes
+//! Finds the name that the user may have meant, if a collection or a field does not exist. Also has the notes
 //! about the types in a query.
 
 use std::collections::BTreeSet;
 
 use blockdb::collection::query::FieldPath;
 use blockdb::{Collection, Db, Find, Object, Result, Value};
-
-use crate::output::{Format, note};
 
 /// Maximum number of names in a message.
 const NAMES_SHOWN: usize = 8;
@@ -147,11 +145,10 @@ pub fn unknown_fields_in(
     Ok(sentences)
 }
 
-/// Prints the notes about the types in a query. The query itself has succeeded, so an error is a note, too.
-pub fn note_types(find: &Find, has_matches: bool, format: Format) {
+/// Returns the notes about the types in a query. The query itself has succeeded, so an error is a note, too.
+pub fn type_notes(find: &Find, has_matches: bool) -> Vec<String> {
     let failed = |error| vec![format!("the types in the query could not be checked: {error}")];
-    let sentences = find.notes(has_matches).unwrap_or_else(failed);
-    sentences.iter().for_each(|sentence| note(format, sentence));
+    find.notes(has_matches).unwrap_or_else(failed)
 }
 
 /// Collects the fields that a filter names.

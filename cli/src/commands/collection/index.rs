@@ -1,11 +1,11 @@
 //! `index`: creates, drops and lists secondary indexes. The collection remains usable meanwhile.
 
 use blockdb::{Code, Collection, Error, IndexInfo, IndexOptions, Object, Result, Value};
+use blockdb_transfer::similar;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::{Cli, field_list};
-use crate::commands::similar;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 

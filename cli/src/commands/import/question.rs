@@ -3,8 +3,8 @@
 use std::io::{IsTerminal, Write};
 
 use blockdb::{Code, Db, Error};
+use blockdb_transfer::similar;
 
-use crate::commands::similar;
 use crate::exit::Outcome;
 
 /// Whether there is a user who can answer. Scripts are never asked.

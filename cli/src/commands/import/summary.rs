@@ -1,43 +1,43 @@
-//! What an import prints on stdout: the result at its end, and acknowledgements meanwhile.
+//! What an import prints at its end: the result, or the description of a dry run.
 
+use blockdb_transfer::{ImportPreview, ImportReport};
 use serde_json::json;
 
-use super::Import;
-use super::store::Store;
+use super::{Existing, Import};
 use crate::output::{Output, note};
 
+/// Maximum number of characters of a document on a terminal.
+const DOCUMENT_CHARS_MAX: usize = 400;
+
 impl Import {
-    /// Prints the result.
+    /// Prints the result. It has only the numbers that the options can change.
     pub(super) fn print(
         &self,
         output: &mut Output,
-        store: &Store,
+        report: &ImportReport,
         seconds: f64,
     ) -> std::io::Result<()> {
-        let (inserted, rejected) = (store.inserted, store.rejected.count());
+        let ImportReport { inserted, revised, unchanged, ended, rejected, rounded, .. } = *report;
+        let compares = self.on_existing != Existing::Reject;
         if output.is_json() {
             let mut done =
                 json!({ "inserted": inserted, "rejected": rejected, "seconds": seconds });
-            if let Some(existing) = &store.existing {
-                done["revised"] = existing.revised.into();
-                done["unchanged"] = existing.unchanged.into();
+            if compares {
+                done["revised"] = revised.into();
+                done["unchanged"] = unchanged.into();
             }
-            if let Some(marked) = store.marked {
-                done["ended"] = marked.into();
+            if self.mark_missing {
+                done["ended"] = ended.into();
             }
             if self.round_decimals {
-                done["rounded"] = store.rounded.into();
+                done["rounded"] = rounded.into();
             }
             return output.object(&done);
         }
-        let rounded = match self.round_decimals {
-            true => format!("rounded {} decimals, ", store.rounded),
-            false => String::new(),
-        };
-        let existing = store.existing.as_ref().map_or_else(String::new, |existing| {
-            format!("revised {}, unchanged {}, ", existing.revised, existing.unchanged)
-        });
-        let marked = store.marked.map_or_else(String::new, |count| format!("ended {count}, "));
+        let part = |is_shown: bool, text: String| if is_shown { text } else { String::new() };
+        let existing = part(compares, format!("revised {revised}, unchanged {unchanged}, "));
+        let marked = part(self.mark_missing, format!("ended {ended}, "));
+        let rounded = part(self.round_decimals, format!("rounded {rounded} decimals, "));
         let sentence = format!(
             "inserted {inserted}, {existing}{marked}rejected {rejected}, {rounded}in {seconds:.1} s"
         );
@@ -50,11 +50,59 @@ impl Import {
     }
 }
 
-/// Prints the number of a committed line immediately. If the reader has closed the pipe, the import continues.
-pub fn acknowledge(output: &mut Output, line: u64) -> std::io::Result<()> {
-    let told = output.line(&line.to_string()).and_then(|()| output.flush());
-    match told {
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        told => told,
+/// Prints the description of a dry run.
+pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::Result<()> {
+    if output.is_json() {
+        let mut summary = json!(preview);
+        if let Some(fields) = summary.as_object_mut() {
+            // Errors and notes were printed on stderr.
+            fields.retain(|name, value| match name.as_str() {
+                "errors" | "notes" => false,
+                "ended" => !value.is_null(),
+                _ => true,
+            });
+        }
+        return output.object(&summary);
     }
+    let keys = match (&preview.key_field, preview.has_keys) {
+        (Some(field), _) => format!("field {field}"),
+        (None, true) => "in the input".to_owned(),
+        (None, false) => "created by the database".to_owned(),
+    };
+    let pair = |name: &str, value: String| vec![name.to_owned(), value];
+    let mut rows = vec![
+        pair("documents", preview.documents.to_string()),
+        pair("rejected", preview.rejected.to_string()),
+        pair("format", preview.formats.join(", ")),
+        pair("keys", keys),
+        pair("repeated keys", preview.repeated_keys.to_string()),
+    ];
+    rows.extend(preview.ended.map(|ended| pair("would end", ended.to_string())));
+    output.rows(&[], rows)?;
+    output.line("")?;
+
+    let fields = preview.fields.iter().map(|field| {
+        let types = field.types.iter().map(|(name, count)| match field.types.len() {
+            1 => (*name).to_owned(),
+            _ => format!("{name} {count}"),
+        });
+        let types: Vec<String> = types.collect();
+        vec![field.name.clone(), types.join(", "), field.documents.to_string()]
+    });
+    output.rows(&["field", "type", "documents"], fields.collect())?;
+    if preview.has_more_fields {
+        output.line(&format!("… and more than {} fields", preview.fields.len()))?;
+    }
+    output.line("")?;
+
+    let is_terminal = output.is_terminal();
+    let first = preview.first.iter().map(|record| {
+        let mut text = record.document.to_json();
+        if is_terminal && let Some((end, _)) = text.char_indices().nth(DOCUMENT_CHARS_MAX) {
+            text.truncate(end);
+            text.push('…');
+        }
+        vec![record.key.clone().unwrap_or_default(), text]
+    });
+    output.rows(&["key", "document"], first.collect())
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use blockdb::api::trust::{held_in_state, is_state};
 use blockdb::proof::{Checkpoint, Note, Receipt};
 use blockdb::{Code, Error, ProveOptions};
+use blockdb_transfer::steps::source_name;
 use clap::Args;
 
 use crate::args::Cli;
@@ -121,7 +122,7 @@ fn checked_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
         Ok(_) => Ok(text),
         Err(error) => Err(Error::invalid(format!(
             "{} is not a checkpoint, or it is damaged: {}",
-            input::source_name(path).display(),
+            source_name(path).display(),
             error.detail()
         ))),
     }

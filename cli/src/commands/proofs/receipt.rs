@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::{self, Note};
 use blockdb::{Code, Error, unpack};
+use blockdb_transfer::steps::source_name;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -92,7 +93,7 @@ pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
         Err(error) if error.code() != Code::IntegrityViolation => return Err(error),
         Err(error) => error,
     };
-    let shown = input::source_name(path).display();
+    let shown = source_name(path).display();
     let is_checkpoint = std::str::from_utf8(&bytes).is_ok_and(|text| Note::parse(text).is_ok());
     Err(Error::invalid(match is_checkpoint {
         true => {

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::replace::Readers;
 use blockdb::cluster::peer::NODE_NAME;
+use blockdb::disk::replace::Readers;
 use blockdb::host::Host;
 use blockdb::{Error, Result, Timestamp};
 use clap::Args;

@@ -7,9 +7,8 @@ use serde_json::json;
 use crate::args::Cli;
 use crate::commands::protection::other_types;
 use crate::commands::records::find::parse_filter;
-use crate::commands::similar;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_types};
 
 const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
 const PROTECTS_NOTHING: &str =
@@ -93,7 +92,7 @@ impl Hold {
                         let (collection, filter) = (db.collection(name), filter.try_to_object()?);
                         // Each condition is checked, even if keys or other conditions protect records.
                         let find = collection.find(filter.clone())?.all_revisions(true);
-                        similar::note_types(&find, false, output.format());
+                        note_types(&find, false, output.format());
                         let failed = |error| {
                             Some(format!("the types in the filter could not be checked: {error}"))
                         };

@@ -2,16 +2,17 @@
 
 use blockdb::collection::query::Reading;
 use blockdb::{Aggregate as Query, Document, Period, Result, Value};
+use blockdb_transfer::similar;
+use blockdb_transfer::spreadsheet::cell::cell as text_of;
+use blockdb_transfer::spreadsheet::restore;
+use blockdb_transfer::steps;
 use clap::Args;
 
 use crate::args::{Cli, Moment, field_list, parsed};
-use crate::commands::export::{text_of, unwritten};
 use crate::commands::records::find::parse_filter;
-use crate::commands::similar;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_types};
 use crate::period;
-use crate::spreadsheet::restore;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -123,7 +124,7 @@ impl Aggregate {
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
         let find = collection.find(query.filter.clone())?.all_revisions(self.all_revisions);
-        similar::note_types(&find.as_of(self.moment.read()?), has_matches, output.format());
+        note_types(&find.as_of(self.moment.read()?), has_matches, output.format());
         if output.is_json() {
             groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
             return Ok(());
@@ -132,9 +133,9 @@ impl Aggregate {
         let headings: Vec<&str> = columns.iter().map(|(heading, _)| heading.as_str()).collect();
         if !output.is_terminal() {
             let mut table = csv::Writer::from_writer(output.writer());
-            table.write_record(&headings).map_err(unwritten)?;
+            table.write_record(&headings).map_err(steps::Failure::from)?;
             for group in &groups {
-                table.write_record(cells(&columns, group)?).map_err(unwritten)?;
+                table.write_record(cells(&columns, group)?).map_err(steps::Failure::from)?;
             }
             return Ok(table.flush()?);
         }

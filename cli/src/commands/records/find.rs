@@ -1,14 +1,14 @@
 //! `find` and `count`: read records that match a filter.
 
 use blockdb::{Document, Error, Object, Result};
+use blockdb_transfer::similar;
 use clap::Args;
 use serde_json::json;
 
 use crate::args::{Cli, Moment};
 use crate::commands::records::write::quoted;
-use crate::commands::similar;
 use crate::exit::Outcome;
-use crate::output::{Columns, Output, note};
+use crate::output::{Columns, Output, note, note_types};
 use crate::period::Period;
 
 #[derive(Args, Debug)]
@@ -83,7 +83,7 @@ impl Find {
             let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }
-        similar::note_types(&find, count > 0 || self.limit == Some(0), output.format());
+        note_types(&find, count > 0 || self.limit == Some(0), output.format());
         Ok(())
     }
 }
@@ -121,7 +121,7 @@ impl Count {
             false => output.line(&count.to_string())?,
         }
         output.flush()?;
-        similar::note_types(&find, count > 0, output.format());
+        note_types(&find, count > 0, output.format());
         if let Some(filter) = filter.filter(|_| output.is_terminal()) {
             let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));

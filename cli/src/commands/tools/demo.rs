@@ -2,7 +2,6 @@
 //! checks its result; the command fails if a check fails.
 
 use std::collections::BTreeMap;
-use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
 use blockdb::proof::{CheckOptions, VerifierKeys};
@@ -10,13 +9,13 @@ use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Error, Fault, IndexOptions, InsertMany,
     Options, Result, VerifyOptions, VerifyReport, doc,
 };
+use blockdb_transfer::steps::documents_in;
 use indicatif::HumanCount;
 use serde_json::json;
 
 use crate::commands::proofs::verify;
 use crate::exit::Outcome;
 use crate::files;
-use crate::input::Documents;
 use crate::output::Output;
 use crate::stopwatch::Stopwatch;
 
@@ -126,11 +125,7 @@ fn tamper(story: &mut Story<'_>, dir: &Path, keys: &BTreeMap<u64, String>) -> Ou
 }
 
 fn import(packages: &Collection) -> Result<((), Vec<String>)> {
-    let mut sample = Documents::new(Box::new(Cursor::new(SAMPLE)), Path::new("the sample"), None)?;
-    let mut documents = Vec::new();
-    while let Some((_, document)) = sample.next(&mut |text| Document::from_json_slice(text))? {
-        documents.push(document?);
-    }
+    let documents = documents_in(SAMPLE, Path::new("the sample"))?;
     let sum = documents.len() as u64;
     let result = packages.insert_many_with(documents, InsertMany::default(), &mut |_, _| {})?;
     expect(result.inserted == sum && packages.count()? == sum, "records are missing")?;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::host::real::RealClock;
-pub use crate::host::suspension::stop_flag;
+pub use crate::host::suspension::{blocking, stop_flag};
 use crate::host::suspension::{self, Resumable};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::host::threads::{RealThreads, not_started};

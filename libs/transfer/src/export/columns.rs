@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use blockdb::collection::query::FieldPath;
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
-use super::cell::cell;
+use crate::advice::FIELDS;
+use crate::spreadsheet::cell::cell;
 use crate::spreadsheet::headings::{self, ATTRIBUTES, Headings, KEY, Names, REVISION};
 use crate::spreadsheet::protect;
 
@@ -35,7 +36,7 @@ impl Fields {
         match self.leaves.len() + ATTRIBUTES.len() > COLUMNS_MAX {
             true => Err(Error::invalid(format!(
                 "the documents have more fields than a spreadsheet has columns ({COLUMNS_MAX}); choose \
-                 some with --fields"
+                 some with {FIELDS}"
             ))),
             false => Ok(()),
         }
@@ -128,12 +129,12 @@ impl Columns {
             |name: &&String| FieldPath::parse(name).is_ok_and(|it| it.reading().is_some());
         if let Some(name) = names.iter().find(is_reading) {
             return Err(Error::invalid(format!(
-                "--fields contains {name:?}, but an export has only stored values; name the field alone"
+                "{FIELDS} contains {name:?}, but an export has only stored values; name the field alone"
             )));
         }
         let mut seen = std::collections::HashSet::new();
         match names.iter().find(|name| !seen.insert(name.as_str())) {
-            Some(name) => Err(Error::invalid(format!("--fields contains {name:?} twice"))),
+            Some(name) => Err(Error::invalid(format!("{FIELDS} contains {name:?} twice"))),
             None => Ok(Columns::new(names.to_vec(), true)),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use crate::advice::FILE_FORMAT;
+
 /// Extensions of compressed files that an export writes.
 pub const GZIP: [&str; 2] = ["gz", "gzip"];
 pub const ZSTD: [&str; 2] = ["zst", "zstd"];
@@ -10,13 +12,15 @@ const PACKED: [&str; 4] = ["xz", "bz2", "zip", "lz4"];
 const TABLES: [&str; 4] = ["tsv", "xlsx", "xls", "ods"];
 
 /// File format of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum FileFormat {
-    /// One JSON object per line
+    /// One JSON object per line.
+    #[default]
     Jsonl,
-    /// A table for spreadsheets
+    /// A table for spreadsheets.
     Csv,
-    /// A table for data analysis
+    /// A table for data analysis. It needs the feature `parquet`.
     Parquet,
 }
 
@@ -27,9 +31,9 @@ pub fn misleading(path: &Path) -> Option<String> {
         ending = extension(&path.with_extension(""));
     }
     let advice = match &*ending {
-        "csv" | "parquet" => format!("for a table, add --format {ending}"),
+        "csv" | "parquet" => format!("for a table, add {}", FILE_FORMAT.with(&ending)),
         other if TABLES.contains(&other) => {
-            "for a table, name it .csv and add --format csv".to_owned()
+            format!("for a table, name it .csv and add {}", FILE_FORMAT.with("csv"))
         }
         other if PACKED.contains(&other) => "for compression, name it .gz or .zst".to_owned(),
         _ => return None,

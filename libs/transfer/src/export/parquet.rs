@@ -1,5 +1,5 @@
 //! Writes records as a Parquet file. A column has one type, so all records are read twice: first for the types, then
-//! for the values. Memory is limited by one batch and one row group. `docs/guides/import.md` describes the file for users.
+//! for the values. Memory is limited by one batch and one row group. `docs/guides/export.md` describes the file for users.
 
 use std::io::Write;
 
@@ -12,8 +12,9 @@ use parquet::file::properties::WriterProperties;
 
 use super::Written;
 use super::columns::Columns;
-use crate::commands::similar::listed;
-use crate::exit::Outcome;
+use crate::advice::{DOCUMENTS, FIELDS};
+use crate::failure::Outcome;
+use crate::similar::listed;
 use crate::spreadsheet::headings::ATTRIBUTES;
 
 /// Size of an encoded row group, which is kept in memory until it is complete. Readers are slow with many small ones.
@@ -62,9 +63,9 @@ impl Parquet {
             None => (ATTRIBUTES.len()..schema.fields().len()).collect(),
         };
         if places.is_empty() {
-            return Err(Error::invalid(
-                "a Parquet file needs a column, but no document has a field; leave --documents out",
-            ));
+            return Err(Error::invalid(format!(
+                "a Parquet file needs a column, but no document has a field; leave {DOCUMENTS} out"
+            )));
         }
         let stored = ArrowSchemaConverter::new().convert(&schema).map_err(internal)?;
         let (width, mut widths) = (stored.num_columns(), vec![0; schema.fields().len()]);
@@ -72,7 +73,7 @@ impl Parquet {
         if let Some(place) = widths.iter().position(|width| *width > FIELD_COLUMNS_MAX) {
             return Err(Error::invalid(format!(
                 "the field {:?} needs {} columns, but the limit is {FIELD_COLUMNS_MAX}; choose other fields \
-                 with --fields",
+                 with {FIELDS}",
                 schema.field(place).name(),
                 widths[place]
             )));
@@ -96,7 +97,7 @@ impl Parquet {
     }
 
     /// Writes the file. The records must be those that [`Parquet::of`] has read.
-    pub fn write(
+    pub(super) fn write(
         &mut self,
         records: &mut impl Iterator<Item = Result<Record>>,
         out: &mut dyn Write,
@@ -171,7 +172,7 @@ fn reworded(error: Error, key: &str) -> Error {
         _ => return error,
     };
     Error::invalid(format!(
-        "the field {:?} of key {key:?} {cause}; choose other fields with --fields",
+        "the field {:?} of key {key:?} {cause}; choose other fields with {FIELDS}",
         violation.path
     ))
 }

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use blockdb::{Code, Collection, Error, LogBound, Place, Record, Records, Result};
 
-use crate::output::{Format, note};
+use crate::advice::{AFTER, SKIP_DAMAGED};
+use crate::observer::Messages;
 
 /// Leaves that are read one by one after an error, until the damaged one is found. A server sends several records at
 /// once, so an error may come before the last readable record.
@@ -19,8 +20,9 @@ pub struct Salvage<'a> {
     single: VecDeque<Record>,
     /// The last sequence number that was read or reported.
     last: Option<u64>,
-    format: Format,
-    lost: u64,
+    messages: &'a Messages,
+    /// Number of damaged records so far.
+    pub lost: u64,
 }
 
 impl<'a> Salvage<'a> {
@@ -29,32 +31,19 @@ impl<'a> Salvage<'a> {
         collection: &'a Collection,
         after: LogBound,
         until: LogBound,
-        format: Format,
+        messages: &'a Messages,
     ) -> Result<Self> {
         let last = match after {
             LogBound::Open => None,
             LogBound::Place(Place::Seq(seq)) | LogBound::Record { seq, .. } => Some(seq),
             _ => {
-                let detail = "--skip-damaged needs a sequence number in --after";
+                let detail = format!("{SKIP_DAMAGED} needs a sequence number in {AFTER}");
                 return Err(Error::invalid(detail));
             }
         };
         let records = collection.changes(after, until)?;
         let single = VecDeque::new();
-        Ok(Salvage { collection, until, records, single, last, format, lost: 0 })
-    }
-
-    /// Fails if damaged records were left out.
-    pub fn finish(self) -> Result<()> {
-        match self.lost {
-            0 => Ok(()),
-            lost => {
-                let detail = format!(
-                    "{lost} damaged records are missing in the export; a backup may contain them"
-                );
-                Err(Error::new(Code::Corrupt, detail))
-            }
-        }
+        Ok(Salvage { collection, until, records, single, last, messages, lost: 0 })
     }
 
     /// Continues after the first leaf that cannot be read.
@@ -68,7 +57,7 @@ impl<'a> Salvage<'a> {
                 Ok(records) => self.single.extend(records),
                 Err(error) if error.code() == Code::Corrupt => {
                     self.lost += 1;
-                    note(self.format, &format!("record {seq} is damaged: {error}"));
+                    self.messages.note(&format!("record {seq} is damaged: {error}"));
                     break;
                 }
                 Err(error) => return Err(error),

@@ -1,35 +1,13 @@
 //! The records that an export contains: a range of the log with all revisions, or the state of one moment.
 
+use std::sync::Arc;
+
 use blockdb::collection::query::Filter;
-use blockdb::{Code, Collection, LogBound, Object, Record, Records, Result};
-use clap::Args;
+use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record, Records, Result};
 
-use crate::args::{Moment, parsed};
-use crate::commands::records::find::parse_filter;
+use super::ExportOptions;
+use crate::Observer;
 use crate::period::Period;
-
-/// The options that choose records.
-#[derive(Args, Debug)]
-pub struct Selection {
-    /// Only records that match this JSON object
-    #[arg(long, value_name = "JSON")]
-    filter: Option<String>,
-    /// Only the newest revision of each key, without ended records
-    #[arg(long, conflicts_with = "skip_damaged")]
-    newest: bool,
-    #[command(flatten)]
-    moment: Moment,
-    /// Only records after this sequence number, time or SEQ@TIME
-    #[arg(
-        long,
-        value_name = "X",
-        value_parser = parsed(LogBound::parse),
-        conflicts_with_all = ["newest", "as_of", "as_of_seq"]
-    )]
-    after: Option<LogBound>,
-    #[command(flatten)]
-    period: Period,
-}
 
 /// Chosen records. They can be read several times.
 pub struct Selected {
@@ -42,26 +20,39 @@ pub struct Selected {
     state: Option<Object>,
     /// Whether the first reading has found no record.
     is_empty: bool,
-}
-
-impl Selection {
-    /// Applies the options to a collection.
-    pub fn of(&self, collection: Collection) -> Result<Selected> {
-        let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
-        Filter::parse(&filter)?;
-        let (after, until) = self.period.span(self.after)?;
-        let (until, state) = match self.moment.read()? {
-            LogBound::Open if self.newest => {
-                (until, Some(self.period.narrow_since(filter.clone())?))
-            }
-            LogBound::Open => (until, None),
-            moment => (moment, Some(self.period.narrow_object(filter.clone())?)),
-        };
-        Ok(Selected { collection, after, until, filter, state, is_empty: false })
-    }
+    observer: Arc<dyn Observer>,
 }
 
 impl Selected {
+    /// Applies the options to a collection.
+    pub fn new(
+        collection: Collection,
+        options: &ExportOptions,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Selected> {
+        let filter = options.filter.clone();
+        Filter::parse(&filter)?;
+        let period = Period::new(options.since, options.until, options.time_zone.clone());
+        let (after, until) = period.span(options.after)?;
+        let (until, state) = match options.as_of.unwrap_or_default() {
+            LogBound::Open if options.newest => (until, Some(period.narrow_since(filter.clone())?)),
+            LogBound::Open => (until, None),
+            moment => (moment, Some(period.narrow_object(filter.clone())?)),
+        };
+        Ok(Selected { collection, after, until, filter, state, is_empty: false, observer })
+    }
+
+    /// Describes the collection. `None` if this is not possible, but the records can be exported, which is more important.
+    pub fn describe(&self, options: &ExportOptions) -> Result<Option<CollectionInfo>> {
+        match self.collection.describe() {
+            Ok(info) => Ok(Some(info)),
+            Err(error) if options.skip_damaged || error.code() == Code::PermissionDenied => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Whether each key has one record.
     pub fn is_state(&self) -> bool {
         self.state.is_some()
@@ -77,11 +68,14 @@ impl Selected {
         match &self.state {
             _ if self.is_empty => Ok(Box::new(std::iter::empty())),
             Some(filter) => {
-                self.collection.find(filter.clone())?.as_of(self.until).sort("$seq")?.iter()
+                let find = self.collection.find(filter.clone())?.as_of(self.until).sort("$seq")?;
+                Ok(Box::new(self.matching(find.iter()?, Filter::parse(&Object::new())?)))
             }
             None => {
                 let filter = Filter::parse(&self.filter)?;
-                Ok(Box::new(matching(self.collection.changes(self.after, self.until)?, filter)))
+                Ok(Box::new(
+                    self.matching(self.collection.changes(self.after, self.until)?, filter),
+                ))
             }
         }
     }
@@ -110,18 +104,23 @@ impl Selected {
         }
         Ok(result)
     }
-}
 
-/// Leaves out the records that do not match the filter.
-pub fn matching(
-    records: impl Iterator<Item = Result<Record>>,
-    filter: Filter,
-) -> impl Iterator<Item = Result<Record>> {
-    records.filter_map(move |record| {
-        let checked = |record: Record| -> Result<Option<Record>> {
-            let is_match = filter.is_all() || filter.check(&record.encoded())?;
-            Ok(is_match.then_some(record))
-        };
-        record.and_then(checked).transpose()
-    })
+    /// Leaves out the records that do not match the filter. Each record becomes an error once the export is cancelled.
+    pub fn matching<I: Iterator<Item = Result<Record>>>(
+        &self,
+        records: I,
+        filter: Filter,
+    ) -> impl Iterator<Item = Result<Record>> + use<I> {
+        let observer = self.observer.clone();
+        records.filter_map(move |record| {
+            let checked = |record: Record| -> Result<Option<Record>> {
+                if observer.is_cancelled() {
+                    return Err(Error::new(Code::Unavailable, "the export was interrupted"));
+                }
+                let is_match = filter.is_all() || filter.check(&record.encoded())?;
+                Ok(is_match.then_some(record))
+            };
+            record.and_then(checked).transpose()
+        })
+    }
 }

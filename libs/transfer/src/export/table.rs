@@ -1,4 +1,4 @@
-//! Writes records as CSV (RFC 4180) in UTF-8. `docs/guides/import.md` describes the file for users.
+//! Writes records as CSV (RFC 4180) in UTF-8. `docs/guides/export.md` describes the file for users.
 
 use std::io::Write;
 
@@ -6,14 +6,14 @@ use blockdb::{Record, Result};
 
 use super::Written;
 use super::columns::Columns;
-use crate::exit::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::spreadsheet::protect;
 
 /// Without this mark, Excel reads the file in the encoding of the system.
 const BYTE_ORDER_MARK: &str = "\u{FEFF}";
 
 /// Writes a line with the names of the columns, and one for each record.
-pub fn write(
+pub(super) fn write(
     columns: &mut Columns,
     records: &mut impl Iterator<Item = Result<Record>>,
     out: &mut dyn Write,
@@ -21,24 +21,16 @@ pub fn write(
     out.write_all(BYTE_ORDER_MARK.as_bytes())?;
     let mut table = csv::Writer::from_writer(out);
     let headings = columns.headings().iter().map(|heading| protect(heading).into_owned());
-    table.write_record(headings).map_err(unwritten)?;
+    table.write_record(headings)?;
     let (mut written, mut cells) = (Written::default(), Vec::new());
     for record in records {
         let record = record?;
         columns.fill(&record, &mut cells)?;
-        table.write_record(&cells).map_err(unwritten)?;
+        table.write_record(&cells)?;
         written.add(&record);
     }
     table.flush()?;
     Ok(written)
-}
-
-/// The CSV writer only passes on errors of its output, because all rows have the same length.
-pub fn unwritten(error: csv::Error) -> Failure {
-    Failure::Output(match error.into_kind() {
-        csv::ErrorKind::Io(error) => error,
-        other => std::io::Error::other(format!("{other:?}")),
-    })
 }
 
 #[cfg(test)]
@@ -47,7 +39,7 @@ mod tests {
     use blockdb::{Document, Object, Timestamp, Value, doc};
 
     use super::*;
-    use crate::commands::export::columns::Fields;
+    use crate::export::columns::Fields;
     use crate::spreadsheet::restore;
 
     /// Parts of texts that spreadsheets, CSV or encodings treat specially.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use blockdb::{Code, Error, Result};
 
 use super::parse::{Batch, Mark};
+use crate::Observer;
 
 /// Interval for checking for an interrupt while no full batch arrives.
 const POLL: Duration = Duration::from_millis(50);
@@ -60,7 +61,7 @@ pub fn locked(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
 pub struct Batches {
     receiver: Receiver<Result<Batch>>,
     thread: Option<JoinHandle<()>>,
-    stop: Arc<AtomicBool>,
+    observer: Arc<dyn Observer>,
     /// The open batch, and whether the reading thread waits for input. `None` if only full batches are stored.
     open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
     /// Number of intervals without a full batch.
@@ -75,13 +76,13 @@ impl Batches {
     pub fn new(
         receiver: Receiver<Result<Batch>>,
         thread: JoinHandle<()>,
-        stop: Arc<AtomicBool>,
+        observer: Arc<dyn Observer>,
         open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
     ) -> Self {
         Batches {
             receiver,
             thread: Some(thread),
-            stop,
+            observer,
             open,
             polls: 0,
             is_flowing: true,
@@ -113,7 +114,7 @@ impl Iterator for Batches {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if self.stop.load(Ordering::Relaxed) {
+            if self.observer.is_cancelled() {
                 let interrupted = Error::new(Code::Unavailable, "the import was interrupted");
                 self.reports_pauses = false;
                 return self.take_open().or(Some(Err(interrupted)));

@@ -1,31 +1,49 @@
 //! The collection that an import writes to: whether its settings fit the options, and the setup of an export.
 
-use std::path::Path;
-
-use blockdb::{Code, CollectionInfo, Db, Error, Result};
+use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Error, Result};
 
 use super::existing::{Existing, OnExisting};
 use super::missing::ENDED_FIELD;
+use super::parse::Batch;
+use super::run::{Request, SETUP_LEFT_OUT};
 use super::store::Store;
-use super::{Import, SETUP_LEFT_OUT};
-use crate::commands::setup::Setup;
+use crate::advice::{KEY_FIELD, configure};
+use crate::setup::Setup;
+use crate::similar;
 
-impl Import {
+impl Request {
+    /// Creates the collection for an import that begins with the batch `first`.
+    pub(super) fn create_collection(&self, db: &Db, first: Option<&Batch>) -> Result<()> {
+        let mut options =
+            CollectionOptions::new().revisions(self.options.on_existing == OnExisting::Revise);
+        let key_field = first.and_then(|batch| batch.key_field.as_ref());
+        if let Some(field) = key_field.or(self.options.key_field.as_ref()) {
+            options = options.key_field(field);
+        }
+        let name = &self.name;
+        if !self.is_confirmed
+            && let Some(other) = similar::collection(db, name)?
+        {
+            self.messages.note(&format!("the collection {name:?} is new; there is also {other:?}"));
+        }
+        db.create_collection(name, options).map(drop)
+    }
+
     /// The treatment of existing keys. `None` if their documents are rejected.
     pub(super) fn existing(
         &self,
         db: &Db,
         info: Option<&CollectionInfo>,
     ) -> Result<Option<Existing>> {
-        if self.on_existing == OnExisting::Reject {
+        if self.options.on_existing == OnExisting::Reject {
             return Ok(None);
         }
-        let mut existing = Existing::new(self.on_existing, db.collection(&self.name), info)?;
-        existing.equality.continues = self.mark_missing;
+        let mut existing =
+            Existing::new(self.options.on_existing, db.collection(&self.name), info)?;
+        existing.equality.continues = self.options.mark_missing;
         // With a chosen batch size, the pauses of a pipe are not noticed.
-        let is_paced = self.batch as usize != blockdb::InsertMany::default().batch
-            && self.files.iter().any(|file| file == Path::new("-"));
-        existing.may_wait = !self.acks && self.state.is_none() && !is_paced;
+        let is_paced = self.options.batch != blockdb::InsertMany::default().batch && self.is_piped;
+        existing.may_wait = !self.options.acks && self.options.state.is_none() && !is_paced;
         Ok(Some(existing))
     }
 
@@ -43,11 +61,11 @@ impl Import {
                     .note("the settings, the schema or the indexes of the export were refused"));
             }
         }
-        if let Some(retention) = setup.retention() {
+        let retention = setup.retention();
+        if !retention.is_empty() {
             store.rejected.note(&format!(
-                "retention periods are not copied, because a minimum can never be lowered; to set them: \
-                 blockdb configure {} {retention}",
-                self.name
+                "retention periods are not copied, because a minimum can never be lowered; to set them: {}",
+                configure(&self.name, &retention)
             ));
         }
         Ok(())
@@ -58,8 +76,8 @@ impl Import {
         if store.collection.describe()?.settings.ended_field.is_none() {
             store.rejected.note(&format!(
                 "some documents have the field {ENDED_FIELD}, but are not ended records in this collection; to end \
-                 them: blockdb configure {} ended_field={ENDED_FIELD}",
-                self.name
+                 them: {}",
+                configure(&self.name, &[("ended_field", ENDED_FIELD.into())])
             ));
         }
         Ok(())
@@ -73,18 +91,19 @@ impl Import {
             Err(error) => return Err(error),
         };
         let name = &self.name;
-        if let (Some(field), Some(own)) = (&self.key_field, &info.settings.key_field)
+        if let (Some(field), Some(own)) = (&self.options.key_field, &info.settings.key_field)
             && own != field
         {
             return Err(Error::invalid(format!(
-                "{name:?} takes its keys from the field {own:?}, not {field:?}; leave --key-field out \
+                "{name:?} takes its keys from the field {own:?}, not {field:?}; leave {KEY_FIELD} out \
                  or import into another collection"
             )));
         }
-        if self.on_existing == OnExisting::Revise && !info.settings.revisions {
+        if self.options.on_existing == OnExisting::Revise && !info.settings.revisions {
             return Err(Error::invalid(format!(
                 "{name:?} keeps one revision per key, so changed documents cannot be stored; allow more \
-                 with blockdb configure {name} revisions=true"
+                 with {}",
+                configure(name, &[("revisions", true.into())])
             )));
         }
         Ok(Some(info))

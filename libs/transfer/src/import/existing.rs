@@ -8,9 +8,10 @@ use blockdb::{Code, Collection, CollectionInfo, Document, Error, OnError, Record
 
 use super::equality::Equality;
 use super::parse::Item;
+use super::rejected::{InputLine, Rejection, is_about_item};
 use super::repeats::{self, Repeats, Verdict};
 use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped};
-use crate::commands::rejected::{InputLine, Rejection, is_about_item};
+use crate::advice::{MARK_MISSING, NEWEST, ON_EXISTING};
 
 /// Number of keys that are looked up together.
 const LOOKUP_KEYS: usize = 1000;
@@ -18,13 +19,15 @@ const LOOKUP_KEYS: usize = 1000;
 const SETTLED_BYTES: usize = 8 << 20;
 
 /// What to do with a document whose key exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OnExisting {
-    /// Leave the stored document alone
+    /// Leaves the stored document alone.
     Skip,
-    /// Append the document as the next revision, unless it is equal
+    /// Appends the document as the next revision, unless it is equal. A new collection then keeps revisions.
     Revise,
-    /// Reject the document
+    /// Rejects the document with `duplicate_key`.
+    #[default]
     Reject,
 }
 
@@ -80,8 +83,8 @@ impl Existing {
         self.merge_all(store, items, left_out)?;
         if self.repeats.is_full() {
             store.rejected.note(
-                "too many documents equal earlier revisions to keep them in memory, so some can become revisions \
-                 again; an export with --newest avoids this",
+                &format!("too many documents equal earlier revisions to keep them in memory, so some can become revisions \
+                 again; an export with {NEWEST} avoids this"),
             );
         } else if self.may_wait {
             return Ok(());
@@ -196,8 +199,9 @@ impl Existing {
             OnExisting::Reject => Err(Error::new(
                 Code::DuplicateKey,
                 format!(
-                    "key {:?} already exists; to change records, add --on-existing revise",
-                    newest.key
+                    "key {:?} already exists; to change records, add {advice}",
+                    newest.key,
+                    advice = ON_EXISTING.with("revise")
                 ),
             )),
             OnExisting::Revise
@@ -257,8 +261,7 @@ impl Existing {
         {
             store.rejected.note(&format!(
                 "some rows belong to ended records, which stay ended; to continue them, add an empty column \
-                 {field}, or --mark-missing if the input is complete"
-            ));
+                 {field}, or {MARK_MISSING} if the input is complete"));
         }
     }
 
@@ -286,7 +289,7 @@ impl Existing {
             Code::PreconditionFailed,
             format!(
                 "this is an edit of revision {named} of key {key:?}, but the newest revision is {}; export \
-                 the record again with --newest, and repeat the edit",
+                 the record again with {NEWEST}, and repeat the edit",
                 newest.revision
             ),
         ))

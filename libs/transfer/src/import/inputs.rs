@@ -2,17 +2,16 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use blockdb::Result;
 use blockdb::host::Host;
-use indicatif::ProgressBar;
 
-use super::contents::Contents;
+use super::rejected::InputLine;
 use super::sources::Source;
-use crate::commands::rejected::InputLine;
-use crate::files;
+use super::state::contents::Contents;
 use crate::input::{self, Documents, Encoding, Place, Structure, TableOptions};
+use crate::{ImportOptions, Observer, Progress, files};
 
 /// A file that has not changed for an hour counts as complete. A program that buffers its output can leave half a row for
 /// many minutes.
@@ -27,7 +26,10 @@ pub struct Inputs {
     place: Place,
     /// Each input has a clone, and all clones share the types that are known.
     tables: TableOptions,
-    progress: ProgressBar,
+    observer: Arc<dyn Observer>,
+    /// Number of bytes that were read, and of all inputs.
+    bytes: Arc<AtomicU64>,
+    bytes_total: u64,
     /// The only input. It is opened first, so that an unreadable one is reported before anything else happens.
     only: Option<Documents>,
     /// What earlier imports have stored, if there is a state file.
@@ -35,23 +37,24 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    /// Prepares `sources`. `encoding` is `None` if it is detected.
+    /// Prepares `sources`.
     pub fn new(
         sources: Vec<Source>,
         are_several: bool,
-        encoding: Option<Encoding>,
-        place: Place,
+        options: &ImportOptions,
         tables: TableOptions,
+        observer: Arc<dyn Observer>,
     ) -> Result<Self> {
-        let length = sources.iter().map(|source| source.stamp.length).sum();
-        let progress = input::progress(length);
+        let bytes_total = sources.iter().map(|source| source.stamp.length).sum();
         let mut inputs = Inputs {
             sources,
             are_several,
-            encoding,
-            place,
+            encoding: options.encoding,
+            place: options.place(),
             tables,
-            progress,
+            observer,
+            bytes: Arc::default(),
+            bytes_total,
             only: None,
             contents: None,
         };
@@ -76,7 +79,9 @@ impl Inputs {
             encoding: None,
             place: Place::Values,
             tables: TableOptions::default(),
-            progress: ProgressBar::hidden(),
+            observer: Arc::new(AtomicBool::new(false)),
+            bytes: Arc::default(),
+            bytes_total: 0,
             only: Some(documents),
             contents: None,
         }
@@ -90,11 +95,6 @@ impl Inputs {
     /// The source at this position.
     pub fn source(&self, file: usize) -> &Source {
         &self.sources[file]
-    }
-
-    /// The progress bar over all inputs.
-    pub fn progress(&self) -> ProgressBar {
-        self.progress.clone()
     }
 
     /// Whether a read waits for input. `None` if there are several inputs: those are files, which never wait.
@@ -113,10 +113,13 @@ impl Inputs {
         if let Some(documents) = self.only.take() {
             return Ok(documents);
         }
-        if self.are_several {
-            self.progress.set_message(format!(", file {} of {}", file + 1, self.len()));
-        }
-        let documents = input::open(&self.sources[file].path, self.encoding, &self.progress)?;
+        let (observer, read) = (self.observer.clone(), self.bytes.clone());
+        let (bytes_total, files) = (self.bytes_total, self.len());
+        let on_read = move |count: usize| {
+            let bytes = read.fetch_add(count as u64, Ordering::Relaxed) + count as u64;
+            observer.reading(Progress { bytes, bytes_total, file: file + 1, files });
+        };
+        let documents = input::open(&self.sources[file].path, self.encoding, on_read)?;
         let tables = TableOptions {
             may_grow: self.tables.tables.is_some() && may_grow(&self.sources[file].path)?,
             earlier: self.sources[file].table.clone().map(Box::new),
@@ -127,7 +130,7 @@ impl Inputs {
 
     /// Opens a file that an earlier import has read, to compare it with an input.
     pub fn open_other(&self, path: &Path) -> Result<Documents> {
-        let documents = input::open(path, self.encoding, &ProgressBar::hidden())?;
+        let documents = input::open(path, self.encoding, |_| {})?;
         Ok(documents.at(self.place.clone()).tables(self.tables.clone()))
     }
 

@@ -3,7 +3,8 @@
 
 use blockdb::{Document, Error, Object, Result, Value};
 
-use crate::commands::similar::{is_similar, listed, paths};
+use crate::advice::RECORDS_AT;
+use crate::similar::{is_similar, listed, paths};
 
 /// An import stops after this many documents without the key field, if no document had it.
 const MISSING_MAX: u64 = 1000;
@@ -88,7 +89,10 @@ fn advice(field: &str, object: &Object) -> String {
         if let Value::Object(item) = item
             && item.get(field).is_some()
         {
-            return format!("the documents are in the array {name:?}: use --records-at {name}");
+            return format!(
+                "the documents are in the array {name:?}: use {advice}",
+                advice = RECORDS_AT.with(name)
+            );
         }
     }
     let names = paths(object, &|value| matches!(value, Value::String(_) | Value::Int(_)));

@@ -1,4 +1,4 @@
-//! `import --mark-missing`: marks records as ended whose keys are not in the input any more. The mark is a field in the next
+//! The option `mark_missing`: marks records as ended whose keys are not in the input any more. The mark is a field in the next
 //! revision of the record, which the setting `ended_field` of the collection names.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,9 @@ use blockdb::{
 };
 
 use super::parse::Batch;
+use super::rejected::{Rejected, is_about_item};
 use super::seen::SeenKeys;
-use crate::commands::rejected::{Rejected, is_about_item};
+use crate::advice::{MARK_MISSING, MISSING_MAX, configure};
 
 /// The field that marks ended records, if the collection has no other.
 pub const ENDED_FIELD: &str = "_ended";
@@ -49,14 +50,18 @@ pub fn prepare(collection: &Collection) -> Result<String> {
     match path.likely_names()[..] {
         [name] => Ok(name.to_owned()),
         _ => Err(Error::invalid(format!(
-            "--mark-missing cannot set the field {field:?} within an object; name another \
-             one with blockdb configure {} ended_field=FIELD",
-            collection.name()
+            "{MARK_MISSING} cannot set the field {field:?} within an object; name another one with {}",
+            other_field(collection)
         ))),
     }
 }
 
-/// Whether a document of the batch has the mark that `--mark-missing` sets by default.
+/// The call that names another field for the marks.
+fn other_field(collection: &Collection) -> String {
+    configure(collection.name(), &[("ended_field", "FIELD".into())])
+}
+
+/// Whether a document of the batch has the mark that `mark_missing` sets by default.
 pub fn has_marks(batch: &Batch) -> bool {
     let is_marked = |document: &Document| matches!(document.get(ENDED_FIELD), Ok(Some(mark)) if !mark.is_null());
     batch.items.iter().any(|item| is_marked(&item.document))
@@ -117,7 +122,7 @@ impl Missing {
     /// Returns `precondition_failed` if the end of `count` records suggests an incomplete input.
     pub fn check(&self, count: u64) -> Result<()> {
         let cause = match (self.ended_max, self.empty.values().next()) {
-            (Some(max), _) if count > max => format!("--missing-max is {max}"),
+            (Some(max), _) if count > max => format!("{MISSING_MAX} is {max}"),
             (None, Some(file)) if count > 0 => format!("{file} has no documents"),
             (None, None) if count > ENDED_FEW.max(self.records / 2) => {
                 "this is more than half".to_owned()
@@ -128,8 +133,9 @@ impl Missing {
             Code::PreconditionFailed,
             format!(
                 "{count} of {} records are missing in the input, but none is marked as ended, because {cause}; \
-                 if the input is complete, import it with --missing-max {count}",
-                self.records
+                 if the input is complete, import it with {advice}",
+                self.records,
+                advice = MISSING_MAX.with(count)
             ),
         ))
     }
@@ -174,10 +180,10 @@ fn begin_marking(collection: &Collection) -> Result<String> {
     having.insert(ENDED_FIELD, exists);
     if let Some(record) = collection.find(having)?.first()? {
         return Err(Error::invalid(format!(
-            "--mark-missing marks ended records with the field {ENDED_FIELD:?}, but {:?} has it already; name another \
-             field with blockdb configure {} ended_field=FIELD",
+            "{MARK_MISSING} marks ended records with the field {ENDED_FIELD:?}, but {:?} has it already; name another \
+             field with {}",
             record.key,
-            collection.name()
+            other_field(collection)
         )));
     }
     collection.configure(&[("ended_field".to_owned(), ENDED_FIELD.into())])?;

@@ -8,15 +8,16 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::batches::Open;
-use super::exports::{self, Kind};
+use super::dots;
+use super::exports::{self, Kind, dynamodb, journald, mongodb};
 use super::keys::KeyField;
-use super::position::{Position, Reached};
+use super::rejected::{InputLine, Rejection};
 use super::row::{Row, Sheet};
+use super::state::position::{Position, Reached};
 use super::times::Times;
-use super::{dots, dynamodb, journald, mongodb};
-use crate::commands::rejected::{InputLine, Rejection};
-use crate::commands::setup::Setup;
+use crate::advice::KEY_FIELD;
 use crate::input::{Cells, Structure};
+use crate::setup::Setup;
 
 /// Options for reading the input.
 #[derive(Clone, Debug, Default)]
@@ -231,9 +232,9 @@ impl Reading {
     /// Notes that the input is a table. The names of its columns do not make it an export of another program.
     pub fn begin_table(&mut self, has_keys: bool) -> Result<()> {
         if has_keys && self.keys.name() == Some("$key") {
-            return Err(Error::invalid(
-                "the rows get the keys in the column $key anyway; leave --key-field out",
-            ));
+            return Err(Error::invalid(format!(
+                "the rows get the keys in the column $key anyway; leave {KEY_FIELD} out"
+            )));
         }
         if self.kind != Some(Kind::Records) {
             self.kind = Some(Kind::Table);
@@ -312,7 +313,7 @@ impl Reading {
                 self.keys = KeyField::new(Some("_id".to_owned()));
             }
             if let Some(sentence) = parsed.kind.note() {
-                batch.note(sentence.to_owned());
+                batch.note(sentence);
             }
         }
         batch.add_format(parsed.kind.name());

@@ -5,8 +5,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batches::Open;
 use super::parse::{Parse, Parsed, Reading};
-use super::position::{HEAD_DOCUMENTS, Position};
-use crate::commands::rejected::InputLine;
+use super::rejected::InputLine;
+use super::state::position::{HEAD_DOCUMENTS, Position};
 use crate::input::Documents;
 
 /// A text of the input: the line in which it begins, and its content or the reason why it is rejected.

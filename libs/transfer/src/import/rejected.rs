@@ -1,16 +1,13 @@
 //! Reports rejected lines of an import with line number and reason. The number of messages is limited, so that the
 //! first ones remain visible.
 
-use std::collections::HashSet;
 use std::fmt;
-use std::io::Write;
 use std::sync::Arc;
 
 use blockdb::Code;
-use indicatif::ProgressBar;
-use serde_json::{Map, Value};
 
-use crate::output::{Format, note, printable};
+use crate::RejectedLine;
+use crate::observer::Messages;
 
 /// Maximum number of rejected lines that are reported individually.
 pub const TOLD_MAX: u64 = 100;
@@ -63,25 +60,20 @@ impl Rejection {
 
 /// Counts rejected lines and reports them.
 pub struct Rejected {
-    format: Format,
-    progress: ProgressBar,
+    messages: Messages,
     count: u64,
     told: u64,
-    /// Notes that were printed.
-    notes: HashSet<String>,
 }
 
 impl Rejected {
-    /// Creates an empty counter. `progress` is hidden while a message is printed.
-    pub fn new(format: Format, progress: ProgressBar) -> Self {
-        Rejected { format, progress, count: 0, told: 0, notes: HashSet::new() }
+    /// Creates an empty counter.
+    pub fn new(messages: Messages) -> Self {
+        Rejected { messages, count: 0, told: 0 }
     }
 
-    /// Prints a note about the input, unless it was printed before.
+    /// Reports a note about the input, unless it was reported before.
     pub fn note(&mut self, sentence: &str) {
-        if self.notes.insert(sentence.to_owned()) {
-            self.progress.suspend(|| note(self.format, sentence));
-        }
+        self.messages.note(sentence);
     }
 
     /// Number of rejected lines so far.
@@ -95,50 +87,22 @@ impl Rejected {
         known.sort_by(|one, next| one.line.cmp(&next.line));
         let room = TOLD_MAX.saturating_sub(self.told) as usize;
         known.truncate(room);
-        if known.is_empty() {
-            return;
-        }
         self.told += known.len() as u64;
-        let format = self.format;
-        self.progress.suspend(|| known.iter().for_each(|rejection| tell_one(format, rejection)));
+        for Rejection { line, code, detail } in known {
+            let file = line.name.as_deref().map(str::to_owned);
+            let line = Some(line.number).filter(|number| *number > 0);
+            self.messages.reject(RejectedLine { file, line, code, detail });
+        }
     }
 
-    /// Prints the total number, if some lines were not reported individually.
+    /// Reports the total number, if some lines were not reported individually.
     pub fn finish(&self) {
-        if self.count > self.told {
-            let sentence = format!(
-                "{} lines were rejected, of which {} are listed here",
-                self.count, self.told
-            );
-            note(self.format, &sentence);
+        let (count, told) = (self.count, self.told);
+        if count > told {
+            self.messages
+                .note(&format!("{count} lines were rejected, of which {told} are listed here"));
         }
     }
-}
-
-fn tell_one(format: Format, rejection: &Rejection) {
-    let Rejection { line, code, detail } = rejection;
-    let mut stderr = std::io::stderr().lock();
-    // If stderr cannot be written, the line is still counted, and the exit status reports the failure.
-    let _ = match format {
-        Format::Json => writeln!(stderr, "{}", to_json(rejection)),
-        Format::Table => {
-            let sentence = format!("{line}: {}: {detail}", code.as_str());
-            writeln!(stderr, "{}", printable(&sentence))
-        }
-    };
-}
-
-fn to_json(rejection: &Rejection) -> Value {
-    let mut object = Map::new();
-    if let Some(name) = &rejection.line.name {
-        object.insert("file".to_owned(), (&**name).into());
-    }
-    if rejection.line.number > 0 {
-        object.insert("line".to_owned(), rejection.line.number.into());
-    }
-    object.insert("code".to_owned(), rejection.code.as_str().into());
-    object.insert("detail".to_owned(), (&*rejection.detail).into());
-    Value::Object(object)
 }
 
 /// Whether an error concerns a single item, so that the import can continue with the others.

@@ -9,7 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::equality::Equality;
 use super::parse::Item;
-use crate::commands::rejected::Rejected;
+use super::rejected::Rejected;
+use crate::advice::{NEWEST, preview};
 
 /// Memory for waiting documents. Beyond it, they are decided with what is known.
 const WAITING_BYTES_MAX: usize = 256 << 20;
@@ -58,7 +59,7 @@ impl Repeats {
                     item.line
                 ));
             } else {
-                rejected.note("more keys occur several times; --dry-run counts them");
+                rejected.note(&format!("more keys occur several times; {} counts them", preview()));
             }
         }
         is_repeated
@@ -148,7 +149,8 @@ pub fn decide(equality: &Equality, history: &[Record], items: &[Item]) -> Vec<Ve
 /// Decides about rows of an export that has `$key`, but not `$revision`. Only the last row of a key can change it.
 fn decide_rows(equality: &Equality, history: &[Record], items: &[Item]) -> Vec<Verdict> {
     let refused = |detail: String| {
-        let advice = "export the table with --newest and the column $revision, and edit this one";
+        let advice =
+            format!("export the table with {NEWEST} and the column $revision, and edit this one");
         Verdict::Rejected(Error::new(Code::PreconditionFailed, format!("{detail}; {advice}")))
     };
     let has_erased = history.last().is_some_and(|newest| newest.revision > history.len() as u64);

@@ -10,6 +10,7 @@ use blockdb::{Document, Error, Object, Result, Value};
 
 use super::parse::Parse;
 use super::times::Times;
+use crate::advice::for_command_or;
 use crate::input::{Cells, Column, Type, time, type_option};
 use crate::spreadsheet::headings::{ATTRIBUTES, Headings, KEY, Names, REVISION};
 use crate::spreadsheet::text;
@@ -172,7 +173,8 @@ impl Sheet {
             let (name, old) = (column.name.as_deref().unwrap_or_default(), text(stored));
             return Err(Error::invalid(format!(
                 "the column {name:?} has {cell} instead of {old}, as if a spreadsheet had rounded it; \
-                 remove the column from the table, or change the record with blockdb put"
+                 remove the column from the table, or change the record with {advice}",
+                advice = for_command_or("blockdb put", "put")
             )));
         }
         Ok(Some(value))

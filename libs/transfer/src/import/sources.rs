@@ -36,14 +36,23 @@ impl Source {
     }
 }
 
-/// Finds the files that `arguments` name, each of them once. Folders do not include hidden files, and no file or folder in
-/// `left_out`.
-pub fn find(arguments: &[PathBuf], left_out: &[&Path]) -> Result<Vec<Source>> {
+/// Finds the files that `arguments` name, each of them once. Folders do not include hidden files, the state file, and the
+/// folder `database`. If this is unknown, they do not include any database.
+pub fn find(
+    arguments: &[PathBuf],
+    database: Option<&Path>,
+    state: Option<&Path>,
+) -> Result<Vec<Source>> {
+    if arguments.is_empty() {
+        return Err(Error::invalid(
+            "the list of files is empty; name a file, a folder or a pattern",
+        ));
+    }
     if arguments == [Path::new("-")] {
         return Ok(vec![Source::new(Path::new("-"), Stamp::default())]);
     }
-    let seen = left_out.iter().map(|path| whole(path)).collect();
-    let mut search = Search { seen, found: Vec::new() };
+    let seen = database.into_iter().chain(state).map(whole).collect();
+    let mut search = Search { seen, skips_databases: database.is_none(), found: Vec::new() };
     for argument in arguments {
         search.argument(argument)?;
     }
@@ -57,6 +66,7 @@ pub fn find(arguments: &[PathBuf], left_out: &[&Path]) -> Result<Vec<Source>> {
 struct Search {
     /// Complete paths of the files and folders that are not searched again.
     seen: HashSet<PathBuf>,
+    skips_databases: bool,
     found: Vec<Source>,
 }
 
@@ -93,6 +103,9 @@ impl Search {
         }
         if !path.is_dir() {
             self.found.push(Source::new(path, files::stamp(path)?));
+            return Ok(());
+        }
+        if self.skips_databases && path.join("global_metadata").is_dir() {
             return Ok(());
         }
         for path in files::list(path)? {

@@ -8,8 +8,9 @@ use blockdb::{
 
 use super::existing::{Existing, OnExisting};
 use super::parse::{Batch, Item};
-use crate::commands::rejected::{InputLine, Rejected, Rejection, is_about_item};
-use crate::exit;
+use super::rejected::{InputLine, Rejected, Rejection, is_about_item};
+use crate::advice::{AFTER, SINCE};
+use crate::failure;
 
 /// Rejected lines of one batch. `count` can exceed the length of `known`, because the engine returns details only for
 /// the first errors.
@@ -41,8 +42,8 @@ pub struct Store {
     pub rejected: Rejected,
     /// Number of rounded decimals.
     pub rounded: u64,
-    /// Number of records that were marked as ended, if the import does this.
-    pub marked: Option<u64>,
+    /// Number of records that were marked as ended.
+    pub marked: u64,
     /// Whether the first revision above 1 may turn revisions on. True if this import created the collection.
     pub turns_on_revisions: bool,
     /// Records from this sequence number on were written by this import, or by others at the same time.
@@ -65,7 +66,7 @@ impl Store {
             inserted: 0,
             rejected,
             rounded: 0,
-            marked: None,
+            marked: 0,
             turns_on_revisions: false,
             begin_seq: 0,
         }
@@ -245,7 +246,7 @@ pub(super) fn stopped(line: &InputLine, code: Code, detail: &str) -> Error {
 /// one call. An error about a document gets the lines of the batch.
 pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &InputLine) -> Error {
     let detail =
-        exit::detail(error).replace(&format!("; {inserted} items were inserted before"), "");
+        failure::detail(error).replace(&format!("; {inserted} items were inserted before"), "");
     let detail = match is_about_item(error.code()) {
         true => format!("in {}: {detail}", first.to(last)),
         false => detail,
@@ -257,8 +258,8 @@ pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &I
 fn without_earlier(error: Error) -> Error {
     match error.code() {
         Code::PreconditionFailed => error.note(
-            "the export lacks earlier revisions: if it was made with --after or --since, import the part before it first; erased \
-             revisions are in no export",
+            format!("the export lacks earlier revisions: if it was made with {AFTER} or {SINCE}, import the part before it first; erased \
+             revisions are in no export"),
         ),
         _ => error,
     }

@@ -1,22 +1,22 @@
 //! The reading thread of an import: reads one input after the other, and hands over batches of documents. A batch can
 //! contain documents of several inputs, so thousands of small files need few commits.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use blockdb::{Code, Error, InsertMany, Result};
 
 use super::batches::{Batches, Open, locked};
-use super::contents::Contents;
 use super::exports::{self, Kind};
 use super::inputs::Inputs;
 use super::parse::{Batch, Parse, Reading};
 use super::pass::{Pass, Text};
-use super::position::Position;
-use super::resume::{Resumed, resume};
-use crate::commands::rejected::{InputLine, Rejection};
-use crate::exit;
+use super::rejected::{InputLine, Rejection};
+use super::state::contents::Contents;
+use super::state::position::Position;
+use super::state::resume::{Resumed, resume};
+use crate::advice::{AS_IS, RECORDS_AT};
+use crate::{Caller, Observer, failure};
 
 /// Maximum size of the encoded documents in a batch. It bounds the memory used between the two threads.
 const BATCH_BYTES_MAX: usize = 8 << 20;
@@ -25,9 +25,9 @@ const BATCHES_WAITING: usize = 1;
 /// Maximum number of rejections held back while no document with the key field was found.
 const REJECTIONS_HELD: usize = 100_000;
 
-/// Starts the reading thread. It ends at the end of the last input, or when the receiver is dropped. If `stop` is set, the
+/// Starts the reading thread. It ends at the end of the last input, or when the receiver is dropped. If `observer` cancels, the
 /// next batch is an error with the code `unavailable`.
-pub fn spawn(mut inputs: Inputs, parse: Parse, stop: Arc<AtomicBool>) -> Result<Batches> {
+pub fn spawn(mut inputs: Inputs, parse: Parse, observer: Arc<dyn Observer>) -> Result<Batches> {
     let (sender, receiver) = sync_channel(BATCHES_WAITING);
     let open = Arc::<Mutex<Open>>::default();
     // A chosen batch size may be relied upon, for example to store all documents or none.
@@ -35,16 +35,17 @@ pub fn spawn(mut inputs: Inputs, parse: Parse, stop: Arc<AtomicBool>) -> Result<
     let waiting = inputs.is_waiting().filter(|_| splits).map(|waiting| (open.clone(), waiting));
     let contents = inputs.contents.take().unwrap_or_default();
     let reader = Reader { inputs, parse, open, sender, contents, progress: None };
+    let caller = Caller::here();
     let thread = std::thread::Builder::new()
         .name("import".to_owned())
-        .spawn(move || reader.run())
+        .spawn(move || caller.within(|| reader.run()))
         .map_err(|error| {
             Error::new(
                 Code::Unavailable,
                 format!("cannot start a thread to read the input: {error}"),
             )
         })?;
-    Ok(Batches::new(receiver, thread, stop, waiting))
+    Ok(Batches::new(receiver, thread, observer, waiting))
 }
 
 /// The state of the reading thread.
@@ -162,8 +163,7 @@ impl Reader {
                 open.batch.add_format(format);
                 open.batch.note(format!(
                     "the input is {format}: the items of its list are stored, without the object around them; \
-                     --as-is stores the whole object as one record"
-                ));
+                     {AS_IS} stores the whole object as one record"));
             }
             open.is_held = self.must_hold(&pass.reading, &open);
             let is_full =
@@ -220,8 +220,7 @@ impl Reader {
         if let Some(field) = exports::likely_list(&item.document.to_object()) {
             batch.note(format!(
                 "the input is a single document with a list of objects in {field:?}; if these are the \
-                 records, import them with --records-at {field}"
-            ));
+                 records, import them with {advice}", advice = RECORDS_AT.with(&field)));
         }
     }
 
@@ -246,7 +245,7 @@ impl Reader {
             let _ = self.sender.send(Ok(batch));
         }
         let error = match &line.name {
-            Some(name) => Error::new(error.code(), format!("{name}: {}", exit::detail(&error))),
+            Some(name) => Error::new(error.code(), format!("{name}: {}", failure::detail(&error))),
             None => error,
         };
         let error = if has_nothing_stored { error.note("nothing was stored") } else { error };
@@ -259,6 +258,7 @@ impl Reader {
 mod tests {
     use std::io::Cursor;
     use std::path::Path;
+    use std::sync::atomic::AtomicBool;
 
     use super::*;
     use crate::input::Documents;
@@ -266,7 +266,9 @@ mod tests {
     fn read(text: &'static str, parse: &Parse) -> Vec<Result<Batch>> {
         let raw = Box::new(Cursor::new(text));
         let documents = Documents::new(raw, Path::new("test"), None).unwrap();
-        spawn(Inputs::of(documents), parse.clone(), Arc::default()).unwrap().collect()
+        spawn(Inputs::of(documents), parse.clone(), Arc::new(AtomicBool::new(false)))
+            .unwrap()
+            .collect()
     }
 
     fn batches(text: &'static str, parse: &Parse) -> Vec<Batch> {

@@ -22,7 +22,7 @@ pub struct Encoding(&'static encoding_rs::Encoding);
 impl Encoding {
     /// Detects the encoding of a JSON text that begins with `first`: by its byte-order mark, or by a zero among the
     /// first two bytes, which cannot occur in UTF-8 JSON.
-    pub fn of(first: &[u8]) -> Encoding {
+    pub(crate) fn of(first: &[u8]) -> Encoding {
         Encoding(match first {
             [0xFF, 0xFE, ..] => UTF_16LE,
             [0xFE, 0xFF, ..] => UTF_16BE,
@@ -32,7 +32,8 @@ impl Encoding {
         })
     }
 
-    /// Parses a name. Upper and lower case are the same.
+    /// Parses a name of the WHATWG Encoding Standard, such as `windows-1252`. Upper and lower case are the same. The error is
+    /// advice for the user.
     pub fn parse(name: &str) -> std::result::Result<Encoding, String> {
         let lower = name.to_lowercase();
         let page = CODE_PAGES.iter().find(|(page, _)| *page == lower);
@@ -46,7 +47,7 @@ impl Encoding {
     }
 
     /// Whether the text needs no conversion.
-    pub fn is_utf8(self) -> bool {
+    pub(crate) fn is_utf8(self) -> bool {
         self.0 == UTF_8
     }
 }

@@ -2,29 +2,20 @@
 
 use blockdb::Error;
 
-/// Compressed and binary formats by their magic bytes (file(1), and the specification of each format).
+use crate::advice::{ENCODING, FILE_FORMAT, FORMAT, pipe};
+
+/// Compressed and binary formats by their magic bytes (file(1), and the specification of each format). In the advice,
+/// `PIPE` and `OPTION` stand for words that depend on the caller.
 const BINARY: [(&[u8], &str, &str); 14] = [
-    (
-        b"7z\xBC\xAF\x27\x1C",
-        "packed with 7-Zip",
-        "unpack it first: 7z e -so FILE | blockdb import NAME -",
-    ),
-    (
-        b"\x04\x22\x4D\x18",
-        "packed with lz4",
-        "unpack it first: lz4 -dc FILE | blockdb import NAME -",
-    ),
+    (b"7z\xBC\xAF\x27\x1C", "packed with 7-Zip", "unpack it first: 7z e -so FILE PIPE"),
+    (b"\x04\x22\x4D\x18", "packed with lz4", "unpack it first: lz4 -dc FILE PIPE"),
     (b"\xFF\x06\0\0sNaPpY", "packed with snappy", "unpack it first with snzip -dc"),
-    (
-        b"\x1F\x9D",
-        "packed with compress",
-        "unpack it first: uncompress -c FILE | blockdb import NAME -",
-    ),
-    (b"LZIP", "packed with lzip", "unpack it first: lzip -dc FILE | blockdb import NAME -"),
+    (b"\x1F\x9D", "packed with compress", "unpack it first: uncompress -c FILE PIPE"),
+    (b"LZIP", "packed with lzip", "unpack it first: lzip -dc FILE PIPE"),
     (
         b"PAR1",
         "a Parquet file",
-        "if BlockDB has written it, export the collection again without --format, or use read_parquet in Python; \
+        "if BlockDB has written it, export the collection again without OPTION, or use read_parquet in Python; \
          write another file as JSON lines, with DuckDB: COPY 'FILE' TO 'out.jsonl' (FORMAT json)",
     ),
     (b"ARROW1", "an Arrow file", "write it as JSON lines first"),
@@ -56,7 +47,7 @@ pub const TAR_BYTES: usize = TAR_OFFSET + TAR.len();
 /// The error for a file in a known binary format.
 pub fn binary(first: &[u8]) -> Option<Error> {
     if first.get(TAR_OFFSET..).is_some_and(|rest| rest.starts_with(TAR)) {
-        let advice = "unpack it first: tar -xOf ARCHIVE | blockdb import NAME -";
+        let advice = "unpack it first: tar -xOf ARCHIVE PIPE";
         return Some(refused("a tar archive", advice));
     }
     let (_, name, advice) = BINARY.iter().find(|(magic, _, _)| {
@@ -102,8 +93,8 @@ pub fn plain(beginning: &[u8]) -> Option<Error> {
         && memchr::memmem::find(first, b"\":").is_none();
     is_plain.then(|| {
         Error::invalid(
-            "the input is neither JSON nor a table; to store each line of a text, write it as JSON first: \
-             jq -cR '{line: .}' FILE | blockdb import NAME -",
+            format!("the input is neither JSON nor a table; to store each line of a text, write it as JSON first: \
+             jq -cR '{{line: .}}' FILE {advice}", advice = pipe()),
         )
     })
 }
@@ -131,13 +122,14 @@ pub fn lone_header(input: &[u8]) -> Option<Error> {
     let is_header = !line.contains(['\n', '{', '}', '[', ']']) && line.contains([',', ';', '\t']);
     is_header.then(|| {
         Error::invalid(
-            "the input is not JSON, but a single line; if it is the header of a table without rows, read it \
-             with --format csv",
+            format!("the input is not JSON, but a single line; if it is the header of a table without rows, read it \
+             with {advice}", advice = FORMAT.with("csv")),
         )
     })
 }
 
 fn refused(name: &str, advice: &str) -> Error {
+    let advice = advice.replace("PIPE", pipe()).replace("OPTION", &FILE_FORMAT.name());
     Error::invalid(format!("the input is {name}, not JSON; {advice}"))
 }
 
@@ -148,10 +140,10 @@ pub fn code_page(beginning: &[u8]) -> Error {
     if beginning.iter().any(is_binary) {
         return Error::invalid("the input is a binary file in an unknown format, and not text");
     }
-    Error::invalid(
+    Error::invalid(format!(
         "the input is not UTF-8, but in a code page such as Latin-1; save it as UTF-8, or name the code page \
-         with --encoding, for example windows-1252, windows-1251 or gbk",
-    )
+         with {ENCODING}, for example windows-1252, windows-1251 or gbk"
+    ))
 }
 
 /// Whether the beginning of a text is probably in an 8-bit code page: it contains bytes that are invalid in UTF-8,

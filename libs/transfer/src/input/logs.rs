@@ -3,6 +3,7 @@
 use blockdb::Error;
 
 use super::table::values;
+use crate::advice::{FORMAT, pipe};
 
 /// The words with which programs mark the level of a message.
 const LEVELS: [&str; 10] =
@@ -22,7 +23,9 @@ pub fn refusal(beginning: &[u8]) -> Option<Error> {
 pub fn refused(kind: &str) -> Error {
     Error::invalid(format!(
         "the input is neither JSON nor a table, but seems to be {kind}; to store each line, write it as JSON \
-         first: jq -cR '{{line: .}}' FILE | blockdb import NAME -; if it is a table, add --format csv"
+         first: jq -cR '{{line: .}}' FILE {advice}; if it is a table, add {other}",
+        advice = pipe(),
+        other = FORMAT.with("csv")
     ))
 }
 

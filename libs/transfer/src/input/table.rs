@@ -32,7 +32,8 @@ pub use cells::Cells;
 pub use earlier::EarlierTables;
 pub use header::not_utf8;
 pub use known::{StoredTypes, Types};
-pub use options::{Format, TableOptions};
+pub use number::Decimal;
+pub use options::{Format, TableOptions, check_separator, parse_separator, parse_type, type_named};
 pub use rows::{Dialect, Extent, Mistake, Sample};
 pub use structure::Structure;
 pub use types::{Column, Type, type_option};
@@ -44,6 +45,8 @@ use crate::spreadsheet::restore;
 use copy::Statement;
 use heading::{Heading, Likeness};
 use rows::{NULL, Notation, Splitter};
+
+use crate::advice::{AS_IS, FORMAT};
 
 /// Maximum number of columns that the note about a table lists.
 const COLUMNS_LISTED: usize = 12;
@@ -117,9 +120,8 @@ impl Table {
             // A key such as 12.50 must keep its digits.
             structure.columns[key].kind = Type::Text;
             notes.push(
-                "the table is an export of BlockDB: its rows get the keys in $key, and $seq, $time and the like are \
-                 left out; --as-is stores them as fields"
-                    .to_owned(),
+                format!("the table is an export of BlockDB: its rows get the keys in $key, and $seq, $time and the like are \
+                 left out; {AS_IS} stores them as fields"),
             );
         }
         notes.insert(0, description(&structure.columns));
@@ -208,9 +210,10 @@ impl Table {
                 if dialect.separator != b'\t' {
                     continue;
                 }
-                return Err(Error::invalid(
-                    "\\N is a missing value in files of PostgreSQL and MySQL; read the file with --format copy",
-                ));
+                return Err(Error::invalid(format!(
+                    "\\N is a missing value in files of PostgreSQL and MySQL; read the file with {advice}",
+                    advice = FORMAT.with("copy")
+                )));
             }
             let value = std::str::from_utf8(value).map_err(|_| not_utf8())?;
             let value = match column.kind {

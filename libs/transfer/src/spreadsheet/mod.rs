@@ -5,7 +5,8 @@
 //! `export` writes an apostrophe before such a text, and `import` removes it. A text that already begins with apostrophes
 //! before such a character gets one more. So every text is restored exactly.
 
-pub mod headings;
+pub mod cell;
+pub(crate) mod headings;
 
 use std::borrow::Cow;
 

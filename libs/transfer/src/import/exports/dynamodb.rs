@@ -5,7 +5,7 @@ use blockdb::{Document, Error, Result};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::exports::Fields;
+use super::Fields;
 
 /// The field around each item in an export to S3.
 const ITEM: &str = "Item";

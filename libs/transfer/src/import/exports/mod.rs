@@ -1,5 +1,9 @@
 //! Recognises exports of known programs by their first document, and parses the format-specific parts.
 
+pub mod dynamodb;
+pub mod journald;
+pub mod mongodb;
+
 use std::collections::BTreeMap;
 
 use blockdb::document::mistake::explain;
@@ -8,7 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{dynamodb, mongodb};
+use crate::advice::{AS_IS, FILE_FORMAT, RECORDS, pipe};
 
 /// The format of the documents in an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,45 +125,46 @@ impl Kind {
     }
 
     /// A message that tells the user how the input is converted.
-    pub fn note(self) -> Option<&'static str> {
+    pub fn note(self) -> Option<String> {
         match self {
             Kind::Documents | Kind::Journal | Kind::Converted | Kind::Systemd | Kind::Table => None,
-            Kind::MongoDb => Some(
-                "the input is MongoDB Extended JSON: its types are converted; --as-is stores it unchanged",
-            ),
-            Kind::Records => Some(
-                "the input is an export of BlockDB: its records are read, as with --records; --as-is \
-                 stores the lines unchanged",
-            ),
-            Kind::Hits => Some(
+            Kind::MongoDb => Some(format!(
+                "the input is MongoDB Extended JSON: its types are converted; {AS_IS} stores it unchanged"
+            )),
+            Kind::Records => Some(format!(
+                "the input is an export of BlockDB: its records are read, as with {RECORDS}; {AS_IS} \
+                 stores the lines unchanged"
+            )),
+            Kind::Hits => Some(format!(
                 "the input is an export of Elasticsearch: the documents in _source are stored, with their _id as \
-                 key; --as-is stores the lines unchanged",
-            ),
-            Kind::Rows => Some(
-                "the input is a view of CouchDB: the documents in doc are stored, with their id as key; --as-is \
-                 stores the rows unchanged",
-            ),
-            Kind::Entries => Some(
+                 key; {AS_IS} stores the lines unchanged"
+            )),
+            Kind::Rows => Some(format!(
+                "the input is a view of CouchDB: the documents in doc are stored, with their id as key; {AS_IS} \
+                 stores the rows unchanged"
+            )),
+            Kind::Entries => Some(format!(
                 "the input has entries of a FHIR bundle: their resources are stored, with keys such as \
-                 Patient/123; --as-is stores the input unchanged",
-            ),
-            Kind::DynamoDb => Some(
-                "the input is an export of DynamoDB: its types are converted; --as-is stores it unchanged",
-            ),
-            Kind::Bulk => Some(
+                 Patient/123; {AS_IS} stores the input unchanged"
+            )),
+            Kind::DynamoDb => Some(format!(
+                "the input is an export of DynamoDB: its types are converted; {AS_IS} stores it unchanged"
+            )),
+            Kind::Bulk => Some(format!(
                 "the input is a bulk request to Elasticsearch: each document gets the _id of its action; \
-                 --as-is stores the lines unchanged",
-            ),
+                 {AS_IS} stores the lines unchanged"
+            )),
         }
     }
 }
 
 /// The error for a QLDB journal, which is not supported.
 pub fn journal() -> Error {
-    Error::invalid(
+    Error::invalid(format!(
         "the input is an Amazon QLDB journal, whose blocks contain many revisions; extract the documents \
-         first: jq -c '.revisions[]?.data // empty' FILE | blockdb import NAME - (jq 1.7 or later)",
-    )
+         first: jq -c '.revisions[]?.data // empty' FILE {advice} (jq 1.7 or later)",
+        advice = pipe()
+    ))
 }
 
 /// Whether an object has two of the columns for a record's own values. Documents of other programs can have `$key` alone.
@@ -173,12 +178,12 @@ fn is_converted_row(fields: &Fields<'_>) -> bool {
 
 /// The error for a table of `export` as JSON. Its rows would replace newer documents, and lose types.
 pub fn converted_table() -> Error {
-    Error::invalid(
+    Error::invalid(format!(
         "the input is a table of BlockDB that was converted to JSON, so columns such as $key would become fields, \
-         and old rows could take back later changes; export the collection again without --format, or convert the \
-         table to CSV, which has no lists and objects, with DuckDB: COPY 'FILE' TO 'out.csv'; --as-is stores the \
-         lines unchanged",
-    )
+         and old rows could take back later changes; export the collection again without {FILE_FORMAT}, or convert the \
+         table to CSV, which has no lists and objects, with DuckDB: COPY 'FILE' TO 'out.csv'; {AS_IS} stores the \
+         lines unchanged"
+    ))
 }
 
 /// The value of each row of CouchDB's `_all_docs`.

@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::text::hex;
 use blockdb::document::mistake::explain;
 use blockdb::limits::DOCUMENT_DEPTH_MAX;
+use blockdb::text::hex;
 use blockdb::{Error, Result, Timestamp};
 use memchr::memmem::Finder;
 use serde::Deserialize;

@@ -7,8 +7,8 @@ use std::collections::{HashMap, VecDeque};
 use blockdb::document::validate_key;
 use blockdb::{Collection, Document, Result};
 
-use super::equality::Equality;
-use super::parse::Item;
+use crate::import::equality::Equality;
+use crate::import::parse::Item;
 
 /// The documents of an interrupted import.
 pub struct Interrupted {

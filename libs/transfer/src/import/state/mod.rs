@@ -1,4 +1,4 @@
-//! The state file of an import (`--state`). It contains how far each file is stored, so that the next import continues
+//! The state file of an import. It contains how far each file is stored, so that the next import continues
 //! there. `contents.rs` explains how a file is recognised. The state file has one JSON value per line, and lines are only appended:
 //!
 //! ```text
@@ -12,22 +12,32 @@
 //!
 //! So after a crash only the last batch is in doubt. `interrupted.rs` finds out which of its documents are stored.
 
+pub mod contents;
+mod generated;
+mod interrupted;
+mod neighbours;
+pub mod position;
+pub mod resume;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use blockdb::disk::real::RealVfs;
+use blockdb::disk::replace::replace_file;
 use blockdb::{Code, Collection, CollectionInfo, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use super::contents::{Content, Contents};
-use super::equality::Equality;
-use super::generated::GeneratedKeys;
-use super::interrupted::Interrupted;
-use super::parse::{Batch, Item};
-use super::position::{Position, Reached};
-use super::sources::Source;
+use self::contents::{Content, Contents};
+use self::generated::GeneratedKeys;
+use self::interrupted::Interrupted;
+use self::position::{Position, Reached};
 use crate::files::{self, Stamp};
+use crate::import::equality::Equality;
+use crate::import::parse::{Batch, Item};
+use crate::import::sources::Source;
 use crate::input::{EarlierTables, Structure};
 
 /// The version of the file. In version 1, each path has its own content, whose id is the path.
@@ -128,9 +138,10 @@ pub struct State {
 }
 
 impl State {
-    /// Opens the state file, and creates it if it does not exist. Returns an error if another import uses it.
-    pub fn open(path: &Path) -> Result<State> {
-        let file = Some(lock(path)?);
+    /// Opens the state file, and creates it if it does not exist. Returns an error if another import uses it for
+    /// longer than `wait`.
+    pub fn open(path: &Path, wait: Duration) -> Result<State> {
+        let file = Some(lock(path, wait)?);
         let mut state = State {
             path: path.to_owned(),
             file,
@@ -234,13 +245,13 @@ impl State {
     }
 
     fn replace(&mut self, text: &[u8]) -> Result<()> {
-        let mut replaced = files::replace(&self.path, text);
+        let mut replaced = replace_file(&RealVfs, &self.path, text);
         if cfg!(windows) && replaced.is_err() {
             // Some file systems cannot replace an open file. They also refuse if another import opens it meanwhile.
             self.file = None;
-            replaced = files::replace(&self.path, text);
+            replaced = replace_file(&RealVfs, &self.path, text);
         }
-        self.file = Some(lock(&self.path)?);
+        self.file = Some(lock(&self.path, Duration::ZERO)?);
         replaced
     }
 
@@ -411,16 +422,10 @@ impl State {
 }
 
 /// Opens the state file for this import alone.
-fn lock(path: &Path) -> Result<File> {
-    let file = files::append(path)?;
-    match files::try_lock(&file) {
-        Ok(false) => {
-            let path = path.display();
-            Err(Error::new(Code::Locked, format!("another import uses the state file {path}")))
-        }
-        // Some file systems have no locks.
-        _ => Ok(file),
-    }
+fn lock(path: &Path, wait: Duration) -> Result<File> {
+    files::lock(path, wait)?.ok_or_else(|| {
+        Error::new(Code::Locked, format!("another import uses the state file {}", path.display()))
+    })
 }
 
 fn to_json(line: &Line) -> Vec<u8> {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use blockdb::Result;
 
 use super::contents::Content;
-use super::inputs::Inputs;
-use super::parse::Parse;
-use super::pass::Pass;
 use crate::files;
+use crate::import::inputs::Inputs;
+use crate::import::parse::Parse;
+use crate::import::pass::Pass;
 
 /// Different files can begin with this many equal documents, such as the regular payments in statements.
 const CHANCE_DOCUMENTS_MAX: u64 = 3;

@@ -5,11 +5,12 @@ use std::path::Path;
 use blockdb::{Code, Error, Result};
 
 use super::contents::{Content, Contents};
-use super::inputs::Inputs;
 use super::neighbours::Neighbours;
-use super::parse::Parse;
-use super::pass::{Pass, Text};
 use super::position::{HEAD_DOCUMENTS, Position};
+use crate::advice::{ON_EXISTING, STATE};
+use crate::import::inputs::Inputs;
+use crate::import::parse::Parse;
+use crate::import::pass::{Pass, Text};
 
 /// A file whose stored documents were left out.
 pub struct Resumed {
@@ -129,9 +130,9 @@ pub fn resume(
     let stored = contents.get(content).stored;
     if pass.position.documents - u64::from(next.is_some()) > stored.documents {
         if !source.path.is_file() {
-            return Err(Error::invalid(
-                "--state has to read this input twice, so it must be a file",
-            ));
+            return Err(Error::invalid(format!(
+                "{STATE} has to read this input twice, so it must be a file"
+            )));
         }
         let first = pass.head.first().copied();
         pass = Pass::new(inputs.open(file)?, parse)?;
@@ -175,7 +176,8 @@ fn changed(what: &str) -> Error {
         Code::PreconditionFailed,
         format!(
             "the file is not as it was when it was imported: {what}; put the new documents alone into another file, \
-             or, if they have keys, import it again with --on-existing revise"
+             or, if they have keys, import it again with {advice}",
+            advice = ON_EXISTING.with("revise")
         ),
     )
 }

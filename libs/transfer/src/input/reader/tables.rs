@@ -10,6 +10,7 @@ use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;
 
 use super::{Documents, Place, RECORD_SEPARATOR, format, too_long, without_comma};
+use crate::advice::{FORMAT, RECORDS_AT};
 use crate::input::logs;
 use crate::input::table::copy::{self, Statement};
 use crate::input::table::{
@@ -146,8 +147,8 @@ impl Documents {
         self.layout = Layout::Table;
         match &self.place {
             Place::List(path) => Err(Error::invalid(format!(
-                "--records-at {} is for JSON and dumps, but the input is a table; leave it out",
-                path.join(".")
+                "{} is for JSON and dumps, but the input is a table; leave it out",
+                RECORDS_AT.with(path.join("."))
             ))),
             _ => Ok(()),
         }
@@ -158,7 +159,8 @@ impl Documents {
         match self.table_options.only_for_tables() {
             None => Ok(()),
             Some(option) => Err(Error::invalid(format!(
-                "{option} is an option for tables, but the input is JSON; leave it out, or add --format csv"
+                "{option} is an option for tables, but the input is JSON; leave it out, or add {advice}",
+                advice = FORMAT.with("csv")
             ))),
         }
     }
@@ -363,14 +365,16 @@ impl Documents {
             if let (Some(first), Some(second)) = (found.next(), found.next()) {
                 return Err(Error::invalid(format!(
                     "the dump has several tables, such as {first:?} and {second:?}; name one of them, for \
-                     example with --records-at {first}"
+                     example with {advice}",
+                    advice = RECORDS_AT.with(first)
                 )));
             }
             if let Some(read) = &read {
                 let table = statement.table;
                 return Err(Error::invalid(format!(
                     "the dump has several tables: {table:?} begins in line {number}, after {read:?}; name one \
-                     of them, for example with --records-at {table}"
+                     of them, for example with {advice}",
+                    advice = RECORDS_AT.with(&table)
                 )));
             }
             if wanted.as_ref().is_some_and(|wanted| !copy::is_named(&statement.table, wanted)) {

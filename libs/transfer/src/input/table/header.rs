@@ -9,6 +9,7 @@ use memchr::memchr_iter;
 use super::rows::{Dialect, Notation, Row, Sample, Splitter};
 use super::types::shown;
 use super::values;
+use crate::advice::{COLUMNS, ENCODING, HEADER, SEPARATOR};
 
 /// Separators that are detected. A tab hardly occurs in texts, so it comes first.
 const SEPARATORS: [u8; 4] = [b'\t', b',', b';', b'|'];
@@ -95,7 +96,7 @@ pub fn find_separator(sample: Sample<'_>, line_end: u8, notation: Notation) -> R
     match (found.iter().find(|each| is_best(each)), &found[..]) {
         (Some((separator, _)), _) => Ok(Some(*separator)),
         (None, [(first, _), (second, _), ..]) => Err(Error::invalid(format!(
-            "the fields of the table could be separated by {:?} or {:?}; name the right one with --separator",
+            "the fields of the table could be separated by {:?} or {:?}; name the right one with {SEPARATOR}",
             char::from(*first),
             char::from(*second)
         ))),
@@ -155,7 +156,7 @@ pub fn find_header(
     match line {
         None => Ok(None),
         Some(line) => Err(Error::invalid(format!(
-            "--header names line {line}, but no row near the beginning begins there"
+            "{HEADER} names line {line}, but no row near the beginning begins there"
         ))),
     }
 }
@@ -184,7 +185,7 @@ fn check(names: &[Option<String>], row: Row<'_>) -> Result<()> {
         None => Ok(()),
         Some(value) => Err(Error::invalid(format!(
             "the table seems to have no header, because line {} contains {:?}; name the columns with \
-             --columns, or, if this or a later line is the header, name that line with --header",
+             {COLUMNS}, or, if this or a later line is the header, name that line with {HEADER}",
             row.line,
             shown(value)
         ))),
@@ -206,9 +207,9 @@ fn is_drawn(row: &[u8]) -> bool {
 
 /// The error for a value that is not text in UTF-8.
 pub fn not_utf8() -> Error {
-    Error::invalid(
-        "the text is not UTF-8; name its encoding with --encoding, for example windows-1252",
-    )
+    Error::invalid(format!(
+        "the text is not UTF-8; name its encoding with {ENCODING}, for example windows-1252"
+    ))
 }
 
 #[cfg(test)]

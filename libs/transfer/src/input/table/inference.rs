@@ -11,6 +11,7 @@ use super::number::{self, Decimal, Plain};
 use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
 use super::types::{Column, Places, Type, is_missing, read_bool, shown, type_option};
+use crate::advice::DECIMAL;
 
 /// The decimals of cents, which can follow in a column of whole numbers.
 const CENTS: Places = Places::Fixed(2);
@@ -327,8 +328,10 @@ fn find_decimal(columns: &[(String, &Evidence, bool)], dialect: Dialect) -> Resu
     };
     Err(Error::invalid(format!(
         "the column {name:?} has values such as {value:?}, {cause}; name the character before decimals with \
-         --decimal point or --decimal comma, or keep the values as text with {}",
-        type_option(name, Type::Text)
+         {advice} or {other}, or keep the values as text with {}",
+        type_option(name, Type::Text),
+        advice = DECIMAL.with("point"),
+        other = DECIMAL.with("comma")
     )))
 }
 

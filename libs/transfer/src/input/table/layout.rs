@@ -9,6 +9,7 @@ use super::options::{Format, TableOptions};
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 use super::types::{is_missing, shown};
 use super::values::{is_like_log, is_value};
+use crate::advice::{COLUMNS, HEADER};
 use crate::input::logs;
 use crate::spreadsheet::restore;
 
@@ -69,7 +70,7 @@ pub fn find(
         ([], None) => None,
         ([], Some(statement)) if statement.columns.is_empty() => {
             return Err(Error::invalid(format!(
-                "the dump does not name the columns of the table {:?}; name them with --columns",
+                "the dump does not name the columns of the table {:?}; name them with {COLUMNS}",
                 statement.table
             )));
         }
@@ -81,9 +82,10 @@ pub fn find(
         names.map(|name| Some(name).filter(|name| !name.is_empty())).collect::<Vec<_>>()
     });
     if given.is_none() && options.header == Some(0) {
-        return Err(Error::invalid(
-            "--header 0 is for a table without a header; name its columns with --columns",
-        ));
+        return Err(Error::invalid(format!(
+            "{advice} is for a table without a header; name its columns with {COLUMNS}",
+            advice = HEADER.with(0)
+        )));
     }
     if let (Some(names), None | Some(0)) = (&given, options.header) {
         let mut rows = rest.rows(dialect).take(header::ROWS_COMPARED).peekable();
@@ -186,9 +188,11 @@ fn check_first_row(names: &[Option<String>], sample: Sample<'_>, dialect: Dialec
     match (0..names.len()).find(is_name) {
         None => Ok(()),
         Some(place) => Err(Error::invalid(format!(
-            "line {line} seems to be a header, because it contains {:?}; add --header {line} to replace its names, \
-             or --header 0 to store it as a record",
-            shown(&first[place])
+            "line {line} seems to be a header, because it contains {:?}; add {advice} to replace its names, \
+             or {other} to store it as a record",
+            shown(&first[place]),
+            advice = HEADER.with(line),
+            other = HEADER.with(0)
         ))),
     }
 }

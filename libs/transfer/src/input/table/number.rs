@@ -23,7 +23,7 @@ const CURRENCIES: [&str; 44] = [
 ];
 
 /// The character before the decimals.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decimal {
     /// 12.5
     Point,

@@ -1,74 +1,49 @@
-//! Command-line options for tables.
-
-use clap::Args;
+//! Options for tables.
 
 use super::earlier::EarlierTables;
 use super::known::Known;
 use super::number::Decimal;
 use super::structure::Structure;
 use super::types::Type;
+use crate::advice::{COLUMNS, DECIMAL, HEADER, NO_QUOTES, Opt, SEPARATOR, TYPES};
 
-/// Heading of the options in the help.
-const TABLES: &str = "Tables";
 /// Name that stands for all columns without a type of their own.
 const OTHERS: &str = "*";
+const ONE_CHARACTER: &str = "expected one character such as \";\", or \"tab\"";
 
 /// The format of an input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Format {
-    /// JSON in any layout
+    /// JSON in any layout.
     Json,
-    /// Fields between separators, with a header
+    /// Fields between separators, with a header.
     Csv,
-    /// Fields between tabs, with a header
+    /// Fields between tabs, with a header.
     Tsv,
-    /// The text format of PostgreSQL's COPY
+    /// The text format of PostgreSQL's `COPY`.
     Copy,
 }
 
-/// Options for reading tables.
-#[derive(Args, Clone, Debug, Default)]
+/// Options for reading tables. [`ImportOptions`](crate::ImportOptions) describes those of the user.
+#[derive(Clone, Debug, Default)]
 pub struct TableOptions {
-    /// Format of the input, if it is not detected
-    #[arg(long, value_enum, value_name = "json|csv|tsv|copy", help_heading = TABLES)]
     pub format: Option<Format>,
-    /// Type of a column; * stands for all others. Can be repeated
-    #[arg(
-        long = "type",
-        value_name = "FIELD=text|int|float|bool|timestamp",
-        value_parser = parse_type,
-        help_heading = TABLES
-    )]
     pub types: Vec<(String, Type)>,
-    /// Character between the fields, or tab
-    #[arg(long, value_name = "CHARACTER", value_parser = parse_separator, help_heading = TABLES)]
     pub separator: Option<u8>,
-    /// Character before the decimals of a number
-    #[arg(long, value_enum, value_name = "point|comma", help_heading = TABLES)]
     pub decimal: Option<Decimal>,
-    /// Line of the header, if it is not the first row; 0 if there is none
-    #[arg(long, value_name = "LINE", help_heading = TABLES)]
     pub header: Option<u64>,
-    /// Names of the columns, with commas between them. With --header, they replace those of the header
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', help_heading = TABLES)]
     pub columns: Vec<String>,
-    /// Read quotes as part of the values
-    #[arg(long, help_heading = TABLES)]
     pub no_quotes: bool,
     /// Types of columns in earlier files and in stored records.
-    #[arg(skip)]
     pub known: Known,
     /// The tables that were imported with the same state file. `None` without one.
-    #[arg(skip)]
     pub tables: Option<EarlierTables>,
     /// Whether another program may still write the file. Then a last row without a line end is not read.
-    #[arg(skip)]
     pub may_grow: bool,
     /// How an earlier import has read the file of the same name.
-    #[arg(skip)]
     pub earlier: Option<Box<Structure>>,
     /// Whether all columns are fields and texts keep their apostrophes, also in a table that `export` has written.
-    #[arg(skip)]
     pub is_plain: bool,
 }
 
@@ -101,44 +76,48 @@ impl TableOptions {
     }
 
     /// The first option that has no effect on JSON.
-    pub fn only_for_tables(&self) -> Option<&'static str> {
+    pub fn only_for_tables(&self) -> Option<Opt> {
         let options = [
-            (!self.types.is_empty(), "--type"),
-            (self.separator.is_some(), "--separator"),
-            (self.decimal.is_some(), "--decimal"),
-            (self.header.is_some(), "--header"),
-            (!self.columns.is_empty(), "--columns"),
-            (self.no_quotes, "--no-quotes"),
+            (!self.types.is_empty(), TYPES),
+            (self.separator.is_some(), SEPARATOR),
+            (self.decimal.is_some(), DECIMAL),
+            (self.header.is_some(), HEADER),
+            (!self.columns.is_empty(), COLUMNS),
+            (self.no_quotes, NO_QUOTES),
         ];
         options.into_iter().find(|(is_used, _)| *is_used).map(|(_, name)| name)
     }
 }
 
-fn parse_type(text: &str) -> Result<(String, Type), String> {
+/// Parses `FIELD=TYPE`.
+pub fn parse_type(text: &str) -> Result<(String, Type), String> {
     let expected = || "expected FIELD=text|int|float|bool|timestamp".to_owned();
     let (field, kind) = text.rsplit_once('=').ok_or_else(expected)?;
-    let kind = match kind {
-        "text" => Type::Text,
-        "int" => Type::Int,
-        "float" => Type::Float,
-        "bool" => Type::Bool,
-        "timestamp" => Type::Timestamp,
-        _ => return Err(expected()),
-    };
-    Ok((field.to_owned(), kind))
+    Ok((field.to_owned(), type_named(kind).ok_or_else(expected)?))
 }
 
-fn parse_separator(text: &str) -> Result<u8, String> {
+/// The type with this name, if a user can declare it.
+pub fn type_named(name: &str) -> Option<Type> {
+    let declarable = [Type::Text, Type::Int, Type::Float, Type::Bool, Type::Timestamp];
+    declarable.into_iter().find(|kind| kind.name() == name)
+}
+
+/// Parses one character, or `tab`.
+pub fn parse_separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
-        [separator] if separator.is_ascii_graphic() && !separator.is_ascii_alphanumeric() => {
-            match separator {
-                b'"' | b'\\' | b'-' | b'.' => Err("this character occurs in values".to_owned()),
-                separator => Ok(*separator),
-            }
-        }
-        b"\t" | b"\\t" | b"tab" => Ok(b'\t'),
-        b" " => Ok(b' '),
-        _ => Err("expected one character such as \";\", or \"tab\"".to_owned()),
+        b"\\t" | b"tab" => Ok(b'\t'),
+        [separator] => check_separator(*separator),
+        _ => Err(ONE_CHARACTER.to_owned()),
+    }
+}
+
+/// Returns the character if it can separate fields.
+pub fn check_separator(separator: u8) -> Result<u8, String> {
+    match separator {
+        b'"' | b'\\' | b'-' | b'.' => Err("this character occurs in values".to_owned()),
+        b'\t' | b' ' => Ok(separator),
+        _ if separator.is_ascii_punctuation() => Ok(separator),
+        _ => Err(ONE_CHARACTER.to_owned()),
     }
 }
 

@@ -9,6 +9,7 @@ use memchr::{memchr, memchr_iter, memchr2};
 use serde::{Deserialize, Serialize};
 
 use super::copy;
+use crate::advice::NO_QUOTES;
 
 /// Number of fields for which a row has room at first.
 const FIELDS_EXPECTED: usize = 64;
@@ -64,7 +65,7 @@ impl Mistake {
             Mistake::TextAfterQuote => "text follows the closing quote of a field",
         };
         Error::invalid(format!(
-            "{cause}; double the quotes within a quoted field, or use --no-quotes if quotes are part of the \
+            "{cause}; double the quotes within a quoted field, or use {NO_QUOTES} if quotes are part of the \
              values"
         ))
     }

@@ -14,6 +14,7 @@ use super::layout::{self, Layout};
 use super::options::TableOptions;
 use super::rows::{Dialect, Fields, NULL, Notation, Sample, Splitter};
 use super::types::{Column, Type};
+use crate::advice::{COLUMNS, HEADER, TYPES, trailing_column};
 
 /// Name of the first column if the header has none.
 const FIRST_COLUMN: &str = "column_1";
@@ -84,7 +85,7 @@ impl Structure {
         if let Some(column) = options.unknown_column(&names) {
             let names: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
             return Err(Error::invalid(format!(
-                "--type names the column {column:?}, but the columns are {}",
+                "{TYPES} names the column {column:?}, but the columns are {}",
                 names.join(", ")
             )));
         }
@@ -105,8 +106,9 @@ impl Structure {
             // With a number in the first row, the header was refused before. Numbers below a name prove the header.
             if let Some(line) = header {
                 return Err(Error::invalid(format!(
-                    "files of PostgreSQL and MySQL usually have no header; name the columns with --columns, or \
-                     use --header {line} if line {line} has their names"
+                    "files of PostgreSQL and MySQL usually have no header; name the columns with {COLUMNS}, or \
+                     use {advice} if line {line} has their names",
+                    advice = HEADER.with(line)
                 )));
             }
         }
@@ -183,11 +185,11 @@ fn ends_with_separator(
         may_have_comma &= (1..width).any(is_split);
     }
     if has_rows && may_have_comma {
-        let header = header.map(|line| format!(" --header {line}")).unwrap_or_default();
         return Err(Error::invalid(format!(
             "all rows have an empty field after their {width} columns; if they end with a separator, name the \
-             columns with a comma after the last one, as in --columns a,b,c,{header}; if numbers have a decimal \
-             comma, save the table with another separator"
+             columns with {advice}; if numbers have a decimal \
+             comma, save the table with another separator",
+            advice = trailing_column(header)
         )));
     }
     Ok(has_rows)
@@ -254,7 +256,7 @@ fn gather(
             };
             Err(Error::invalid(format!(
                 "line {line} has {found} fields, but {names}; if another line is the header, name it with \
-                 --header; if numbers have a decimal comma, save the table with another separator"
+                 {HEADER}; if numbers have a decimal comma, save the table with another separator"
             )))
         }
         _ => {
@@ -292,8 +294,8 @@ fn name_columns(
         }
         if place > 0 {
             return Err(Error::invalid(format!(
-                "the header has no name for column {}; name the columns with --columns, and the line of the \
-                 header with --header",
+                "the header has no name for column {}; name the columns with {COLUMNS}, and the line of the \
+                 header with {HEADER}",
                 place + 1
             )));
         }
@@ -303,11 +305,12 @@ fn name_columns(
     match (names.iter().flatten().find(|name| !seen.insert(*name)), header) {
         (None, _) => Ok(()),
         (Some(name), None) => Err(Error::invalid(format!(
-            "the name {name:?} is given twice; give each column its own name with --columns"
+            "the name {name:?} is given twice; give each column its own name with {COLUMNS}"
         ))),
         (Some(name), Some(line)) => Err(Error::invalid(format!(
-            "the header in line {line} has the name {name:?} twice; name all columns with --columns, and add \
-             --header {line}"
+            "the header in line {line} has the name {name:?} twice; name all columns with {COLUMNS}, and add \
+             {advice}",
+            advice = HEADER.with(line)
         ))),
     }
 }

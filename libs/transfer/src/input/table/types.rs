@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::number::{self, Decimal};
+use crate::advice::column_type;
 use crate::input::time;
 
 /// Number of characters of a value that messages show.
@@ -16,11 +17,17 @@ const MISSING: [&str; 6] = ["NULL", "NA", "N/A", "#N/A", "n.a.", "None"];
 
 /// Type of the values in a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Type {
+    /// Text, exactly as it is in the cell.
     Text,
+    /// Integers of 64 bits.
     Int,
+    /// Floats of 64 bits, also for amounts with a currency sign.
     Float,
+    /// True or false.
     Bool,
+    /// Times with an offset.
     Timestamp,
     /// Integers and floats. A value with decimals is a float, as in JSON. This is the type of numbers if none is declared.
     Number,
@@ -150,12 +157,9 @@ pub fn is_missing(value: &str) -> bool {
     MISSING.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// The option that declares the type of a column, as it is typed in a shell.
+/// The option that declares the type of a column.
 pub fn type_option(name: &str, kind: Type) -> String {
-    match name.chars().all(|character| character.is_alphanumeric() || "_.".contains(character)) {
-        true => format!("--type {name}={}", kind.name()),
-        false => format!("--type='{}={}'", name.replace('\'', "'\\''"), kind.name()),
-    }
+    column_type(name, kind.name())
 }
 
 /// The beginning of a value, for messages.

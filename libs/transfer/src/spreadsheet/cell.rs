@@ -2,7 +2,7 @@
 
 use blockdb::Value;
 
-use crate::spreadsheet::{protect, text};
+use super::{protect, text};
 
 /// Arrays and objects become JSON. Null becomes an empty cell, like a missing field.
 pub fn cell(value: &Value) -> String {

@@ -1,0 +1,85 @@
+//! The options of `import` for tables.
+
+use blockdb_transfer::steps::{parse_separator, parse_type};
+use blockdb_transfer::{self as transfer, ColumnType, ImportOptions, InputFormat};
+use clap::Args;
+
+/// Heading of the options in the help.
+const TABLES: &str = "Tables";
+
+/// Options for reading tables.
+#[derive(Args, Debug)]
+pub struct TableOptions {
+    /// Format of the input, if it is not detected
+    #[arg(long, value_enum, value_name = "json|csv|tsv|copy", help_heading = TABLES)]
+    format: Option<Format>,
+    /// Type of a column; * stands for all others. Can be repeated
+    #[arg(
+        long = "type",
+        value_name = "FIELD=text|int|float|bool|timestamp",
+        value_parser = parse_type,
+        help_heading = TABLES
+    )]
+    types: Vec<(String, ColumnType)>,
+    /// Character between the fields, or tab
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_separator, help_heading = TABLES)]
+    separator: Option<u8>,
+    /// Character before the decimals of a number
+    #[arg(long, value_enum, value_name = "point|comma", help_heading = TABLES)]
+    decimal: Option<Decimal>,
+    /// Line of the header, if it is not the first row; 0 if there is none
+    #[arg(long, value_name = "LINE", help_heading = TABLES)]
+    header: Option<u64>,
+    /// Names of the columns, with commas between them. With --header, they replace those of the header
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', help_heading = TABLES)]
+    columns: Vec<String>,
+    /// Read quotes as part of the values
+    #[arg(long, help_heading = TABLES)]
+    no_quotes: bool,
+}
+
+/// The format of an input.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Format {
+    /// JSON in any layout
+    Json,
+    /// Fields between separators, with a header
+    Csv,
+    /// Fields between tabs, with a header
+    Tsv,
+    /// The text format of PostgreSQL's COPY
+    Copy,
+}
+
+/// The character before the decimals.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Decimal {
+    /// 12.5
+    Point,
+    /// 12,5
+    Comma,
+}
+
+impl TableOptions {
+    /// The options of an import that has only these.
+    pub fn options(&self) -> ImportOptions {
+        ImportOptions {
+            format: self.format.map(|format| match format {
+                Format::Json => InputFormat::Json,
+                Format::Csv => InputFormat::Csv,
+                Format::Tsv => InputFormat::Tsv,
+                Format::Copy => InputFormat::Copy,
+            }),
+            types: self.types.clone(),
+            separator: self.separator,
+            decimal: self.decimal.map(|decimal| match decimal {
+                Decimal::Point => transfer::Decimal::Point,
+                Decimal::Comma => transfer::Decimal::Comma,
+            }),
+            header: self.header,
+            columns: self.columns.clone(),
+            no_quotes: self.no_quotes,
+            ..ImportOptions::default()
+        }
+    }
+}

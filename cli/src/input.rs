@@ -1,0 +1,52 @@
+//! Small inputs of commands, from a file or from standard input: documents, schemas, checkpoints and receipts.
+
+use std::borrow::Cow;
+use std::io::Read;
+use std::path::Path;
+
+use blockdb::{Error, Result};
+use blockdb_transfer::files;
+use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, source_name};
+
+/// Reads the whole file `name`, or standard input for `-`. The length is limited to that of a document.
+fn read_whole(name: &Path) -> Result<Vec<u8>> {
+    let mut source: Box<dyn Read> = match name == Path::new("-") {
+        true => Box::new(std::io::stdin().lock()),
+        false => Box::new(files::open(name)?),
+    };
+    let name = source_name(name);
+    let mut bytes = Vec::new();
+    let read = source.by_ref().take(DOCUMENT_TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    read.map_err(|error| Error::storage("read", name, error))?;
+    if bytes.len() > DOCUMENT_TEXT_BYTES_MAX {
+        return Err(Error::too_large(
+            &format!("the size of {} in bytes", name.display()),
+            bytes.len() as u64,
+            DOCUMENT_TEXT_BYTES_MAX as u64,
+        ));
+    }
+    Ok(bytes)
+}
+
+/// Like [`read_whole`], but an empty file is an error. `what` describes the expected content in error messages.
+pub fn read_full(name: &Path, what: &str) -> Result<Vec<u8>> {
+    let bytes = read_whole(name)?;
+    match bytes.is_empty() {
+        true => Err(Error::invalid(format!(
+            "{} is empty, expected a {what}",
+            source_name(name).display()
+        ))),
+        false => Ok(bytes),
+    }
+}
+
+/// Reads a text file and decodes it, see [`blockdb::text::decode`]. `what` describes the expected content in error
+/// messages.
+pub fn read_text(name: &Path, what: &str) -> Result<String> {
+    let bytes = read_full(name, what)?;
+    let text = blockdb::text::decode(&bytes).map(Cow::into_owned);
+    text.map_err(|error| {
+        let name = source_name(name).display();
+        Error::invalid(format!("{name} is not a {what}: it is {}", error.detail()))
+    })
+}

@@ -1,0 +1,89 @@
+//! The options of an export.
+
+use std::sync::Arc;
+
+use blockdb::{Error, LogBound, Object, Result};
+
+use super::format::FileFormat;
+use crate::advice::{
+    self, AFTER, AS_OF, DOCUMENTS, EXTENDED_JSON, FIELDS, FILE_FORMAT, NEWEST, SKIP_DAMAGED,
+};
+use crate::{Caller, Observer, When};
+
+/// The options of [`export_file`](crate::export_file). By default all revisions are written as JSON lines. Set options with
+/// `..Default::default()`, because later versions can have more.
+#[derive(Clone, Debug, Default)]
+pub struct ExportOptions {
+    /// The format of the file. Its name does not change the format.
+    pub format: FileFormat,
+    /// The columns of a table: fields of the documents, `$key`, `$seq`, `$revision`, `$time`, `$actor` and `$transaction`.
+    /// By default each field has a column.
+    pub fields: Vec<String>,
+    /// Writes only the documents, without key, revision and time.
+    pub documents: bool,
+    /// Writes only the documents, as MongoDB Extended JSON.
+    pub extended_json: bool,
+    /// Writes only records that match this filter.
+    pub filter: Object,
+    /// Writes only the newest revision of each key, without ended records.
+    pub newest: bool,
+    /// Like `newest`, for the state at this time or after this sequence number.
+    pub as_of: Option<LogBound>,
+    /// Writes only records after this position, such as the [`ExportReport::next`](crate::ExportReport::next) of an earlier
+    /// export.
+    pub after: Option<LogBound>,
+    /// Writes only records that were committed at or after this time.
+    pub since: Option<When>,
+    /// Writes only records up to this time, to the end of this day, or up to this sequence number.
+    pub until: Option<When>,
+    /// The time zone in which the days of `since` and `until` begin, such as `Europe/Zurich` (default: UTC).
+    pub time_zone: Option<String>,
+    /// Leaves out damaged records. If there are any, the export writes all others, and then fails with `corrupt`.
+    pub skip_damaged: bool,
+    /// Receives progress and notes, and can cancel the export.
+    pub observer: Option<Arc<dyn Observer>>,
+    /// The interface whose options the messages name.
+    pub caller: Caller,
+}
+
+impl ExportOptions {
+    /// Returns `invalid_argument` if options contradict each other. An export checks this itself.
+    pub fn check(&self) -> Result<()> {
+        let fault = self.caller.within(|| self.conflict().or_else(|| self.format_conflict()));
+        fault.map_or(Ok(()), |detail| Err(Error::invalid(detail)))
+    }
+
+    fn conflict(&self) -> Option<String> {
+        let (after, as_of) = ((AFTER, self.after.is_some()), (AS_OF, self.as_of.is_some()));
+        let (newest, skips) = ((NEWEST, self.newest), (SKIP_DAMAGED, self.skip_damaged));
+        let forms = ((DOCUMENTS, self.documents), (EXTENDED_JSON, self.extended_json));
+        let pairs = [(after, newest), (after, as_of), (skips, newest), (skips, as_of), forms];
+        let ((one, _), (other, _)) = pairs.into_iter().find(|(one, other)| one.1 && other.1)?;
+        Some(format!("{one} cannot be combined with {other}"))
+    }
+
+    fn format_conflict(&self) -> Option<String> {
+        let format = |name: &str| FILE_FORMAT.with(name);
+        let either = |one: &str, other: &str| match self.caller {
+            Caller::Command => format!("{} or {other}", format(one)),
+            _ => format!("{} or {}", format(one), format(other)),
+        };
+        Some(match self.format {
+            FileFormat::Jsonl if !self.fields.is_empty() => format!(
+                "{FIELDS} needs {}; for JSON, use {}",
+                either("csv", "parquet"),
+                advice::for_command_or("blockdb find NAME '{}' --fields", "find with fields")
+            ),
+            FileFormat::Csv | FileFormat::Parquet if self.extended_json => {
+                format!("{EXTENDED_JSON} needs {}", format("jsonl"))
+            }
+            FileFormat::Csv if self.skip_damaged && self.fields.is_empty() => {
+                format!("{SKIP_DAMAGED} with {} needs {FIELDS}", format("csv"))
+            }
+            FileFormat::Parquet if self.skip_damaged => {
+                format!("{SKIP_DAMAGED} needs {}", either("jsonl", "csv"))
+            }
+            _ => return None,
+        })
+    }
+}

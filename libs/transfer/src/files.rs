@@ -1,0 +1,112 @@
+//! Access to the user's files: inputs, exports and state files. No other module of this crate opens them.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the engine's file-system trait is only for database files"
+)]
+
+use std::fs::{File, OpenOptions};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use blockdb::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+/// Interval at which a locked file is tried again.
+const LOCK_POLL: Duration = Duration::from_millis(20);
+
+/// Opens a file for reading.
+pub fn open(path: &Path) -> Result<File> {
+    let refuse = |error: std::io::Error| {
+        Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
+    };
+    let file = File::open(path).map_err(refuse)?;
+    let metadata = file.metadata().map_err(refuse)?;
+    if metadata.is_dir() {
+        return Err(Error::invalid(format!("{} is a folder, not a file", path.display())));
+    }
+    Ok(file)
+}
+
+/// Length and time of the last change of a file. If both are the same, the file is taken for unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub length: u64,
+    /// Microseconds since 1970. 0 if the system does not report the time.
+    pub modified_us: u64,
+}
+
+/// Returns length and time of a file.
+pub(crate) fn stamp(path: &Path) -> Result<Stamp> {
+    let metadata = std::fs::metadata(path).map_err(|error| {
+        Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
+    })?;
+    let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let modified_us = modified.map_or(0, |since| since.as_micros() as u64);
+    Ok(Stamp { length: metadata.len(), modified_us })
+}
+
+/// Returns the paths of all files and folders in `dir`, in order.
+pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
+    let read = || -> std::io::Result<Vec<PathBuf>> {
+        std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect()
+    };
+    let mut paths = read().map_err(|error| {
+        Error::invalid(format!("the folder {} cannot be read: {error}", dir.display()))
+    })?;
+    paths.sort();
+    Ok(paths)
+}
+
+/// Opens a file for writing. An existing file is truncated.
+pub fn create(path: &Path) -> Result<File> {
+    File::create(path).map_err(|error| {
+        Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
+    })
+}
+
+/// Opens a file to append to it, and locks it until it is closed. Returns `None` if it stays locked for `wait`.
+pub(crate) fn lock(path: &Path, wait: Duration) -> Result<Option<File>> {
+    let begun = Instant::now();
+    loop {
+        // The holder of the lock can replace the file, so it is opened again each time.
+        let file = append(path)?;
+        match try_lock(&file) {
+            Ok(false) if begun.elapsed() >= wait => return Ok(None),
+            Ok(false) => std::thread::sleep(LOCK_POLL),
+            // Some file systems have no locks.
+            _ => return Ok(Some(file)),
+        }
+    }
+}
+
+/// Opens a file to append to it. It is created if it is missing.
+fn append(path: &Path) -> Result<File> {
+    // Windows cannot lock a file that is only open for appending.
+    OpenOptions::new().read(cfg!(windows)).append(true).create(true).open(path).map_err(|error| {
+        Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
+    })
+}
+
+/// Locks a file until it is closed. Returns false if another process has the lock.
+#[cfg(unix)]
+fn try_lock(file: &File) -> std::io::Result<bool> {
+    match file.try_lock() {
+        Ok(()) => Ok(true),
+        Err(std::fs::TryLockError::WouldBlock) => Ok(false),
+        Err(std::fs::TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Locks a file until it is closed. Returns false if another process has the lock. With the lock of the standard library,
+/// no other handle could read the file.
+#[cfg(windows)]
+fn try_lock(file: &File) -> std::io::Result<bool> {
+    blockdb_windows::try_lock(file, blockdb_windows::Locking::Exclusive)
+}
+
+/// Reads a file of any length.
+pub(crate) fn read_all(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| {
+        Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
+    })
+}

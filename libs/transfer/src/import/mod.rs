@@ -1,0 +1,127 @@
+//! Reads files into a collection. One thread reads, decompresses and parses the inputs; another writes batches. The channel
+//! between them is short, which bounds memory for inputs of any length. A batch is durable before its last line is
+//! acknowledged. While the input delivers nothing, a smaller batch is written.
+//!
+//! ```text
+//!   sources ──▶ inputs ──thread: parse──▶ batches ──state──▶ store (existing) ──▶ the collection
+//! ```
+//!
+//! The first batch is read before the collection is created, so that an unreadable input leaves nothing behind. `run.rs`
+//! has the steps.
+
+mod batches;
+mod collection;
+mod columns;
+mod dots;
+mod equality;
+mod existing;
+mod exports;
+mod inputs;
+mod keys;
+mod missing;
+mod options;
+mod parse;
+mod pass;
+mod preview;
+mod rejected;
+mod repeats;
+mod row;
+mod run;
+mod seen;
+mod sources;
+mod state;
+mod store;
+mod thread;
+mod times;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use blockdb::{Db, Error, Result};
+use serde::Serialize;
+
+use crate::RejectedLine;
+use crate::advice::{self, STATE};
+use crate::failure::Outcome;
+
+pub use existing::OnExisting;
+pub use options::ImportOptions;
+pub use preview::{ImportPreview, PreviewField, PreviewRecord};
+pub use run::{Import, Sources};
+
+/// How long a program waits for a state file that another import uses. A cancelled import holds it until its batch is
+/// stored, and an asynchronous caller does not wait for that.
+const STATE_WAIT: Duration = Duration::from_secs(5);
+
+/// The result of an import.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct ImportReport {
+    /// Number of new records. With [`OnExisting::Reject`], it includes the later revisions in an export.
+    pub inserted: u64,
+    /// Number of documents that became the next revision of an existing key.
+    pub revised: u64,
+    /// Number of documents that changed nothing, because their keys exist.
+    pub unchanged: u64,
+    /// Number of records that `mark_missing` has ended.
+    pub ended: u64,
+    /// Number of rejected documents and files.
+    pub rejected: u64,
+    /// Number of decimals that `round_decimals` has rounded.
+    pub rounded: u64,
+    /// The first 100 rejected lines.
+    pub errors: Vec<RejectedLine>,
+    /// Sentences about guesses and conversions, such as the types of columns. Show them to the user.
+    pub notes: Vec<String>,
+    /// The duration of the import.
+    pub seconds: f64,
+}
+
+/// Reads `files` into the collection `name`, which is created if it does not exist. Each of them is a file, a folder or a
+/// pattern such as `logs/*.json.gz`. `-` is standard input. Folders do not include hidden files and databases.
+///
+/// Each batch is committed atomically. After an error, earlier batches stay stored, and its message has their number of
+/// records and the first notes. [`ImportOptions::state`] lets the next call continue there.
+///
+/// Errors: `invalid_argument` for options or files that cannot be used, the code of a rejected document unless
+/// [`ImportOptions::on_error`] skips it, `unavailable` if the observer has cancelled the import, and those of the database.
+pub fn import_files(
+    db: &Db,
+    name: &str,
+    files: &[impl AsRef<Path>],
+    options: &ImportOptions,
+) -> Result<ImportReport> {
+    with_import(name, &owned(files), options, |import| import.store(db))
+}
+
+/// Reads all of `files` like [`import_files`], but stores nothing. Describes the documents, their fields and their keys.
+/// It does not check the schema, nor whether keys exist.
+pub fn preview_import(
+    db: &Db,
+    name: &str,
+    files: &[impl AsRef<Path>],
+    options: &ImportOptions,
+) -> Result<ImportPreview> {
+    if options.state.is_some() {
+        let detail = || format!("{} reads the whole input; leave {STATE} out", advice::preview());
+        return Err(Error::invalid(options.caller.within(detail)));
+    }
+    with_import(name, &owned(files), options, |import| import.preview(Some(db)))
+}
+
+fn owned(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
+    files.iter().map(|file| file.as_ref().to_owned()).collect()
+}
+
+/// Opens the input, and passes it to `act`.
+fn with_import<T>(
+    name: &str,
+    files: &[PathBuf],
+    options: &ImportOptions,
+    act: impl FnOnce(Import) -> Outcome<T>,
+) -> Result<T> {
+    let sources = Sources::find(name, files, options, None, STATE_WAIT)?;
+    let messages = sources.messages();
+    let done = sources.open().and_then(|import| Ok(act(import)?));
+    done.map_err(|error| messages.explain(error))
+}

@@ -1,0 +1,146 @@
+//! The options of an import.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use blockdb::{Error, InsertMany, OnError, Result};
+
+use super::existing::OnExisting;
+use crate::advice::{
+    AS_IS, BATCH, MARK_MISSING, MISSING_MAX, ON_EXISTING, RECORDS, RECORDS_AT, SEPARATOR, STATE,
+};
+use crate::input::{Place, TableOptions, check_separator};
+use crate::{Caller, ColumnType, Decimal, Encoding, InputFormat, Observer};
+
+/// Maximum number of documents in a batch.
+const BATCH_MAX: usize = 100_000;
+
+/// The options of [`import_files`](crate::import_files). Set them with `..Default::default()`, because later versions can
+/// have more.
+#[derive(Clone, Debug)]
+pub struct ImportOptions {
+    /// The field that contains the key. Documents without it are rejected. By default it is the key field of the
+    /// collection, or else keys are generated.
+    pub key_field: Option<String>,
+    /// What to do with a document whose key exists.
+    pub on_existing: OnExisting,
+    /// What to do with a rejected document. By default the first one ends the import, and nothing of its batch is stored.
+    pub on_error: OnError,
+    /// Marks records as ended whose keys are not in the input. Needs [`OnExisting::Revise`].
+    pub mark_missing: bool,
+    /// Number of records that `mark_missing` may end. By default half of them, and none if a file is empty.
+    pub missing_max: Option<u64>,
+    /// A file that remembers how far each input is stored. The next import with it continues there.
+    pub state: Option<PathBuf>,
+    /// Number of documents per commit, from 1 to 100,000 (default: 1,000). A batch also ends at 8 MiB.
+    pub batch: usize,
+    /// The field with the list of documents, if the input is an object around it. For a dump, the name of a table.
+    pub records_at: Option<String>,
+    /// Reads the input as an export of BlockDB, even if it is not detected as one.
+    pub records: bool,
+    /// Stores every document unchanged, even if the input is a known export format.
+    pub as_is: bool,
+    /// Rounds decimals that a 64-bit float cannot represent, instead of rejecting them.
+    pub round_decimals: bool,
+    /// Converts field names that contain a dot to nested objects.
+    pub expand_dots: bool,
+    /// The encoding of the input, if it is neither UTF-8 nor UTF-16.
+    pub encoding: Option<Encoding>,
+    /// The format of the input, if it is not detected.
+    pub format: Option<InputFormat>,
+    /// For tables: the types of columns. The name `*` stands for all others.
+    pub types: Vec<(String, ColumnType)>,
+    /// For tables: the character between the fields.
+    pub separator: Option<u8>,
+    /// For tables: the character before the decimals of a number.
+    pub decimal: Option<Decimal>,
+    /// For tables: the line of the header, if it is not the first row. 0 if there is none.
+    pub header: Option<u64>,
+    /// For tables: the names of the columns. With `header`, they replace those of the header.
+    pub columns: Vec<String>,
+    /// For tables: reads quotes as part of the values.
+    pub no_quotes: bool,
+    /// Calls [`Observer::committed`] after each batch. Needs a single file.
+    pub acks: bool,
+    /// Receives progress and notes, and can cancel the import.
+    pub observer: Option<Arc<dyn Observer>>,
+    /// The interface whose options the messages name.
+    pub caller: Caller,
+}
+
+impl Default for ImportOptions {
+    fn default() -> Self {
+        ImportOptions {
+            key_field: None,
+            on_existing: OnExisting::default(),
+            on_error: OnError::default(),
+            mark_missing: false,
+            missing_max: None,
+            state: None,
+            batch: InsertMany::default().batch,
+            records_at: None,
+            records: false,
+            as_is: false,
+            round_decimals: false,
+            expand_dots: false,
+            encoding: None,
+            format: None,
+            types: Vec::new(),
+            separator: None,
+            decimal: None,
+            header: None,
+            columns: Vec::new(),
+            no_quotes: false,
+            acks: false,
+            observer: None,
+            caller: Caller::default(),
+        }
+    }
+}
+
+impl ImportOptions {
+    /// Returns `invalid_argument` if a value is invalid, or if options contradict each other.
+    pub(super) fn check(&self) -> Result<()> {
+        Err(Error::invalid(if self.mark_missing && self.on_existing != OnExisting::Revise {
+            format!("{MARK_MISSING} needs {}", ON_EXISTING.with("revise"))
+        } else if self.missing_max.is_some() && !self.mark_missing {
+            format!("{MISSING_MAX} needs {MARK_MISSING}")
+        } else if self.mark_missing && self.state.is_some() {
+            format!("{MARK_MISSING} needs the whole input, so it cannot be combined with {STATE}")
+        } else if self.as_is && self.records {
+            format!("{AS_IS} cannot be combined with {RECORDS}")
+        } else if self.as_is && self.records_at.is_some() {
+            format!("{AS_IS} cannot be combined with {RECORDS_AT}")
+        } else if !(1..=BATCH_MAX).contains(&self.batch) {
+            format!("{BATCH} must be from 1 to {BATCH_MAX}, got {}", self.batch)
+        } else if let Some((byte, Err(why))) = self.separator.map(|it| (it, check_separator(it))) {
+            format!("invalid {SEPARATOR} {:?}: {why}", char::from(byte))
+        } else {
+            return Ok(());
+        }))
+    }
+
+    /// The place of the documents in the input.
+    pub(super) fn place(&self) -> Place {
+        match &self.records_at {
+            Some(path) => Place::List(path.split('.').map(str::to_owned).collect()),
+            None if self.as_is || self.records => Place::Values,
+            None => Place::Detected,
+        }
+    }
+
+    /// The options for the reader of tables.
+    pub(super) fn tables(&self) -> TableOptions {
+        TableOptions {
+            format: self.format,
+            types: self.types.clone(),
+            separator: self.separator,
+            decimal: self.decimal,
+            header: self.header,
+            columns: self.columns.clone(),
+            no_quotes: self.no_quotes,
+            is_plain: self.as_is,
+            ..TableOptions::default()
+        }
+    }
+}

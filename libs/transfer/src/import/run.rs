@@ -1,0 +1,346 @@
+//! The steps of an import: find the files, open them, read the first batch, and store all batches.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::collection::name::validate_name;
+use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
+
+use super::batches::Batches;
+use super::existing::OnExisting;
+use super::inputs::Inputs;
+use super::missing::{self, Missing};
+use super::parse::{Batch, Parse};
+use super::preview::ImportPreview;
+use super::rejected::{Rejected, is_about_item};
+use super::sources::{self, Source};
+use super::state::State;
+use super::store::Store;
+use super::times::Times;
+use super::{ImportOptions, ImportReport, columns, thread};
+use crate::advice::{self, KEY_FIELD, ON_EXISTING, STATE};
+use crate::failure::{Failure, Outcome};
+use crate::input::{StoredTypes, TableOptions};
+use crate::observer::Messages;
+
+/// Added to the error that ends an import before the setup of the exported collection is applied.
+pub(super) const SETUP_LEFT_OUT: &str =
+    "the new collection has not got the settings, the schema and the indexes of the exported one";
+
+/// What the caller has asked for.
+pub(super) struct Request {
+    /// The name of the collection.
+    pub name: String,
+    pub options: ImportOptions,
+    /// The options for tables. Its clones share the types that are known.
+    tables: TableOptions,
+    /// Whether the input is standard input.
+    pub is_piped: bool,
+    /// Whether the user has agreed to a new collection, so that a note about similar names is needless.
+    pub is_confirmed: bool,
+    pub messages: Messages,
+}
+
+/// An import whose files were found. None of them is open yet.
+pub struct Sources {
+    request: Request,
+    sources: Vec<Source>,
+    /// Whether messages name the file.
+    are_several: bool,
+    state: Option<State>,
+}
+
+/// An import whose input is open.
+pub struct Import {
+    request: Request,
+    input: Input,
+    state: Option<State>,
+    rejected: Rejected,
+}
+
+enum Input {
+    Unread(Box<Inputs>),
+    Begun(Box<Begun>),
+}
+
+/// An input whose first batch has been read.
+pub(super) struct Begun {
+    pub first: Option<Batch>,
+    pub rest: Batches,
+    /// The names of the inputs.
+    pub files: Vec<String>,
+}
+
+impl Sources {
+    /// Checks the options, finds the files, and locks the state file within `state_wait`. `database` is the folder of the
+    /// database, which can be in a folder that is imported. If it is unknown, all databases are left out.
+    pub fn find(
+        name: &str,
+        files: &[PathBuf],
+        options: &ImportOptions,
+        database: Option<&Path>,
+        state_wait: Duration,
+    ) -> Result<Sources> {
+        options.caller.within(|| {
+            let messages = Messages::new(options.observer.clone());
+            // Check the name first, so that an invalid one leaves no new database behind.
+            validate_name(name)?;
+            options.check()?;
+            let sources = sources::find(files, database, options.state.as_deref())?;
+            if options.acks && sources.len() > 1 {
+                return Err(Error::invalid(advice::for_command_or(
+                    "--acks prints line numbers, so it needs a single file",
+                    "acks reports line numbers, so it needs a single file",
+                )));
+            }
+            let is_piped = sources.iter().any(|source| source.path == Path::new("-"));
+            if options.state.is_some() && is_piped {
+                return Err(Error::invalid(format!(
+                    "{STATE} needs files, because standard input cannot be read again from its beginning"
+                )));
+            }
+            // A folder or a pattern can have several files next time, so messages name the file.
+            let are_several = !matches!(&sources[..], [source] if source.path == files[0]);
+            let state = options.state.as_deref().map(|path| State::open(path, state_wait));
+            let (name, tables, options) = (name.to_owned(), options.tables(), options.clone());
+            let request = Request { name, options, tables, is_piped, is_confirmed: false, messages };
+            Ok(Sources { request, sources, are_several, state: state.transpose()? })
+        })
+    }
+
+    /// Whether an earlier import has used the state file.
+    pub fn is_resumed(&self) -> bool {
+        self.state.as_ref().is_some_and(State::is_begun)
+    }
+
+    /// Notes that the user has agreed to create the collection if it does not exist.
+    pub fn confirm(&mut self) {
+        self.request.is_confirmed = true;
+    }
+
+    pub(super) fn messages(&self) -> Messages {
+        self.request.messages.clone()
+    }
+
+    /// Leaves out the files that are completely stored. A single input is opened, which can wait for a pipe.
+    pub fn open(self) -> Result<Import> {
+        let Sources { request, mut sources, are_several, mut state } = self;
+        request.options.caller.within(|| {
+            if let Some(state) = &mut state {
+                let count = sources.len();
+                sources = state.begin(sources)?;
+                if sources.len() < count {
+                    let stored = count - sources.len();
+                    request.messages.note(&format!("{stored} of {count} files are stored already"));
+                }
+            }
+            let (contents, tables) = state.as_ref().map(|it| (it.contents(), it.tables())).unzip();
+            let tables = TableOptions { tables, ..request.tables.clone() };
+            let observer = request.messages.observer.clone();
+            let mut inputs = Inputs::new(sources, are_several, &request.options, tables, observer)?;
+            inputs.contents = contents;
+            let rejected = Rejected::new(request.messages.clone());
+            Ok(Import { request, input: Input::Unread(Box::new(inputs)), state, rejected })
+        })
+    }
+}
+
+impl Import {
+    /// Reads the first batch for a database that does not exist yet, so that an unreadable input leaves none behind.
+    pub fn read_ahead(self) -> Outcome<Import> {
+        let Import { request, input, state, mut rejected } = self;
+        let begun = request.options.caller.within(|| request.begin(input, None, &mut rejected))?;
+        Ok(Import { request, input: Input::Begun(Box::new(begun)), state, rejected })
+    }
+
+    /// Stores all documents.
+    pub fn store(self, db: &Db) -> Outcome<ImportReport> {
+        let Import { request, input, mut state, mut rejected } = self;
+        request.options.caller.within(|| {
+            let info = request.existing_collection(db)?;
+            if let Some(state) = &mut state {
+                state.check(&db.collection(&request.name), info.as_ref())?;
+            }
+            let _types = info.as_ref().map(|_| request.use_stored_types(db));
+            let begun = request.begin(input, info.as_ref(), &mut rejected)?;
+            let store = request.write(db, info.as_ref(), begun, rejected, state)?;
+            store.rejected.finish();
+            let existing = store.existing.as_ref();
+            Ok(ImportReport {
+                inserted: store.inserted,
+                revised: existing.map_or(0, |existing| existing.revised),
+                unchanged: existing.map_or(0, |existing| existing.unchanged),
+                ended: store.marked,
+                rejected: store.rejected.count(),
+                rounded: store.rounded,
+                errors: request.messages.errors(),
+                notes: request.messages.notes(),
+                seconds: request.messages.seconds(),
+            })
+        })
+    }
+
+    /// Reads all documents and describes them. `db` is `None` if the database does not exist.
+    pub fn preview(self, db: Option<&Db>) -> Outcome<ImportPreview> {
+        let Import { request, input, mut rejected, .. } = self;
+        request.options.caller.within(|| {
+            let info = db.map(|db| request.existing_collection(db)).transpose()?.flatten();
+            let db = db.filter(|_| info.is_some());
+            let _types = db.map(|db| request.use_stored_types(db));
+            let begun = request.begin(input, info.as_ref(), &mut rejected)?;
+            Ok(request.preview(db.map(|db| db.collection(&request.name)), begun, rejected)?)
+        })
+    }
+}
+
+impl Request {
+    /// Gives the columns of tables the types of the stored fields, until the result is dropped.
+    fn use_stored_types(&self, db: &Db) -> StoredTypes {
+        let collection = db.collection(&self.name);
+        self.tables.known.set_stored(move || columns::stored_types(&collection))
+    }
+
+    /// Starts the reading thread, and waits for the first batch. `info` describes the collection if it exists.
+    fn begin(
+        &self,
+        input: Input,
+        info: Option<&CollectionInfo>,
+        rejected: &mut Rejected,
+    ) -> Outcome<Begun> {
+        let inputs = match input {
+            Input::Unread(inputs) => *inputs,
+            Input::Begun(begun) => return Ok(*begun),
+        };
+        let options = &self.options;
+        let own_key_field = || info.and_then(|info| info.settings.key_field.clone());
+        let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !options.as_is);
+        let parse = Parse {
+            key_field: options.key_field.clone().or_else(own_key_field),
+            records: options.records,
+            as_is: options.as_is,
+            rounds: options.round_decimals,
+            expands_dots: options.expand_dots,
+            times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
+            batch: options.batch,
+            skips_inputs: inputs.are_several && options.on_error == OnError::Skip,
+            is_tracked: options.state.is_some(),
+            repeats: options.on_existing != OnExisting::Reject,
+        };
+        let skips_inputs = parse.skips_inputs;
+        let name = |file: usize| inputs.source(file).path.display().to_string();
+        let files = (0..inputs.len()).map(name).collect();
+        let mut rest = thread::spawn(inputs, parse, self.messages.observer.clone())?;
+        let mut first = rest.next().transpose().map_err(|error| match error.code() {
+            Code::Unavailable => error.note("nothing was stored"),
+            _ => error,
+        })?;
+        if first.is_none() && options.state.is_none() && !options.mark_missing {
+            rejected.note("the input has no documents");
+        }
+        if options.on_existing != OnExisting::Reject && first.as_ref().is_some_and(lacks_keys) {
+            return Err(Error::invalid(format!(
+                "{ON_EXISTING} compares keys, but the documents have none; name the field that contains \
+                 the key with {KEY_FIELD}"
+            ))
+            .into());
+        }
+        if let Some(batch) = first.as_mut().filter(|batch| skips_inputs && batch.items.is_empty())
+            && !batch.rejected.is_empty()
+        {
+            // None of the files has a document.
+            let refused = std::mem::take(&mut batch.rejected);
+            let count = refused.len() as u64;
+            rejected.tell(refused, count);
+            rejected.note("nothing was stored");
+            return Err(Failure::Rejected);
+        }
+        Ok(Begun { first, rest, files })
+    }
+
+    /// Creates the collection if `info` is `None`, and writes all batches.
+    fn write(
+        &self,
+        db: &Db,
+        info: Option<&CollectionInfo>,
+        mut begun: Begun,
+        mut rejected: Rejected,
+        mut state: Option<State>,
+    ) -> Result<Store> {
+        let (options, first) = (&self.options, begun.first.as_ref());
+        first.into_iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
+        if info.is_none() {
+            self.create_collection(db, first)?;
+        }
+        let existing = self.existing(db, info)?;
+        let mut store = Store::new(db, &self.name, options.on_error, existing, rejected);
+        store.turns_on_revisions = info.is_none() && options.on_existing != OnExisting::Revise;
+        store.begin_seq = info.map_or(0, |info| info.size);
+        let ended_field =
+            options.mark_missing.then(|| missing::prepare(&store.collection)).transpose()?;
+        let mut missing = match options.mark_missing {
+            true => Some(Missing::new(&store.collection, begun.files, options.missing_max)?),
+            false => None,
+        };
+        let setup = first.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
+        begun.rest.reports_pauses =
+            store.existing.as_ref().is_some_and(|existing| existing.may_wait);
+        let mut has_marks = false;
+        for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
+            let written = batch.and_then(|mut batch| {
+                if batch.is_empty() {
+                    store.settle()?;
+                }
+                has_marks = has_marks || missing::has_marks(&batch);
+                if let Some(missing) = &mut missing {
+                    missing.add(&batch);
+                }
+                if let Some(state) = &mut state {
+                    state.send(&store.collection, &mut batch)?;
+                }
+                let last_line = batch.last_line;
+                store.write(batch).map(|()| last_line)
+            });
+            // The batches before a rejected document are stored completely.
+            let written = match written {
+                Err(error) if is_about_item(error.code()) => store.settle().and(Err(error)),
+                written => written,
+            };
+            let last_line = written.map_err(|error| match setup {
+                None => store.ended(error),
+                Some(_) => store.ended(error).note(SETUP_LEFT_OUT),
+            })?;
+            if options.acks {
+                self.messages.observer.committed(last_line)?;
+            }
+        }
+
+        // The steps that need the whole input.
+        store.settle().map_err(|error| store.ended(error))?;
+        if let Some((missing, field)) = missing.zip(ended_field) {
+            let marked = missing.mark(db, &store.collection, &field, &mut store.rejected);
+            store.marked = marked.map_err(|error| store.ended(error))?;
+        }
+        if let Some(state) = &mut state {
+            state.finish()?;
+            if store.rejected.count() > 0 {
+                store.rejected.note(&format!(
+                    "{STATE} does not read rejected lines of a stored file again, even with other options; import \
+                     them without {STATE} from a new file outside the input, in a table with its header"
+                ));
+            }
+        }
+        if let Some(setup) = setup {
+            self.apply(&setup, &mut store)?;
+        }
+        if has_marks {
+            self.note_marks(&mut store)?;
+        }
+        Ok(store)
+    }
+}
+
+/// Whether the documents of an import get generated keys.
+fn lacks_keys(first: &Batch) -> bool {
+    first.key_field.is_none() && first.items.iter().any(|item| item.key.is_none())
+}
