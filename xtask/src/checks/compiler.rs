@@ -71,12 +71,20 @@ pub fn run_as_compiler() -> Option<ExitCode> {
         rustdoc
     });
     let small = PathBuf::from(&folder).with_file_name("embedded");
-    let mut embedded = embedded::variant(&words, &small).map(|words| {
+    let checks = match embedded::checks(&words, &small) {
+        Ok(checks) => checks,
+        Err(error) => {
+            eprintln!("{}: {error}", small.display());
+            return Some(ExitCode::FAILURE);
+        }
+    };
+    let check = |words| {
         let mut command = Command::new(&rustc);
         command.args(words);
         command
-    });
-    let others = rustdoc.as_mut().into_iter().chain(embedded.as_mut());
+    };
+    let mut embedded: Vec<Command> = checks.into_iter().map(check).collect();
+    let others = rustdoc.as_mut().into_iter().chain(&mut embedded);
     for command in std::iter::once(&mut clippy).chain(others) {
         match command.status() {
             Ok(status) if status.success() => {}

@@ -18,7 +18,7 @@ struct Variant {
     dependencies: &'static [&'static str],
 }
 
-const VARIANTS: [Variant; 3] = [
+const VARIANTS: [Variant; 4] = [
     Variant {
         name: "blockdb",
         is_program: false,
@@ -42,14 +42,7 @@ const VARIANTS: [Variant; 3] = [
         name: "blockdb",
         is_program: true,
         features: &["default", "otel", "parquet", "server"],
-        dependencies: &[
-            "blockdb_arrow",
-            "blockdb_audit",
-            "blockdb_server",
-            "blockdb_storage",
-            "parquet",
-            "rcgen",
-        ],
+        dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage", "rcgen"],
     },
     // Packages for phones have only the feature `client`. The part `sql` checks the engine with only this feature.
     Variant {
@@ -58,22 +51,52 @@ const VARIANTS: [Variant; 3] = [
         features: &["bindgen", "default", "published", "shared", "witnesses"],
         dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage"],
     },
+    Variant {
+        name: TRANSFER,
+        is_program: false,
+        features: &["parquet"],
+        dependencies: &["blockdb_arrow", "parquet"],
+    },
 ];
+
+/// The library between the engine and the command. All three must have the same variant of the engine.
+const TRANSFER: &str = "blockdb_transfer";
+
+/// Returns the arguments of each run of the compiler that checks this crate without the server.
+///
+/// Cargo starts a library as soon as the ordinary metadata of its dependencies exists, so the variant of the engine may not
+/// be ready for [`TRANSFER`]. Its arguments are stored in a file instead, and it is checked just before the command.
+pub fn checks(words: &[OsString], folder: &Path) -> std::io::Result<Vec<Vec<OsString>>> {
+    let Some(own) = variant(words, folder) else { return Ok(Vec::new()) };
+    let stored = folder.join("transfer.arguments");
+    if value(words, "--crate-name") == Some(TRANSFER) {
+        std::fs::create_dir_all(folder)?;
+        let lines: Vec<_> = own.iter().map(|word| word.to_string_lossy()).collect();
+        std::fs::write(stored, lines.join("\n"))?;
+        return Ok(Vec::new());
+    }
+    let mut from_file = OsString::from("@");
+    from_file.push(stored);
+    let is_program = value(words, "--crate-type") == Some("bin");
+    Ok(is_program.then(|| vec![from_file]).into_iter().chain([own]).collect())
+}
+
+/// The word after `name`.
+fn value<'a>(words: &'a [OsString], name: &str) -> Option<&'a str> {
+    let place = words.iter().position(|word| word == name)?;
+    words.get(place + 1)?.to_str()
+}
 
 /// Returns the arguments that check this crate without the server. `words` are the compiler's arguments for an ordinary
 /// build, and `folder` is for the results. Returns `None` for tests and for crates that have no such variant.
-pub fn variant(words: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
-    let value = |name: &str| {
-        let place = words.iter().position(|word| word == name)?;
-        words.get(place + 1)?.to_str()
-    };
-    let is_program = value("--crate-type") == Some("bin");
-    let name = value("--crate-name")?;
+fn variant(words: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
+    let is_program = value(words, "--crate-type") == Some("bin");
+    let name = value(words, "--crate-name")?;
     let variant = VARIANTS.iter().find(|v| v.name == name && v.is_program == is_program)?;
     if words.iter().any(|word| word == "--test") {
         return None;
     }
-    let engine = folder.join("libblockdb.rmeta");
+    let uses_variants = is_program || name == TRANSFER;
     let mut kept = Vec::new();
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
@@ -95,9 +118,9 @@ pub fn variant(words: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
                     continue;
                 }
                 kept.push(word.clone());
-                if is_program && key == "blockdb" {
-                    let mut own = OsString::from("blockdb=");
-                    own.push(&engine);
+                if uses_variants && ["blockdb", TRANSFER].contains(&key) {
+                    let mut own = OsString::from(format!("{key}="));
+                    own.push(folder.join(format!("lib{key}.rmeta")));
                     kept.push(own);
                 } else {
                     kept.push(argument.clone());
@@ -108,6 +131,12 @@ pub fn variant(words: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
             _ if text.starts_with("--error-format") => {}
             _ => kept.push(word.clone()),
         }
+    }
+    if uses_variants {
+        // The compiler searches the dependencies of dependencies only in such folders.
+        let mut search = OsString::from("-Ldependency=");
+        search.push(folder);
+        kept.push(search);
     }
     kept.extend(["--emit=metadata", "--out-dir"].map(OsString::from));
     // The program has the same name as the engine, and must not replace its result.
@@ -121,6 +150,7 @@ mod tests {
 
     const ENGINE: &str = include_str!("../../../core/Cargo.toml");
     const MOBILE: &str = include_str!("../../../bindings/mobile/Cargo.toml");
+    const LIBRARY: &str = include_str!("../../../libs/transfer/Cargo.toml");
     const COMMAND: &str = include_str!("../../../cli/Cargo.toml");
 
     #[test]
@@ -134,14 +164,32 @@ mod tests {
         assert_eq!(
             kept.join(" "),
             "--crate-name blockdb src/main.rs --crate-type bin -C metadata=1 --cfg feature=\"x\" \
-             --extern blockdb=out/libblockdb.rmeta --extern clap=a/libclap.rlib --emit=metadata --out-dir out/program"
+             --extern blockdb=out/libblockdb.rmeta --extern clap=a/libclap.rlib -Ldependency=out \
+             --emit=metadata --out-dir out/program"
         );
         assert!(variant(&[words, vec!["--test".into()]].concat(), Path::new("out")).is_none());
     }
 
     #[test]
+    fn the_library_is_checked_with_the_engine_of_the_command_and_just_before_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let checks = |line: &str| {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            checks(&words, folder.path()).unwrap()
+        };
+        let library =
+            "--crate-name blockdb_transfer --crate-type lib --extern blockdb=a/libblockdb-1.rmeta";
+        assert!(checks(library).is_empty());
+        let runs = checks("--crate-name blockdb --crate-type bin");
+        assert_eq!(runs.len(), 2);
+        let stored = runs[0][0].to_str().unwrap().strip_prefix('@').unwrap();
+        let engine = format!("blockdb={}", folder.path().join("libblockdb.rmeta").display());
+        assert!(std::fs::read_to_string(stored).unwrap().lines().any(|line| line == engine));
+    }
+
+    #[test]
     fn the_list_names_all_optional_dependencies() {
-        for (variant, manifest) in VARIANTS.iter().zip([ENGINE, COMMAND, MOBILE]) {
+        for (variant, manifest) in VARIANTS.iter().zip([ENGINE, COMMAND, MOBILE, LIBRARY]) {
             let optional = manifest.lines().filter(|line| line.contains("optional = true"));
             let names =
                 optional.map(|line| line.split(['.', ' ']).next().unwrap().replace('-', "_"));

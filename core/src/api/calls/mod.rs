@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::host::real::RealClock;
-pub use crate::host::suspension::{blocking, stop_flag};
 use crate::host::suspension::{self, Resumable};
+pub use crate::host::suspension::{blocking, stop_flag};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::host::threads::{RealThreads, not_started};
 use crate::host::{Clock, Threads};
