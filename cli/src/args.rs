@@ -14,9 +14,10 @@ use crate::commands::proofs::{
     check, checkpoint, export_tlog, prove, receipt, seal, verifier_key, verify,
 };
 use crate::commands::protection::{access, encrypt, erase, erasures, expire, hold, key};
-use crate::commands::records::{aggregate, diff, find, read, sql, txn, watch, write};
+use crate::commands::records::{
+    aggregate, diff, export, find, import, read, sql, txn, watch, write,
+};
 use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
-use crate::commands::{export, import};
 use crate::help;
 use crate::output::Format;
 

@@ -3,8 +3,6 @@
 //! the result.
 
 pub mod collection;
-pub mod export;
-pub mod import;
 pub mod proofs;
 pub mod protection;
 pub mod records;

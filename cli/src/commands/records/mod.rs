@@ -2,7 +2,9 @@
 
 pub mod aggregate;
 pub mod diff;
+pub mod export;
 pub mod find;
+pub mod import;
 pub mod read;
 pub mod sql;
 pub mod txn;
