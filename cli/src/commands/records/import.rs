@@ -135,7 +135,7 @@ pub struct Import {
 /// What to do with a document whose key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Existing {
-    /// Leave the stored document alone
+    /// Keep the stored document
     Skip,
     /// Append the document as the next revision, unless it is equal
     Revise,
