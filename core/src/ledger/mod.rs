@@ -336,7 +336,7 @@ impl Ledger {
             .filter_map(|place| self.store.segment(&view, place).ok())
             .map(|segment| segment.trailer.footer_offset + segment.trailer.footer_bytes())
             .sum();
-        let levels = 0..tiles::LEVELS_MAX;
+        let levels = 0..tree::tiles::LEVELS_MAX;
         let tile_bytes = |level| self.store.tile_bytes(level, view.end.end_seq).ok().flatten();
         let tiles: u64 = levels.filter_map(tile_bytes).sum();
         tail + finished + tiles
