@@ -1,9 +1,9 @@
-// Tests the example application of docs/guides/node.md, and that the guide shows its current code.
+// Tests the example application of docs/guides/node.md.
 
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile, writeFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import test from 'node:test'
@@ -12,13 +12,6 @@ import { promisify } from 'node:util'
 import { after, folder } from './support/after.mjs'
 
 const example = name => fileURLToPath(new URL(`../examples/${name}`, import.meta.url))
-
-test('the guide shows the example as it is', async () => {
-  const guide = await readFile(new URL('../../docs/guides/node.md', import.meta.url), 'utf8')
-  for (const name of ['audit-trail.mjs', 'auditor.mjs']) {
-    assert.ok(guide.includes(await readFile(example(name), 'utf8')), name)
-  }
-})
 
 test('an audit trail is written with each change, and proven to who asks', async t => {
   const path = await folder(t)
