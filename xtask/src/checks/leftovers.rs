@@ -62,7 +62,8 @@ fn kill(id: u32) -> String {
     format!("process {id} ({fate}): `{}` in {}", line.trim_end(), folder.display())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
     use crate::step::Step;
