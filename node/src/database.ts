@@ -42,6 +42,16 @@ import type { Reader } from './reader.js'
 import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'
 import { Transaction, type TransactionOptions } from './transaction.js'
+import {
+  exportArguments,
+  type ExportOptions,
+  type ExportReport,
+  importArguments,
+  type ImportOptions,
+  type ImportPreview,
+  type ImportReport,
+  readPreview,
+} from './transfer.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** Settings and schema of a new collection. */
@@ -167,6 +177,48 @@ export class Database<M extends Mode = 'async'> {
       checkOptions(options, 'purge')
       return { collection: textOf('name', name), purge: options.purge }
     })
+  }
+
+  /**
+   * Reads files into a collection, which is created if it does not exist. `files` are files, folders or patterns on this
+   * machine, with JSON in any layout, CSV, or the exports of other databases. The report has `notes` about what was
+   * guessed or converted. The first rejected document ends the import with its error, unless `onError` is `'skip'`.
+   * Earlier batches stay stored, also after `signal` has aborted the call. With `state`, the next call continues there.
+   *
+   * ```js
+   * const { inserted, notes } = await db.importFiles('sales', 'sales.csv', { keyField: 'number' })
+   * ```
+   */
+  importFiles(
+    name: string,
+    files: string | string[],
+    options: ImportOptions & Waiting = {},
+  ): Answer<M, ImportReport> {
+    const args = () => importArguments(name, files, options)
+    return this.#ask('import_files', readInfo<ImportReport>, args, options)
+  }
+
+  /** Reads files like `importFiles`, but stores nothing. It does not check the schema, nor whether keys exist. */
+  previewImport(
+    name: string,
+    files: string | string[],
+    options: ImportOptions & Waiting = {},
+  ): Answer<M, ImportPreview> {
+    const args = () => importArguments(name, files, options)
+    return this.#ask('preview_import', readPreview, args, options)
+  }
+
+  /**
+   * Writes the records of a collection to a file on this machine, by default all revisions as JSON lines. An existing file
+   * is overwritten. A name that ends with `.gz` or `.zst` compresses it.
+   */
+  exportFile(
+    name: string,
+    path: string,
+    options: ExportOptions & Waiting = {},
+  ): Answer<M, ExportReport> {
+    const args = () => exportArguments(name, path, options)
+    return this.#ask('export_file', readInfo<ExportReport>, args, options)
   }
 
   /**

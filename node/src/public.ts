@@ -18,5 +18,13 @@ export type { Model } from './models.js'
 export type * from './queries.js'
 export type * from './records.js'
 export type * from './transaction.js'
+export type {
+  ExportOptions,
+  ExportReport,
+  ImportOptions,
+  ImportPreview,
+  ImportReport,
+  RejectedLine,
+} from './transfer.js'
 export { AbortError, BlockDBError, type Code, type Violation } from './errors.js'
 export { Timestamp } from './timestamp.js'

@@ -10,16 +10,18 @@ from types import ModuleType
 import pytest
 
 import blockdb
-from blockdb import collection, database, errors, receipts, records, transaction
+from blockdb import collection, database, errors, opening, receipts, records, transaction, transfer
 
 MODULES: list[ModuleType] = [
     blockdb,
     collection,
     database,
     errors,
+    opening,
     receipts,
     records,
     transaction,
+    transfer,
 ]
 
 

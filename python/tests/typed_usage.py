@@ -69,3 +69,10 @@ def models(db: blockdb.Database) -> None:
     cents: int = record.document.cents
     payments.update("p-1", lambda payment: Payment(payment.user, payment.cents + cents))
     payments.insert({"user": "ada"})  # type: ignore[arg-type]
+
+
+async def files(db: blockdb.Database, awaited: aio.Database) -> None:
+    assert_type(db.import_files("sales", ["a.csv"], types={"n": "int"}).notes, list[str])
+    assert_type((await awaited.export_file("sales", "a.csv", format="csv")).next, str | None)
+    db.import_files("sales", "a.csv", on_existing="replace")  # type: ignore[arg-type]
+    await awaited.export_file("sales", "a.csv", colour="red")  # type: ignore[call-arg]

@@ -141,8 +141,8 @@ pub fn fields_of(shape: u32) -> Vec<String> {
     shapes::names(shape)
 }
 
-/// Asks a running request to end early. A request that waits for a lock or for news ends, and so do long verifications.
-/// Others run to their end. Dropping this object has the same effect: JavaScript holds it as long as something waits for
+/// Asks a running request to end early. A request that waits for a lock or for news ends, and so do long verifications,
+/// imports and exports. Others run to their end. Dropping this object has the same effect: JavaScript holds it as long as something waits for
 /// the response, and a worker thread can be terminated.
 #[napi]
 pub struct Stop(calls::Call);

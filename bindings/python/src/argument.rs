@@ -45,6 +45,7 @@ expected! {
     u64: "an int from 0 to 2**64 - 1",
     usize: "an int from 0 to 2**64 - 1",
     PathBuf: "a path: str or os.PathLike",
+    Vec<PathBuf>: "a path or a list of paths: str or os.PathLike",
     Vec<u8>: "bytes",
     &[u8]: "bytes",
     Vec<(String, String)>: "a mapping of field names to names of types",

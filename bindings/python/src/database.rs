@@ -22,8 +22,8 @@ use crate::origin::{Origin, absolute, absolute_if_file};
 use crate::record::{Model, Record};
 use crate::scan::Answer;
 use crate::transaction::Transaction;
-use crate::value;
 use crate::wait::{Given, Nothing, Reply, Style};
+use crate::{transfer, value};
 
 /// The native part of `blockdb.Database`.
 #[pyclass(frozen, module = "blockdb._native")]
@@ -281,6 +281,39 @@ impl Database {
         let home = self.0.get().or_raise(py)?.clone();
         let arguments = value::document(arguments).or_raise(py)?;
         home.style.call(py, timeout_ms.0, move || home.db.perform_named(&operation, &arguments))
+    }
+
+    fn import_files(
+        &self,
+        py: Python<'_>,
+        name: Arg<String>,
+        files: Arg<Vec<PathBuf>>,
+        options: &Bound<'_, PyAny>,
+    ) -> Given {
+        let home = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, home, name.0, options, move |call, db| call.import_files(db, &files.0))
+    }
+
+    fn preview_import(
+        &self,
+        py: Python<'_>,
+        name: Arg<String>,
+        files: Arg<Vec<PathBuf>>,
+        options: &Bound<'_, PyAny>,
+    ) -> Given {
+        let home = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, home, name.0, options, move |call, db| call.preview_import(db, &files.0))
+    }
+
+    fn export_file(
+        &self,
+        py: Python<'_>,
+        name: Arg<String>,
+        path: Arg<PathBuf>,
+        options: &Bound<'_, PyAny>,
+    ) -> Given {
+        let home = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, home, name.0, options, move |call, db| call.export_file(db, &path.0))
     }
 
     fn collections(&self, py: Python<'_>, prefix: Arg<String>) -> Given {

@@ -31,6 +31,7 @@ mod proof;
 mod record;
 mod scan;
 mod transaction;
+mod transfer;
 mod value;
 mod wait;
 

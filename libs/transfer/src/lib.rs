@@ -66,3 +66,6 @@ pub use import::{
 pub use input::{Decimal, Encoding, Format as InputFormat, Type as ColumnType};
 pub use observer::{Observer, Progress, RejectedLine};
 pub use period::When;
+
+#[cfg(test)]
+mod tests;

@@ -19,7 +19,7 @@ from collections.abc import Mapping as _Mapping
 from blockdb import _native
 from blockdb._native import Record
 from blockdb.collection import Collection
-from blockdb.database import Database, RecoveryWarning, connect, open, repair, restore
+from blockdb.database import Database
 from blockdb.errors import (
     Closed,
     CollectionExists,
@@ -55,11 +55,13 @@ from blockdb.errors import (
     Violation,
 )
 from blockdb.excel import read_excel
+from blockdb.opening import RecoveryWarning, connect, open, repair, restore
 from blockdb.parquet import read_parquet
 from blockdb.receipts import check, unpack
 from blockdb.records import Find, Records, Watch
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, TransactionCollection
+from blockdb.transfer import ExportOptions, ImportOptions
 
 __version__ = _native.VERSION
 
@@ -75,7 +77,9 @@ __all__ = [
     "DuplicateKey",
     "Erased",
     "Error",
+    "ExportOptions",
     "Find",
+    "ImportOptions",
     "IntegrityViolation",
     "Internal",
     "InvalidArgument",

@@ -1,8 +1,12 @@
 //! The operations of a database.
 
+use std::path::{Path, PathBuf};
+
 use blockdb::api::calls::stop_flag;
 use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, VerifyOptions};
 use blockdb_storage::{PublishedOptions, verify_published};
+use blockdb_transfer::Caller;
+use blockdb_transfer::named::Call;
 
 use crate::answer::{Answer, Items};
 use crate::operations::cursor::{Cursor, Feed};
@@ -47,11 +51,30 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
             };
             Items::new().info(&verify_published(db, address, &options)?).into()
         }
+        "import_files" => {
+            Items::new().text(&transfer(&mut ask)?.import_files(db, &paths(ask)?)?).into()
+        }
+        "preview_import" => {
+            Items::new().text(&transfer(&mut ask)?.preview_import(db, &paths(ask)?)?).into()
+        }
+        "export_file" => {
+            Items::new().text(&transfer(&mut ask)?.export_file(db, Path::new(ask.text()?))?).into()
+        }
         "recovery" => Items::new().info(&db.recovery()).into(),
         "backup" => Items::new().info(&db.backup(ask.text()?)?).into(),
         "close" => db.close()?.into(),
         _ => return Err(unknown(operation)),
     })
+}
+
+/// Reads the collection and the options of an import or an export.
+fn transfer(ask: &mut Request<'_>) -> Result<Call> {
+    let (collection, options) = (ask.text()?.to_owned(), ask.object()?);
+    Ok(Call { caller: Caller::Node, collection, options, observer: stop_flag() })
+}
+
+fn paths(mut ask: Request<'_>) -> Result<Vec<PathBuf>> {
+    Ok(ask.texts()?.into_iter().map(PathBuf::from).collect())
 }
 
 /// Reads operations to the end of the request. Each consists of its name, the collection, and its arguments.

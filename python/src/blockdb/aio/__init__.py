@@ -23,8 +23,8 @@ from blockdb.aio.collection import Collection
 from blockdb.aio.database import Database, Opening
 from blockdb.aio.records import Find, Records, Watch
 from blockdb.aio.transaction import Transaction, TransactionCollection
-from blockdb.database import opened
 from blockdb.excel import read_excel
+from blockdb.opening import opened
 from blockdb.parquet import read_parquet
 from blockdb.receipts import check, unpack
 

@@ -1,0 +1,222 @@
+//! Tests of the public calls. The tests of the command (`cli/tests/transfer`) cover the formats, also with servers.
+#![allow(clippy::disallowed_methods, reason = "the tests write the user's files")]
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use blockdb::{Code, CollectionOptions, Db, LogBound, OnError, Result, Timestamp, doc};
+use tempfile::TempDir;
+
+use crate::*;
+
+struct Place {
+    db: Db,
+    folder: TempDir,
+}
+
+impl Place {
+    fn new() -> Place {
+        let folder = tempfile::tempdir().unwrap();
+        Place { db: Db::open(folder.path().join("data")).unwrap(), folder }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn file(&self, name: &str, text: &str) -> [PathBuf; 1] {
+        std::fs::write(self.path(name), text).unwrap();
+        [self.path(name)]
+    }
+}
+
+fn numbers(count: u64) -> String {
+    (0..count).map(|n| format!("{{\"n\":{n}}}\n")).collect()
+}
+
+fn keyed() -> ImportOptions {
+    ImportOptions { key_field: Some("id".into()), ..Default::default() }
+}
+
+/// Keeps all callbacks. With `cancels`, it cancels the call after its first batch or its first thousand records.
+#[derive(Debug, Default)]
+struct Recorder {
+    cancels: bool,
+    is_cancelled: AtomicBool,
+    notes: Mutex<Vec<String>>,
+    rejected: Mutex<Vec<RejectedLine>>,
+    progress: Mutex<Progress>,
+}
+
+impl Observer for Recorder {
+    fn note(&self, sentence: &str) {
+        self.notes.lock().unwrap().push(sentence.to_owned());
+    }
+
+    fn rejected(&self, line: &RejectedLine) {
+        self.rejected.lock().unwrap().push(line.clone());
+    }
+
+    fn reading(&self, progress: Progress) {
+        *self.progress.lock().unwrap() = progress;
+    }
+
+    fn committed(&self, _: u64) -> Result<()> {
+        self.is_cancelled.store(self.cancels, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn exported(&self, _: u64) {
+        self.is_cancelled.store(self.cancels, Ordering::Relaxed);
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+}
+
+#[test]
+fn an_export_is_imported_with_its_revisions_and_its_settings() {
+    let place = Place::new();
+    let people =
+        place.db.create_collection("people", CollectionOptions::new().revisions(true)).unwrap();
+    let born = Timestamp::parse("1815-12-10T00:00:00Z").unwrap();
+    people.put("ada", doc! { "born": born }, None).unwrap();
+    people.put("ada", doc! { "born": born, "height": 1.65 }, None).unwrap();
+    let file = place.path("people.jsonl.zst");
+    let first = export_file(&people, &file, &ExportOptions::default()).unwrap();
+    assert_eq!(first.exported, 2);
+
+    let report = import_files(&place.db, "copy", &[&file], &ImportOptions::default()).unwrap();
+    assert_eq!((report.inserted, report.rejected), (2, 0));
+    assert!(report.notes[0].contains("as_is: true stores the lines unchanged"), "{report:?}");
+    let documents = |name: &str| -> Vec<_> {
+        let history = place.db.collection(name).history("ada").unwrap();
+        history.into_iter().map(|record| record.document).collect()
+    };
+    assert_eq!(documents("copy"), documents("people"));
+
+    people.put("bob", doc! { "height": 2 }, None).unwrap();
+    let after = Some(LogBound::parse(&first.next.unwrap()).unwrap());
+    let (options, mut out) =
+        (ExportOptions { after, documents: true, ..Default::default() }, Vec::new());
+    assert_eq!(export_to(&people, &mut out, &options).unwrap().exported, 1);
+    assert_eq!(out, b"{\"height\":2}\n");
+}
+
+#[test]
+fn the_observer_and_the_report_get_the_same_notes_and_rejected_lines() {
+    let (place, recorder) = (Place::new(), Arc::new(Recorder::default()));
+    let text = "id,amount\na,1\nb,2\nc,3\na,4\n";
+    let options =
+        ImportOptions { on_error: OnError::Skip, observer: Some(recorder.clone()), ..keyed() };
+    let report = import_files(&place.db, "c", &place.file("a.csv", text), &options).unwrap();
+    assert_eq!((report.inserted, report.rejected), (3, 1));
+    assert_eq!((report.errors[0].line, report.errors[0].code), (Some(5), Code::DuplicateKey));
+    assert_eq!(report.notes, ["the input is a table with the columns id (text), amount (number)"]);
+    assert_eq!(*recorder.notes.lock().unwrap(), report.notes);
+    assert_eq!(*recorder.rejected.lock().unwrap(), report.errors);
+    let bytes = text.len() as u64;
+    let progress = Progress { bytes, bytes_total: bytes, file: 1, files: 1 };
+    assert_eq!(*recorder.progress.lock().unwrap(), progress);
+}
+
+#[test]
+fn by_default_a_rejected_document_is_an_error_that_contains_the_notes() {
+    let place = Place::new();
+    let file = place.file("a.csv", "id,amount\na,1\nb,2\na,4\n");
+    let error = import_files(&place.db, "c", &file, &keyed()).unwrap_err();
+    assert_eq!(error.code(), Code::DuplicateKey);
+    assert!(
+        error.detail().contains("0 records were stored; note: the input is a table"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_refused_file_creates_no_collection_and_the_advice_works() {
+    let place = Place::new();
+    let file = place.file("a.json", r#"{"data": [{"id": "a"}, {"id": "b"}]}"#);
+    let error = import_files(&place.db, "c", &file, &keyed()).unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
+    assert!(error.detail().contains(r#"use records_at: Some("data".into())"#), "{error}");
+    assert!(place.db.collections("").unwrap().is_empty());
+    let options = ImportOptions { records_at: Some("data".into()), ..keyed() };
+    assert_eq!(import_files(&place.db, "c", &file, &options).unwrap().inserted, 2);
+}
+
+#[test]
+fn data_that_looks_like_a_flag_is_unchanged_in_messages() {
+    let place = Place::new();
+    let file = place.file("a.csv", "id,--as-is\na,1\nb,2\n");
+    let preview = preview_import(&place.db, "c", &file, &keyed()).unwrap();
+    assert_eq!(
+        preview.notes,
+        ["the input is a table with the columns id (text), --as-is (number)"]
+    );
+    assert_eq!((preview.documents, preview.first[0].key.as_deref()), (2, Some("a")));
+    assert!(place.db.collections("").unwrap().is_empty());
+}
+
+#[test]
+fn a_cancelled_import_is_resumed_without_duplicates() {
+    let place = Place::new();
+    let file = place.file("a.jsonl", &numbers(50));
+    let options =
+        ImportOptions { state: Some(place.path("state")), batch: 10, ..Default::default() };
+    let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+    let cancelled = ImportOptions { acks: true, observer: Some(observer), ..options.clone() };
+    let error = import_files(&place.db, "c", &file, &cancelled).unwrap_err();
+    assert_eq!(error.code(), Code::Unavailable);
+    assert_eq!(error.detail(), "the import was interrupted; 10 records were stored");
+    assert_eq!(import_files(&place.db, "c", &file, &options).unwrap().inserted, 40);
+    assert_eq!(place.db.collection("c").count().unwrap(), 50);
+}
+
+#[test]
+fn a_cancelled_export_fails() {
+    let place = Place::new();
+    import_files(&place.db, "c", &place.file("a.jsonl", &numbers(1500)), &Default::default())
+        .unwrap();
+    for newest in [false, true] {
+        let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+        let options = ExportOptions { newest, observer: Some(observer), ..Default::default() };
+        let error = export_to(&place.db.collection("c"), &mut Vec::new(), &options).unwrap_err();
+        assert_eq!(error.code(), Code::Unavailable);
+    }
+}
+
+#[test]
+fn the_database_and_the_state_file_are_not_imported_with_their_folder() {
+    let place = Place::new();
+    place.file("a.jsonl", &numbers(3));
+    let options = ImportOptions { state: Some(place.path("state")), ..Default::default() };
+    for inserted in [3, 0] {
+        let report = import_files(&place.db, "c", &[place.folder.path()], &options).unwrap();
+        assert_eq!((report.inserted, report.rejected), (inserted, 0));
+    }
+}
+
+#[test]
+fn options_that_contradict_each_other_are_refused() {
+    let place = Place::new();
+    let file = place.file("a.jsonl", &numbers(1));
+    for (options, detail) in [
+        (
+            ImportOptions { mark_missing: true, ..keyed() },
+            "mark_missing: true needs on_existing: OnExisting::Revise",
+        ),
+        (ImportOptions { missing_max: Some(1), ..keyed() }, "missing_max needs mark_missing: true"),
+        (ImportOptions { batch: 0, ..keyed() }, "batch must be from 1 to 100000, got 0"),
+        (
+            ImportOptions { separator: Some(b'.'), ..keyed() },
+            "invalid separator '.': this character occurs in values",
+        ),
+    ] {
+        assert_eq!(import_files(&place.db, "c", &file, &options).unwrap_err().detail(), detail);
+    }
+    let options = ExportOptions { newest: true, after: Some(1.into()), ..Default::default() };
+    let error = export_file(&place.db.collection("c"), place.path("out"), &options).unwrap_err();
+    assert_eq!(error.detail(), "after cannot be combined with newest: true");
+}

@@ -1,0 +1,122 @@
+"""Opens, connects to, restores and repairs databases."""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Mapping
+from datetime import datetime
+
+from blockdb import _native, results
+from blockdb.database import Database
+
+
+class RecoveryWarning(UserWarning):
+    """Opening a database removed a damaged write, or the system clock may be wrong."""
+
+    __module__ = "blockdb"
+
+
+def opened(native: _native.Database, path: str | os.PathLike[str]) -> Database:
+    """Returns a database that was opened, and warns about problems that opening has found."""
+    database = Database(native, os.fspath(path))
+    for warning in database.recovery.warnings if database.recovery else ():
+        warnings.warn(warning, RecoveryWarning, stacklevel=3)
+    return database
+
+
+def open(
+    path: str | os.PathLike[str],
+    *,
+    create: bool = True,
+    read_only: bool = False,
+    durability: str = "sync",
+    memory_mb: int = 256,
+    verifier_key: str | None = None,
+    state: str | os.PathLike[str] | None = None,
+    wait_ms: int = 0,
+    master_key: str | None = None,
+    shared: bool = False,
+) -> Database:
+    """Opens the database in a folder. With `create`, a missing database is created.
+
+    The path `:memory:` opens a new database in memory, for tests. It ends with its last handle.
+
+    With `read_only`, no file is changed, and another process may write at the same time; its sealed
+    records are visible. `durability` defines when an acknowledged write is on disk: `sync` (before
+    the acknowledgement), `interval:<ms>` or `none`. `verifier_key` contains the trusted keys for
+    verified reads, as a line or a file. `state` is a file that stores the last checkpoint of each
+    log. The defaults are `BLOCKDB_VERIFIER_KEY` and `BLOCKDB_STATE`. `wait_ms` is how long to wait
+    while another process has the database open for writing. `master_key` opens an encrypted
+    database, and encrypts a new one: the key, or a file that contains it (default:
+    `BLOCKDB_MASTER_KEY`, or the program in `BLOCKDB_MASTER_KEY_COMMAND`).
+
+    With `shared` in all processes, several of them can use the folder at the same time, such as the
+    workers of a web server. The first one serves the others, and another one takes over when it
+    ends. Its handles also work in a forked process.
+
+    A `RecoveryWarning` reports that a damaged write was removed, or that the system clock may be
+    wrong. `Database.recovery` has the details.
+
+    >>> with blockdb.open("./data") as db:
+    ...     db["default"].insert({"hello": "world"}).seq
+    1
+    """
+    trust = (verifier_key, state)
+    options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
+    return opened(_native.open(path, *options, awaited=False), path)
+
+
+def connect(
+    urls: str,
+    *,
+    timeout_ms: int = 30_000,
+    verifier_key: str | None = None,
+    state: str | os.PathLike[str] | None = None,
+    token: str | None = None,
+    ca: str | os.PathLike[str] | None = None,
+    reads: str | None = None,
+) -> Database:
+    """Connects to a server.
+
+    `urls` can contain several addresses, separated by commas. The first one that responds is used.
+
+    `timeout_ms` limits each call, including retries. `verifier_key` and `state` work as in `open`:
+    only keys given by the caller are trusted, and none from the server.
+
+    `token` is the access token or a file that contains it. `ca` is the PEM file with the CA
+    certificate of the server. The defaults are `BLOCKDB_TOKEN` and `BLOCKDB_CA`.
+
+    With `reads`, all given nodes of a cluster answer reads in turn. The value is the required
+    consistency: `"linearizable"`, `"session"`, a maximum staleness such as `"5s"`, or `"local"`.
+    """
+    options = (timeout_ms, verifier_key, state, token, ca, reads)
+    return Database(_native.connect(urls, *options, awaited=False), urls)
+
+
+def restore(
+    backup: str | os.PathLike[str],
+    path: str | os.PathLike[str],
+    blocks: Mapping[str, int] | None = None,
+    *,
+    at: datetime | str | None = None,
+    erasures: str | None = None,
+) -> results.RestoreReport:
+    """Creates a database in the folder `path` from a backup: a folder, or `"s3://bucket/prefix"`.
+
+    `blocks` maps collections to the last block to restore. With `at`, the whole database is
+    restored as the last backup until this time found it. `erasures` is a text that
+    `Database.erasures` has returned: these records are erased again.
+
+    >>> _ = db.backup("./copy")
+    >>> blockdb.restore("./copy", "./again").collections[0].records
+    2
+    """
+    chosen = list((blocks or {}).items())
+    told = _native.restore(backup, path, chosen, at, erasures, awaited=False)
+    return results.read(results.RestoreReport, told)
+
+
+def repair(path: str | os.PathLike[str], collection: str | None = None) -> results.RepairReport:
+    """Rebuilds tables, indexes and tiles from the ledger. No process may have the database open."""
+    return results.read(results.RepairReport, _native.repair(path, collection, awaited=False))
