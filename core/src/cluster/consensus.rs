@@ -17,11 +17,11 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, ServerState, SnapshotPolicy};
 use tokio::sync::Notify;
 
-use super::flushes::{Background, Syncing};
 use super::leading::heartbeats;
-use super::log_store::LogStore;
+use super::log::flushes::{Background, Syncing};
+use super::log::raft_log::RaftLog;
+use super::log::store::LogStore;
 use super::piggyback::{Announced, Piggybacking};
-use super::raft_log::RaftLog;
 use super::replica::Replica;
 use super::types::{Command, GroupTypes, NodeId};
 use crate::error::{Code, Error, Result};

@@ -17,10 +17,10 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use super::encoding::{membership_bytes, membership_of};
-use super::flushes::Background;
-use super::log_reader::LogReader;
-use super::log_store::io_error;
+use super::log::encoding::{membership_bytes, membership_of};
+use super::log::flushes::Background;
+use super::log::reader::LogReader;
+use super::log::store::io_error;
 use super::types::{Command, GroupTypes, LogId, Payload};
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use blockdb_proto::cluster::CopyPiece;
 
 use crate::cluster::consensus::GROUP;
-use crate::cluster::encoding::membership_of;
+use crate::cluster::log::encoding::membership_of;
 use crate::cluster::membership::joining::{self, Role};
 use crate::database::Database;
 use crate::database::recovery::SHARD;

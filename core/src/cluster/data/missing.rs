@@ -6,7 +6,7 @@
 //! does so when the request arrives, and again directly before it deletes anything, when it has stopped and nothing can
 //! change any more (`receiving.rs`).
 
-use crate::cluster::state::GroupState;
+use crate::cluster::log::state::GroupState;
 use crate::cluster::types::{LogId, Vote};
 use crate::host::bugs::bug;
 

@@ -9,7 +9,7 @@
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
-use crate::cluster::raft_log::RaftLog;
+use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, Vote};
 
 /// The entry that only this question names as committed. A heartbeat of a new cluster can do so too. Then the answer is

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use super::ended::Ended;
 use crate::cluster::data::receiving::{begin_log, remove_within, replaced};
-use crate::cluster::encoding::{membership_bytes, membership_of};
-use crate::cluster::raft_log::{RaftLog, RaftLogOptions};
+use crate::cluster::log::encoding::{membership_bytes, membership_of};
+use crate::cluster::log::raft_log::{RaftLog, RaftLogOptions};
 use crate::cluster::types::{LogId, Member, Membership, NodeId};
 use crate::collection::CollectionId;
 use crate::database::folder_lock::SERVER_LOCK;

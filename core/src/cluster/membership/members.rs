@@ -14,7 +14,7 @@ use super::ended::Ended;
 use super::joining::{self, Role, VOTERS_MAX};
 use crate::cluster::consensus::Node;
 use crate::cluster::data::missing::MissingEntries;
-use crate::cluster::encoding::membership_of;
+use crate::cluster::log::encoding::membership_of;
 use crate::cluster::peer::{Recipient, identity_target};
 use crate::cluster::types::{Member, NodeId, TypeConfig};
 use crate::database::Database;

@@ -45,7 +45,7 @@ use openraft::type_config::TypeConfigExt;
 use crate::cluster::consensus::Node;
 use crate::cluster::data::missing::MissingEntries;
 use crate::cluster::leading::rounds::Support;
-use crate::cluster::raft_log::RaftLog;
+use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, NodeId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;

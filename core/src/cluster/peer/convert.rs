@@ -6,9 +6,9 @@ use openraft::raft::{
 };
 
 use super::super::consensus::GROUP;
-use super::super::encoding::{decode_payload, encode_payload};
 use super::super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::cluster::data::missing::MissingEntries;
+use crate::cluster::log::encoding::{decode_payload, encode_payload};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::shard::replica::agreed::ENTRY_HEAD;

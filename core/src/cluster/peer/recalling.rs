@@ -11,10 +11,10 @@ use super::client::Peer;
 use super::convert::{self, Recipient};
 use super::service::{malformed, no_replica, status};
 use crate::cluster::consensus::Node;
-use crate::cluster::encoding::membership_of;
+use crate::cluster::log::encoding::membership_of;
+use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::recovering::continues;
 use crate::cluster::membership::returning::Known;
-use crate::cluster::raft_log::RaftLog;
 use crate::cluster::types::{LogId, TypeConfig};
 use crate::error::{Code, Error, Result};
 use crate::shard::replica::member::{Identity, Member};
@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::Membership;
-    use crate::cluster::encoding::membership_bytes;
+    use crate::cluster::log::encoding::membership_bytes;
     use crate::cluster::membership::recovering::next_group;
     use crate::shard::replica::epoch::Epoch;
     use crate::shard::replica::member::{LogPosition, Members};

@@ -6,7 +6,7 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::cluster::flushes::Act;
+use crate::cluster::log::flushes::Act;
 use crate::disk::simulated::{CrashMode, Fault, OpKind};
 
 /// The result of an append, after it was reported.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::cluster::data::receiving::{ReceivingFolder, begin_log};
-use crate::cluster::encoding::membership_bytes;
+use crate::cluster::log::encoding::membership_bytes;
 use crate::cluster::membership::{founding, recovering};
 use crate::cluster::{Member, Membership, MissingEntries};
 use crate::collection::CollectionId;

@@ -14,9 +14,9 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, RaftLogReader};
 use openraft::{OptionalSend, RaftTypeConfig};
 
-use super::log_store::io_error;
 use super::shared::Shared;
-use super::types::{Entry, GroupTypes, LeaderId, LogId, Vote};
+use super::store::io_error;
+use crate::cluster::types::{Entry, GroupTypes, LeaderId, LogId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_READ_BYTES_MAX;
 
@@ -27,7 +27,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(in crate::cluster) fn new(shared: Arc<Shared>) -> Self {
         LogReader { shared }
     }
 
@@ -37,7 +37,7 @@ impl LogReader {
     }
 
     /// Returns the last entry that was deleted from the beginning of the log, or is to be deleted.
-    pub(super) fn last_unneeded(&self) -> Option<LogId> {
+    pub(in crate::cluster) fn last_unneeded(&self) -> Option<LogId> {
         self.shared.group.state.lock().last_unneeded()
     }
 

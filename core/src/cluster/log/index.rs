@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::types::LogId;
+use crate::cluster::types::LogId;
 use crate::log::{FramePlace, Position};
 
 /// Frames start at multiples of this.
@@ -55,7 +55,7 @@ impl Runs {
 
 /// Positions and terms of a group's entries. The entries have no gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct EntryIndex {
+pub(in crate::cluster) struct EntryIndex {
     first_index: u64,
     places: VecDeque<Place>,
     generations: Runs,

@@ -19,7 +19,7 @@ pub type Syncing = Arc<dyn Fn(usize, Act) + Send + Sync>;
 type Report = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The entries that wait for a sync.
-pub(super) struct Flushes {
+pub(in crate::cluster) struct Flushes {
     syncing: Syncing,
     /// The batches that contain these entries, oldest first, each with its callback.
     waiting: Mutex<Vec<(u64, Report)>>,

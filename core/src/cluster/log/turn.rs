@@ -6,7 +6,7 @@ use crate::host::sync::{Condvar, Mutex};
 
 /// The role of the committer.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(in crate::cluster) struct Turn {
     state: Mutex<State>,
     ended: Condvar,
 }
@@ -19,7 +19,7 @@ struct State {
 }
 
 /// The role while a thread holds it. Dropping this value releases the role.
-pub(super) struct Taken<'a> {
+pub(in crate::cluster) struct Taken<'a> {
     turn: &'a Turn,
     /// The last completed batch. The holder updates it.
     pub done_batch: u64,

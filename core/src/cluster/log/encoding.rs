@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 
-use super::types::{Command, Entry, LogId, Member, Membership, Payload, Vote};
+use crate::cluster::types::{Command, Entry, LogId, Member, Membership, Payload, Vote};
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{RAFT_CONFIGS_MAX, RAFT_MEMBERS_MAX};
@@ -25,7 +25,7 @@ use crate::shard::replica::agreed::ENTRY_HEAD;
 /// of log cannot be confused.
 const VERSION: u8 = ENTRY_HEAD[0];
 /// Size of an encoded state, in bytes.
-pub(super) const STATE_BYTES: usize = 58;
+pub(in crate::cluster) const STATE_BYTES: usize = 58;
 
 const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = ENTRY_HEAD[1];
@@ -37,14 +37,14 @@ const FLAG_COMMITTED: u8 = 4;
 const FLAG_PURGED: u8 = 8;
 
 /// Reason why decoding failed: `corrupt`, or `unsupported` for a newer version.
-pub(super) type Malformed = (Code, String);
+pub(in crate::cluster) type Malformed = (Code, String);
 
 fn corrupt(what: &str) -> Malformed {
     (Code::Corrupt, what.to_owned())
 }
 
 /// Encodes the payload of an entry. A command is not copied.
-pub(super) fn encode_payload(payload: &Payload) -> Result<Bytes> {
+pub(in crate::cluster) fn encode_payload(payload: &Payload) -> Result<Bytes> {
     Ok(match payload {
         Payload::Blank => Bytes::from_static(&[VERSION, KIND_BLANK]),
         Payload::Normal(command) => command.entry().clone(),
@@ -56,7 +56,7 @@ pub(super) fn encode_payload(payload: &Payload) -> Result<Bytes> {
 }
 
 /// Decodes a frame of kind Entry.
-pub(super) fn decode_entry(frame: &Frame) -> Result<Entry, Malformed> {
+pub(in crate::cluster) fn decode_entry(frame: &Frame) -> Result<Entry, Malformed> {
     if !frame.request_id.is_empty() || frame.txn != [0; 16] {
         return Err(corrupt("the frame of a Raft entry has a request id or a transaction id"));
     }
@@ -65,7 +65,7 @@ pub(super) fn decode_entry(frame: &Frame) -> Result<Entry, Malformed> {
 }
 
 /// Decodes the payload of an entry. The result shares the memory of `bytes`.
-pub(super) fn decode_payload(bytes: &Bytes) -> Result<Payload, Malformed> {
+pub(in crate::cluster) fn decode_payload(bytes: &Bytes) -> Result<Payload, Malformed> {
     let mut reader = Reader(bytes);
     check_version(reader.get()?)?;
     let payload = match reader.get()? {
@@ -103,12 +103,12 @@ pub fn check_membership(membership: &Membership) -> Result<()> {
 }
 
 /// Encodes a membership for a restart point.
-pub(super) fn membership_bytes(membership: &Membership) -> Result<Vec<u8>> {
+pub(in crate::cluster) fn membership_bytes(membership: &Membership) -> Result<Vec<u8>> {
     encode_membership(membership)
 }
 
 /// Decodes a membership from a restart point.
-pub(super) fn membership_of(bytes: &[u8]) -> Result<Membership> {
+pub(in crate::cluster) fn membership_of(bytes: &[u8]) -> Result<Membership> {
     let mut reader = Reader(bytes);
     let read = decode_membership(&mut reader);
     let read = read.and_then(|membership| reader.end().map(|()| membership));
@@ -180,7 +180,7 @@ fn ascending(ids: &[u64]) -> Result<BTreeSet<u64>, Malformed> {
 /// Raft state that a group must store in addition to its entries. Each stored state replaces the previous one
 /// completely.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct HardState {
+pub(in crate::cluster) struct HardState {
     /// The newest vote.
     pub vote: Option<Vote>,
     /// The newest entry known to be committed. The real one may be newer.

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 
 use openraft::entry::RaftEntry;
 
-use super::types::{Entry, Payload};
+use crate::cluster::types::{Entry, Payload};
 
 /// Estimated memory of an entry in addition to its content.
 const ENTRY_BYTES: usize = 160;
 
 /// Returns the approximate memory of an entry, in bytes.
-pub(super) fn bytes_of(entry: &Entry) -> usize {
+pub(in crate::cluster) fn bytes_of(entry: &Entry) -> usize {
     let content = match &entry.payload {
         Payload::Normal(command) => command.entry().len(),
         // These entries are rare and small.
@@ -22,7 +22,7 @@ pub(super) fn bytes_of(entry: &Entry) -> usize {
 
 /// The last entries of the log.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(in crate::cluster) struct Tail {
     entries: VecDeque<Entry>,
     bytes: usize,
     bytes_max: usize,
@@ -76,8 +76,8 @@ impl Tail {
 mod tests {
     use std::ops::Range;
 
-    use super::super::types::LogId;
     use super::*;
+    use crate::cluster::types::LogId;
 
     #[test]
     fn the_newest_entries_stay_and_removed_ones_free_their_memory() {

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use super::encoding::{HardState, decode_entry};
 use super::group::Group;
-use super::log_writer::RaftLogWriter;
 use super::state::GroupState;
 use super::turn::{Taken, Turn};
-use super::types::{Entry, LogId, Vote};
+use super::writer::RaftLogWriter;
+use crate::cluster::types::{Entry, LogId, Vote};
 use crate::error::{Error, Result};
 use crate::host::sync::Mutex;
 use crate::log::{Frame, FrameKind, FrameReader, LogWriter};
@@ -22,7 +22,7 @@ use crate::shard::environment::Environment;
 
 /// Data shared by the log, its store and its readers.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(in crate::cluster) struct Shared {
     pub writer: Mutex<RaftLogWriter>,
     turn: Turn,
     frames: FrameReader,

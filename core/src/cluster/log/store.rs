@@ -13,10 +13,10 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
 use super::flushes::{Flushes, Syncing};
-use super::log_reader::LogReader;
+use super::reader::LogReader;
 use super::shared::Shared;
 use super::tail::bytes_of;
-use super::types::{Entry, GroupTypes, LogId, Vote};
+use crate::cluster::types::{Entry, GroupTypes, LogId, Vote};
 use crate::error::{Code, Error, Result};
 
 /// Writes the log of one group. There is only one writer at a time.
@@ -28,7 +28,7 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(in crate::cluster) fn new(shared: Arc<Shared>) -> Self {
         LogStore { shared, flushes: None }
     }
 
@@ -58,7 +58,7 @@ impl LogStore {
     }
 
     /// Appends entries to the log of a stopped node. Returns when they are durable.
-    pub(super) fn add(&self, entries: Vec<Entry>) -> Result<()> {
+    pub(in crate::cluster) fn add(&self, entries: Vec<Entry>) -> Result<()> {
         self.shared.append(entries)
     }
 
@@ -75,7 +75,7 @@ impl Drop for LogStore {
 }
 
 /// Converts an error for openraft. Its text contains code, file and position.
-pub(super) fn io_error(error: Error) -> io::Error {
+pub(in crate::cluster) fn io_error(error: Error) -> io::Error {
     let kind = match error.code() {
         Code::StorageFull => io::ErrorKind::StorageFull,
         Code::Corrupt | Code::Unsupported => io::ErrorKind::InvalidData,

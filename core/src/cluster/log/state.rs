@@ -7,13 +7,13 @@ use std::cmp::Ordering;
 use super::encoding::{HardState, Malformed, decode_entry};
 use super::index::EntryIndex;
 use super::tail::Tail;
-use super::types::{Entry, LogId, Vote};
+use crate::cluster::types::{Entry, LogId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::log::{Frame, FrameKind, FramePlace};
 
 /// State of one group.
 #[derive(Debug)]
-pub(super) struct GroupState {
+pub(in crate::cluster) struct GroupState {
     pub hard: HardState,
     pub index: EntryIndex,
     pub tail: Tail,
@@ -152,7 +152,7 @@ impl GroupState {
 
 /// The entries of a read, and where they are.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(in crate::cluster) struct Plan {
     /// Ids of the entries on disk. They are older than those in memory.
     pub ids: Vec<LogId>,
     /// Positions of the entries on disk.

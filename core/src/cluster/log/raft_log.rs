@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::data::missing::MissingEntries;
 use super::encoding::decode_entry;
 use super::group::Group;
-use super::log_store::LogStore;
 use super::shared::Shared;
 use super::state::GroupState;
-use super::types::{LogId, Payload, Vote};
+use super::store::LogStore;
+use crate::cluster::data::missing::MissingEntries;
+use crate::cluster::types::{LogId, Payload, Vote};
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::disk::pool::FilePool;
@@ -112,13 +112,13 @@ impl RaftLog {
     }
 
     /// Returns the newest vote, the last entry, and the newest entry known to be committed.
-    pub(super) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
+    pub(in crate::cluster) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
         let state = self.shared.group.state.lock();
         (state.hard.vote, state.last(), state.hard.committed)
     }
 
     /// Notes that the entries up to `index` are to be deleted.
-    pub(super) fn note_unneeded(&self, index: u64) {
+    pub(in crate::cluster) fn note_unneeded(&self, index: u64) {
         let mut state = self.shared.group.state.lock();
         state.unneeded = state.unneeded.max(index);
     }

@@ -9,14 +9,14 @@ use crate::host::sync::Mutex;
 
 /// The Raft group whose entries the log contains.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(in crate::cluster) struct Group {
     /// The field `shard` of each frame.
     pub number: u32,
     /// Changed only by the thread that holds the writer.
     pub state: Mutex<GroupState>,
     /// Code and text of the first failure.
     failure: Mutex<Option<(Code, String)>>,
-    /// Whether a [`LogStore`](super::LogStore) exists.
+    /// Whether a [`LogStore`](crate::cluster::LogStore) exists.
     pub taken: AtomicBool,
 }
 

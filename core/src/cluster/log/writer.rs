@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::encoding::{HardState, encode_payload};
 use super::group::Group;
-use super::types::{Entry, LogId};
+use crate::cluster::types::{Entry, LogId};
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_WRITE_BYTES_MAX;
 use crate::log::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
 
 /// The writer, and the frames that are not written yet.
 #[derive(Debug)]
-pub(super) struct RaftLogWriter {
+pub(in crate::cluster) struct RaftLogWriter {
     /// `None` if the log is closed.
     log: Option<LogWriter>,
     pending: Vec<Pending>,
