@@ -22,7 +22,11 @@ pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
 ) -> Result<T> {
     on_own_thread(|| {
         let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| not_started("runtime", &error))?.block_on(begin())
+        let runtime = runtime.map_err(|error| not_started("runtime", &error))?;
+        let result = runtime.block_on(begin());
+        // The lookup of a name can continue long after the time limit of its request.
+        runtime.shutdown_background();
+        result
     })
 }
 
