@@ -13,6 +13,7 @@
 mod plan;
 mod schedule;
 
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
