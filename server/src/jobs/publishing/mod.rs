@@ -7,7 +7,6 @@
 mod findings;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::collection::CollectionId;

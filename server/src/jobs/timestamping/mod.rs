@@ -11,7 +11,6 @@
 mod findings;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::witness::store;

@@ -23,11 +23,12 @@ use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use tokio::time::{Duration, sleep};
 
-use super::origin::{self, Forwarded};
+use super::origin;
 use super::reading::{self, Wish};
 use super::{Cluster, Leader};
 use crate::node::groups::{self, Again, Groups};
 use crate::requests::agreed;
+use crate::requests::forwarded::Forwarded;
 use crate::requests::front::{Endpoint, Outcome, Protocol, refuse};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
