@@ -39,7 +39,7 @@
 //! Every reported anomaly is real, because the checker guesses no edge. It can miss anomalies if there are too few
 //! observations. For each strongly connected component it reports the shortest cycle of each kind, and a single kind if
 //! the cycles need real time. The cost is almost linear in the length of the history, but each distinct predicate costs
-//! a pass over all versions of its keys. The module does not use the database. Its own tests are in `tests/checker.rs`.
+//! a pass over all versions of its keys. The module does not use the database. Its own tests are in `tests/concurrency/checker.rs`.
 //!
 //! # A workload
 //!
