@@ -1,4 +1,4 @@
-//! `--expand-dots`: converts field names that contain a dot, such as `service.name` in logs, to nested objects.
+//! The option `expand_dots`: converts field names that contain a dot, such as `service.name` in logs, to nested objects.
 
 use blockdb::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::{Error, Object, Result, Value};

@@ -82,10 +82,10 @@ impl Existing {
     ) -> Result<()> {
         self.merge_all(store, items, left_out)?;
         if self.repeats.is_full() {
-            store.rejected.note(
-                &format!("too many documents equal earlier revisions to keep them in memory, so some can become revisions \
-                 again; an export with {NEWEST} avoids this"),
-            );
+            store.rejected.note(&format!(
+                "too many documents equal earlier revisions to keep them in memory, so some can become revisions \
+                 again; an export with {NEWEST} avoids this"
+            ));
         } else if self.may_wait {
             return Ok(());
         }

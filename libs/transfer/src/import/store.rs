@@ -257,10 +257,10 @@ pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &I
 /// Adds a hint if a later revision was rejected: an export can lack the earlier ones.
 fn without_earlier(error: Error) -> Error {
     match error.code() {
-        Code::PreconditionFailed => error.note(
-            format!("the export lacks earlier revisions: if it was made with {AFTER} or {SINCE}, import the part before it first; erased \
-             revisions are in no export"),
-        ),
+        Code::PreconditionFailed => error.note(format!(
+            "the export lacks earlier revisions: if it was made with {AFTER} or {SINCE}, import the part before it \
+             first; erased revisions are in no export"
+        )),
         _ => error,
     }
 }

@@ -220,7 +220,9 @@ impl Reader {
         if let Some(field) = exports::likely_list(&item.document.to_object()) {
             batch.note(format!(
                 "the input is a single document with a list of objects in {field:?}; if these are the \
-                 records, import them with {advice}", advice = RECORDS_AT.with(&field)));
+                 records, import them with {}",
+                RECORDS_AT.with(&field)
+            ));
         }
     }
 

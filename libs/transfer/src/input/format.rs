@@ -92,10 +92,11 @@ pub fn plain(beginning: &[u8]) -> Option<Error> {
     let is_plain = beginning.first().is_some_and(u8::is_ascii_alphanumeric)
         && memchr::memmem::find(first, b"\":").is_none();
     is_plain.then(|| {
-        Error::invalid(
-            format!("the input is neither JSON nor a table; to store each line of a text, write it as JSON first: \
-             jq -cR '{{line: .}}' FILE {advice}", advice = pipe()),
-        )
+        Error::invalid(format!(
+            "the input is neither JSON nor a table; to store each line of a text, write it as JSON first: \
+             jq -cR '{{line: .}}' FILE {}",
+            pipe()
+        ))
     })
 }
 
@@ -121,10 +122,11 @@ pub fn lone_header(input: &[u8]) -> Option<Error> {
     let line = text.trim();
     let is_header = !line.contains(['\n', '{', '}', '[', ']']) && line.contains([',', ';', '\t']);
     is_header.then(|| {
-        Error::invalid(
-            format!("the input is not JSON, but a single line; if it is the header of a table without rows, read it \
-             with {advice}", advice = FORMAT.with("csv")),
-        )
+        Error::invalid(format!(
+            "the input is not JSON, but a single line; if it is the header of a table without rows, read it \
+             with {}",
+            FORMAT.with("csv")
+        ))
     })
 }
 

@@ -119,10 +119,10 @@ impl Table {
         if let Some(key) = key {
             // A key such as 12.50 must keep its digits.
             structure.columns[key].kind = Type::Text;
-            notes.push(
-                format!("the table is an export of BlockDB: its rows get the keys in $key, and $seq, $time and the like are \
-                 left out; {AS_IS} stores them as fields"),
-            );
+            notes.push(format!(
+                "the table is an export of BlockDB: its rows get the keys in $key, and $seq, $time and the like are \
+                 left out; {AS_IS} stores them as fields"
+            ));
         }
         notes.insert(0, description(&structure.columns));
         let mut names = Vec::new();

@@ -169,7 +169,7 @@ fn check_text(heading: &[String], rows: Sample<'_>, dialect: Dialect) -> Result<
     if is_sentence { Err(logs::refused("a text with sentences")) } else { Ok(()) }
 }
 
-/// Refuses a table whose first row looks like a header, although `--columns` alone is for a table without one.
+/// Refuses a table whose first row looks like a header, although `columns` alone is for a table without one.
 fn check_first_row(names: &[Option<String>], sample: Sample<'_>, dialect: Dialect) -> Result<()> {
     let rows = first_rows(sample, dialect).filter(|(_, row)| row.len() >= names.len());
     let rows: Vec<(u64, Vec<String>)> = rows.collect();

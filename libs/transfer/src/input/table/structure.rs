@@ -36,7 +36,7 @@ const TOTALS: [&str; 14] = [
     "总计",
 ];
 
-/// How a table is read. `import --state` stores it, so that the rest of a file is read like its beginning.
+/// How a table is read. The state file stores it, so that the rest of a file is read like its beginning.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Structure {
     pub dialect: Dialect,
