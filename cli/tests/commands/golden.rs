@@ -21,7 +21,6 @@ use flate2::read::DeflateDecoder;
 use tokio::runtime::Runtime;
 use zip::ZipArchive;
 
-use crate::shell;
 use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::server::Server;

@@ -204,8 +204,11 @@ for sql in sys.argv[2:]:
     print(best * 1000, ';'.join(''.join(f'{value},' for value in row) for row in rows))
 ";
 
+/// The milliseconds that a query took, and its rows.
+type Timed = (f64, Vec<String>);
+
 /// Asks DuckDB. Returns `None` if the Python package is missing.
-fn ask_duckdb(folder: &Path, records: u64) -> Result<Option<Vec<(f64, Vec<String>)>>> {
+fn ask_duckdb(folder: &Path, records: u64) -> Result<Option<Vec<Timed>>> {
     if !Command::new("python3").args(["-c", "import duckdb"]).output()?.status.success() {
         return Ok(None);
     }

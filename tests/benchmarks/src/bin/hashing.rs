@@ -83,7 +83,7 @@ fn measure(variant: &str, records: u64) -> Result<Vec<(usize, [f64; 2], String)>
     let is_program = variant.contains('/');
     let folder = tempfile::tempdir_in(".")?;
     let mut measured = Vec::new();
-    for test in 0..TESTS.len() {
+    for (test, name) in TESTS.iter().enumerate() {
         let mut command = Command::new(if is_program { Path::new(variant) } else { &own });
         command.arg(format!("test={test}")).arg(records.to_string()).arg(folder.path());
         if !is_program {
@@ -97,7 +97,7 @@ fn measure(variant: &str, records: u64) -> Result<Vec<(usize, [f64; 2], String)>
             child.wait()?;
             continue;
         }
-        ensure!(child.wait()?.success(), "{variant}: {:?} failed", TESTS[test]);
+        ensure!(child.wait()?.success(), "{variant}: {name:?} failed");
         let mut words = line.trim().splitn(3, ' ');
         let mut number = || anyhow::Ok(words.next().context("a number is missing")?.parse()?);
         let time = [number()?, number()?];
