@@ -40,8 +40,10 @@ const SERVER: [&str; 10] = [
     "process",
 ];
 
-/// The only uses of a later module. A host includes a file system, and each job checks its own settings.
-const EXCEPTIONS: [(&str, &str); 2] = [("host", "disk"), ("config", "jobs")];
+/// The only uses of a later module. A host includes a file system, the tests of locks explore thread schedules, and each
+/// job checks its own settings.
+const EXCEPTIONS: [(&str, &str); 3] =
+    [("host", "disk"), ("transaction", "schedules"), ("config", "jobs")];
 
 const FILES_PER_FOLDER_MAX: usize = 25;
 
