@@ -25,13 +25,15 @@ impl Tree {
     /// Reads the project. Returns `None`, and prints that the test is skipped, if it is not a git checkout.
     pub fn read() -> Option<Tree> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        // Without this option, git refuses a checkout that belongs to another user.
-        let list = ["-c", "safe.directory=*", "ls-files", "-z"];
-        let listed = Command::new("git").args(list).current_dir(root).output();
-        let Some(listed) = listed.ok().filter(|listed| listed.status.success()) else {
+        if !root.join(".git").exists() {
             println!("skipped: this copy of the sources is not a git checkout");
             return None;
-        };
+        }
+        // Without this option, git refuses a checkout that belongs to another user.
+        let list = ["-c", "safe.directory=*", "ls-files", "-z"];
+        let listed = Command::new("git").args(list).current_dir(root).output().unwrap();
+        let errors = String::from_utf8_lossy(&listed.stderr);
+        assert!(listed.status.success(), "git cannot list the files of the project: {errors}");
         let listed = String::from_utf8(listed.stdout).unwrap();
         // A tracked file may have been deleted in this checkout.
         let paths = listed.split_terminator('\0').filter(|path| root.join(path).exists());
