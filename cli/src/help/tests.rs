@@ -1,7 +1,9 @@
+use std::cell::RefCell;
+use std::ffi::OsString;
 use std::path::Path;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::{
     FIRST_STEPS, HEADINGS, OPTIONS_NOTES, commands_of, examples_and_notes, global_options,
@@ -11,6 +13,17 @@ use crate::args::Cli;
 /// A screen and a half. A new command must replace another one, or become a subcommand.
 const OVERVIEW_LINES_MAX: usize = 75;
 const COLUMNS_MAX: usize = 80;
+
+thread_local! {
+    /// Building the definition takes much longer than parsing a command line with it.
+    static DEFINITION: RefCell<Command> = RefCell::new(Cli::definition().term_width(COLUMNS_MAX));
+}
+
+fn matches_of<W: Into<OsString> + Clone>(
+    words: impl Iterator<Item = W>,
+) -> Result<ArgMatches, clap::Error> {
+    DEFINITION.with_borrow_mut(|definition| definition.try_get_matches_from_mut(words))
+}
 
 /// All commands and subcommands, each with the words that name it, such as `key rotate`.
 fn all_commands() -> Vec<(String, Command)> {
@@ -30,7 +43,7 @@ fn all_commands() -> Vec<(String, Command)> {
 /// The help that `blockdb` prints for these arguments.
 fn help(arguments: &str) -> String {
     let words = ["blockdb"].into_iter().chain(arguments.split(' '));
-    let error = Cli::definition().term_width(COLUMNS_MAX).try_get_matches_from(words).unwrap_err();
+    let error = matches_of(words).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{arguments}");
     error.render().to_string()
 }
@@ -61,8 +74,7 @@ fn parse(line: &str) -> String {
         .unwrap_or_else(|| panic!("a quote is open:\n{line}"));
     let call = words.into_iter().skip_while(|word| word != "blockdb");
     let call = call.take_while(|word| !["|", ">", ">>"].contains(&word.as_str()));
-    let matches = Cli::definition().try_get_matches_from(call);
-    let matches = matches.unwrap_or_else(|error| panic!("{line}\n{error}"));
+    let matches = matches_of(call).unwrap_or_else(|error| panic!("{line}\n{error}"));
     Cli::from_arg_matches(&matches).unwrap();
     let (name, inner) = matches.subcommand().unwrap();
     inner.subcommand_name().map_or(name.to_owned(), |inner| format!("{name} {inner}"))
@@ -109,7 +121,7 @@ fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
         }
     }
     let line = "blockdb man --db elsewhere --signing-key a --cose-key b";
-    let matches = Cli::definition().try_get_matches_from(line.split(' ')).unwrap();
+    let matches = matches_of(line.split(' ')).unwrap();
     assert_eq!(Cli::from_arg_matches(&matches).unwrap().db, Path::new("elsewhere"));
 }
 

@@ -139,7 +139,9 @@ fn of_commands(root: &Path, found: &mut BTreeSet<String>) {
     let text = read(&root.join("cli/src/args.rs"));
     let (_, commands) = text.split_once("enum Command {").unwrap();
     let variants = commands.lines().take_while(|line| !line.starts_with('}')).map(str::trim);
-    let variants = variants.filter(|line| line.starts_with(char::is_uppercase));
+    // A line of a help text can begin with a capital too.
+    let variants =
+        variants.filter(|line| line.starts_with(char::is_uppercase) && !line.contains(' '));
     found.extend(variants.map(|line| format!("command {}", name(line))));
 }
 
