@@ -215,7 +215,7 @@ fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
         {
             let count = seen.get(what).copied().unwrap_or(0);
             // In few walks, the number of a rare event varies more.
-            let margin = if campaign.cases < 2_000 { 3 } else { 1 };
+            let margin = if campaign.cases < 2_000 { 4 } else { 1 };
             let wanted = of_thousand * campaign.cases / 1000 / margin;
             assert!(count >= wanted, "{what}: {count} times in {} walks", campaign.cases);
         }

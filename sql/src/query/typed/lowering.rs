@@ -442,8 +442,9 @@ impl Lowering {
             call.name = Ident::new(name).into();
             return Ok(Expr::Function(call));
         }
-        let refusal =
-            || unsupported(format_args!("this form of the function {name}"), "see docs/guides/sql.md");
+        let refusal = || {
+            unsupported(format_args!("this form of the function {name}"), "see docs/guides/sql.md")
+        };
         let mut list = match std::mem::replace(&mut call.args, FunctionArguments::None) {
             FunctionArguments::None => return Ok(self.call(&name, Vec::new())),
             FunctionArguments::Subquery(_) => return Err(refusal()),
