@@ -10,14 +10,14 @@ FROM ${BASE} AS build
 ARG COMMAND=
 WORKDIR /source
 COPY . .
-RUN test -n "$COMMAND" || CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --release --locked -p blockdb-cli
+RUN test -n "$COMMAND" || cargo build --profile packages --locked -p blockdb-cli
 # Authorities for connections to witnesses, buckets and webhooks.
 RUN test -e /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install --yes --no-install-recommends ca-certificates; }
 # The image contains the command, the libraries that it needs, and no shell.
 RUN set -e; \
     mkdir -p /image/usr/bin /image/etc/ssl/certs /image/certs /image/data /image/tmp; \
-    cp "${COMMAND:-target/release/blockdb}" /image/usr/bin/blockdb; \
+    cp "${COMMAND:-target/packages/blockdb}" /image/usr/bin/blockdb; \
     chmod 755 /image/usr/bin/blockdb; \
     ldd /image/usr/bin/blockdb > /libraries; \
     cp --dereference --parents $(grep --only-matching '/[^ ]*' /libraries) /image; \

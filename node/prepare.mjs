@@ -12,8 +12,7 @@ const root = join(folder, '..')
 
 /** Runs a program in `cwd`, and ends with `advice` if it is missing. */
 function run(program, args, cwd, advice) {
-  const env = { ...process.env, CARGO_PROFILE_RELEASE_STRIP: 'debuginfo' }
-  const ran = spawnSync(program, args, { cwd, env, stdio: 'inherit' })
+  const ran = spawnSync(program, args, { cwd, stdio: 'inherit' })
   if (ran.error) fail(`${program} cannot be run (${ran.error.message}). ${advice}`)
   if (ran.status !== 0) fail(`${program} ${args.join(' ')} has failed; see its messages above`)
 }

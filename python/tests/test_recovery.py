@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import sys
 import warnings
 from pathlib import Path
 
@@ -57,3 +58,8 @@ def test_an_orderly_opening_warns_of_nothing(tmp_path: Path) -> None:
         found = asyncio.run(look())
     assert found is not None
     assert (found.clean, found.created, found.warnings) == (True, False, [])
+
+
+@pytest.mark.parametrize("name", ["RecoveryWarning", "connect", "open", "repair", "restore"])
+def test_the_module_of_databases_has_the_names_for_opening_them(name: str) -> None:
+    assert getattr(sys.modules["blockdb.database"], name) is getattr(blockdb, name)

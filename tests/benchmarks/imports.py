@@ -150,7 +150,8 @@ def compare(blockdb: Path, folder: Path, count: int, rounds: int, scattered: boo
     paths = write_files(folder, count, scattered)
     order = "scattered" if scattered else "ascending"
     print(f"{count:,} records with {order} keys, medians of {rounds} rounds")
-    print(f"{'':8}{'BlockDB s':>12}{'DuckDB s':>12}{'ratio':>8}{'BlockDB MB':>12}{'DuckDB MB':>12}")
+    print("\n| work | BlockDB, s | DuckDB, s | ratio | BlockDB, MB | DuckDB, MB |")
+    print("|---|---:|---:|---:|---:|---:|")
     for name in FORMATS:
         show(name, [import_both(blockdb, folder, name, paths[name], count) for _ in range(rounds)])
     customer = "c-7"
@@ -203,12 +204,12 @@ def check(program: str, found: int, expected: int) -> None:
 
 
 def show(name: str, runs: list[tuple[Run, Run]]) -> None:
-    """Prints the medians of both programs."""
+    """Prints the medians of both programs. A ratio above 1 means that BlockDB is faster."""
     seconds = [statistics.median(pair[side].seconds for pair in runs) for side in (0, 1)]
     memory = [max(pair[side].memory for pair in runs) / 10**6 for side in (0, 1)]
     print(
-        f"{name:8}{seconds[0]:12.2f}{seconds[1]:12.2f}{seconds[0] / seconds[1]:8.2f}"
-        f"{memory[0]:12.0f}{memory[1]:12.0f}",
+        f"| {name} | {seconds[0]:.2f} | {seconds[1]:.2f} | {seconds[1] / seconds[0]:.2f} "
+        f"| {memory[0]:.0f} | {memory[1]:.0f} |",
         flush=True,
     )
 

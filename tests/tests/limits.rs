@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db, IndexOptions, Options, Value, VerifyOptions, doc};
 
-/// The tests print the time that opening takes; `docs/reference/benchmarks.md` records it. It varies with the load of the
+/// The tests print the time that opening takes; `docs/internals/measuring.md` records it. It varies with the load of the
 /// machine. A longer time than this indicates a fault in the engine.
 const FAR_TOO_LONG: Duration = Duration::from_secs(20);
 

@@ -2,11 +2,12 @@
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
-//! are only changed by `golden --write`, `vectors --write` and `reports`.
+//! are only changed by `bench --page`, `golden --write`, `vectors --write` and `reports`.
 
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
 
+mod bench;
 mod checks;
 mod folders;
 mod languages;
@@ -71,6 +72,9 @@ enum Task {
     Lint,
     /// Compare BlockDB with RocksDB, fjall and SQLite (see tests/benchmarks; the first build takes long)
     Bench {
+        /// Measure all figures of docs/reference/benchmarks.md instead, and write them there and to README.md
+        #[arg(long, conflicts_with = "args")]
+        page: bool,
         /// Arguments for the benchmark; `--help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -161,15 +165,8 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Test { bundlers: true, .. } => bundlers::run(),
         Task::Test { only, .. } => checks::run(&only),
         Task::Lint => checks::run(&[Part::Lint]),
-        Task::Bench { args } => {
-            let manifest = "tests/benchmarks/Cargo.toml";
-            let program = ["--bin", "blockdb-benchmarks", "--features", bench_feature(&args)];
-            Step::cargo("bench", ["run", "--release", "--manifest-path", manifest])
-                .args(program.map(str::to_owned))
-                .arg("--")
-                .args(args)
-                .quietly()
-        }
+        Task::Bench { page: true, .. } => bench::write_page(),
+        Task::Bench { args, .. } => bench::compare(args),
         Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
@@ -183,14 +180,6 @@ fn run(task: Task) -> anyhow::Result<()> {
         }
         Task::Reports => reports::write(),
     }
-}
-
-/// The feature of the benchmarks for these arguments. RocksDB takes 20 minutes to build, so it is left out unless the
-/// engines include it.
-fn bench_feature(args: &[String]) -> &'static str {
-    let chooses = args.iter().any(|word| word.starts_with("--engines"));
-    let names_rocksdb = args.iter().any(|word| word.contains("rocksdb"));
-    if chooses && !names_rocksdb { "peers" } else { "rocksdb" }
 }
 
 /// Builds the release packages for a language.
@@ -263,17 +252,8 @@ mod tests {
     #[test]
     fn arguments_after_a_command_are_passed_on_unchanged() {
         let door = Door::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
-        let Task::Bench { args } = door.task else { panic!("not a bench") };
+        let Task::Bench { args, .. } = door.task else { panic!("not a bench") };
         assert_eq!(args, ["--rounds", "3", "--markdown"]);
-    }
-
-    #[test]
-    fn rocksdb_is_built_only_for_benchmarks_that_measure_it() {
-        let feature =
-            |line: &str| bench_feature(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
-        assert_eq!(feature("--rounds 3"), "rocksdb");
-        assert_eq!(feature("--engines blockdb,rocksdb+check"), "rocksdb");
-        assert_eq!(feature("--engines=blockdb,fjall"), "peers");
     }
 
     #[test]

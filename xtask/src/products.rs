@@ -30,8 +30,8 @@ pub fn command() -> PathBuf {
 
 /// Builds the command for release packages, and returns its path.
 pub fn release_command() -> anyhow::Result<PathBuf> {
-    let build = ["build", "--release", "-p", "blockdb-cli", "--locked"];
+    let build = ["build", "--profile", workspace::PACKAGES, "-p", "blockdb-cli", "--locked"];
     Step::cargo("release command", build).run()?;
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
-    Ok(workspace::target().join("release").join(name))
+    Ok(workspace::target().join(workspace::PACKAGES).join(name))
 }

@@ -22,6 +22,9 @@ pub const TREE: [&str; 4] = [
 /// Selects the command as `cargo xtask demo` builds it: without the server, because new users wait for this build.
 pub const DEMO: [&str; 4] = ["--locked", "-p", "blockdb-cli", "--no-default-features"];
 
+/// The profile of release packages, and the name of its folder below the build folder.
+pub const PACKAGES: &str = "packages";
+
 /// Converts a path to a command-line argument.
 pub fn word(path: &Path) -> String {
     path.to_string_lossy().into_owned()

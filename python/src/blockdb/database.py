@@ -416,3 +416,14 @@ def _ran(told: tuple[str, str | None, list[str | Record | None]]) -> results.Run
             for each in found
         ],
     )
+
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Lets programs import these names from here. Their module imports this one."""
+        if name not in ("RecoveryWarning", "connect", "open", "repair", "restore"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from blockdb import opening
+
+        return getattr(opening, name)

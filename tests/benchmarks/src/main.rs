@@ -49,7 +49,7 @@ struct Arguments {
     /// Folder for the databases (default: next to the program)
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Replace the section "Speed" of FILE, such as docs/reference/benchmarks.md. Another file gets the complete report
+    /// Write the report to FILE too
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
     /// Write the results of every round to FILE as JSON
@@ -109,12 +109,6 @@ fn compare(arguments: &Arguments) -> Result<()> {
     let document = report::document(&session, &machine, &outcomes);
     println!("{document}");
     if let Some(path) = &arguments.markdown {
-        let replaced = match path.exists() {
-            true => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
-            false => String::new(),
-        };
-        let section = report::speed_section(&session, &machine, &outcomes);
-        let document = report::with_speed_section(&replaced, &section).unwrap_or(document);
         std::fs::write(path, document).with_context(|| path.display().to_string())?;
     }
     if let Some(path) = &arguments.json {

@@ -1,5 +1,4 @@
-//! Medians, ratios and tables in Markdown. They are printed at the end, and one is in docs/reference/benchmarks.md. In every ratio, a
-//! value above 1 means that BlockDB is better.
+//! Medians, ratios and tables in Markdown. In every ratio, a value above 1 means that BlockDB is better.
 
 use std::fmt::Write;
 
@@ -10,38 +9,6 @@ use crate::session::{Outcome, Session, name};
 use crate::workload::{Measured, Workload};
 
 const LOCK: &str = include_str!("../Cargo.lock");
-
-/// The heading of the section of the page that this program writes.
-const SPEED: &str = "## Speed\n";
-
-/// Replaces the section "Speed" of `page`. Returns `None` if the page has no such section.
-pub fn with_speed_section(page: &str, section: &str) -> Option<String> {
-    let (before, rest) = page.split_once(SPEED)?;
-    let after = rest.find("\n## ").map_or("", |start| &rest[start..]);
-    Some(format!("{before}{section}{after}"))
-}
-
-/// Returns the section "Speed" of the page: the facts that decide the figures, and the table without padding.
-pub fn speed_section(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
-    let named = |engine: &Kind| format!("{} {}", engine.name(), version(*engine));
-    let versions: Vec<String> = session.engines.iter().map(named).collect();
-    let mut text = format!(
-        "{SPEED}\n{}, {} cores, {}. Appending and syncing 4 KiB takes {:.0} us (p50) or {:.0} us (p99). The table has the \
-         medians of {}\nrounds with {} records, and the largest deviation of a round.\nVersions: {}.\n\n",
-        machine.processor,
-        machine.cores,
-        machine.file_system,
-        machine.sync_us_p50,
-        machine.sync_us_p99,
-        session.rounds,
-        grouped(session.records as f64),
-        versions.join(", "),
-    );
-    for row in speeds(&session.engines, outcomes).lines().filter(|line| line.starts_with('|')) {
-        let _ = writeln!(text, "{}", row.split_whitespace().collect::<Vec<_>>().join(" "));
-    }
-    text
-}
 
 /// Returns the complete report.
 pub fn document(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
@@ -56,18 +23,18 @@ pub fn document(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> S
 
 /// Describes the conditions of the measurements in enough detail to repeat them.
 pub fn conditions(session: &Session, machine: &Machine) -> String {
-    let mut text = String::from("## Conditions\n\n");
+    let mut text = String::from("## Conditions\n\n| condition | in this run |\n|---|---|\n");
     let mut line = |what: &str, value: String| {
-        let _ = writeln!(text, "- {what}: {value}");
+        let _ = writeln!(text, "| {what} | {value} |");
     };
     line("processor", format!("{}, {} cores", machine.processor, machine.cores));
     line("memory", format!("{:.0} GiB, page cache warm in every run", machine.memory_gib));
-    line("system", format!("Linux {}, {}", machine.kernel, machine.file_system));
+    line("system", format!("Linux {}", machine.kernel));
     line(
         "disk",
         format!(
-            "4 KiB append and fdatasync {:.0} us (p50), {:.0} us (p99)",
-            machine.sync_us_p50, machine.sync_us_p99
+            "{}; appending and syncing 4 KiB takes {:.0} us (p50) or {:.0} us (p99)",
+            machine.file_system, machine.sync_us_p50, machine.sync_us_p99
         ),
     );
     line("data", format!("{} records, {}", grouped(session.records as f64), data::DESCRIPTION));
@@ -96,9 +63,11 @@ pub fn conditions(session: &Session, machine: &Machine) -> String {
          measured time contains neither"
             .to_owned(),
     );
+    let named = |engine: &Kind| format!("{} {}", engine.name(), version(*engine));
+    line("versions", session.engines.iter().map(named).collect::<Vec<_>>().join(", "));
     let settings = Settings { memory_bytes: session.memory_bytes, readers: 1 };
     for engine in &session.engines {
-        line(&format!("{} {}", engine.name(), version(*engine)), engine.options(&settings));
+        line(engine.name(), engine.options(&settings));
     }
     text
 }

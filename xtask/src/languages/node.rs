@@ -60,8 +60,9 @@ fn pack_unoptimised() -> anyhow::Result<Vec<PathBuf>> {
 /// if it is in `node/native`.
 pub fn package() -> anyhow::Result<()> {
     tools()?;
-    Step::cargo("node release", ["build", "--release", "-p", "blockdb-node", "--locked"]).run()?;
-    take_own("release", &products::release_command()?)?;
+    let build = ["build", "--profile", workspace::PACKAGES, "-p", "blockdb-node", "--locked"];
+    Step::cargo("node release", build).run()?;
+    take_own(workspace::PACKAGES, &products::release_command()?)?;
     compile()?;
     pack(&out(), true, &[])?;
     release::describe(&out(), &CRATES, &[])

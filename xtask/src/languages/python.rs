@@ -232,7 +232,7 @@ fn platform_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result
     let built = folder().join("built");
     folders::fresh(&built)?;
     let build = module(&format!("{} wheel", platform.name()), python, "maturin")
-        .args(words(["build", "--release", "--locked", "--out"]))
+        .args(words(["build", "--profile", workspace::PACKAGES, "--locked", "--out"]))
         .arg(word(&built))
         .args(platform.wheel_options())
         .env("CARGO_TARGET_DIR", word(&platform.wheel_folder()))
@@ -277,6 +277,7 @@ fn release_wheel(python: &Path, sdist: &Path, out: &Path) -> anyhow::Result<()> 
             "--wheel-dir",
         ]))
         .args([word(&built), word(sdist)])
+        .env("MATURIN_PEP517_ARGS", format!("--profile {}", workspace::PACKAGES))
         .env("CARGO_TARGET_DIR", word(&workspace::target()))
         .run()?;
     let (staged, command) = (open_wheel(python, &built)?, products::release_command()?);

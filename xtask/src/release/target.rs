@@ -158,7 +158,7 @@ impl Target {
 
     /// The folder in which cargo stores the results.
     fn results(self) -> PathBuf {
-        workspace::target().join(self.triple()).join("release")
+        workspace::target().join(self.triple()).join(workspace::PACKAGES)
     }
 
     /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
@@ -178,7 +178,7 @@ impl Target {
         } else {
             self.prepare(Step::cargo(&name, ["build", "--target", self.triple()]))?
         };
-        Ok(step.args(["--release", "--locked"].map(str::to_owned)))
+        Ok(step.args(["--profile", workspace::PACKAGES, "--locked"].map(str::to_owned)))
     }
 
     /// The options with which maturin builds a wheel for the platform.
@@ -200,7 +200,7 @@ impl Target {
     /// Sets the variables that every release build for the platform needs, also that of maturin.
     pub fn prepare(self, step: Step) -> anyhow::Result<Step> {
         // The linker removes symbols, because `strip` only knows files of its own system.
-        let step = step.env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
+        let step = step.env("CARGO_PROFILE_PACKAGES_STRIP", "symbols");
         if self.is_linux() {
             return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", word(&zig()?)));
         }

@@ -57,7 +57,7 @@ const WORKLOADS: [Workload; 7] = [
 fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let records: u64 = arguments.next().map_or(Ok(1_000_000), |word| word.parse())?;
-    let seconds: u64 = arguments.next().map_or(Ok(1), |word| word.parse())?;
+    let seconds: f64 = arguments.next().map_or(Ok(1.0), |word| word.parse())?;
     let ending = arguments.next().unwrap_or_default();
     let folder = tempfile::tempdir_in(".")?;
     let encrypted = Options::new().master_key(MasterKey::new(&MasterKey::generate()));
@@ -86,7 +86,7 @@ fn main() -> Result<()> {
                 // Each run has its own numbers.
                 runs += 1;
                 let first = runs << 32;
-                pair[number] = run(&db, first, Duration::from_secs(seconds))?;
+                pair[number] = run(&db, first, Duration::try_from_secs_f64(seconds)?)?;
                 db.close()?;
                 rates[number].push(pair[number]);
             }

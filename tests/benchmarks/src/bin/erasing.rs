@@ -25,7 +25,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const WRITERS: u64 = 4;
 /// How long the writers are measured alone.
 const ALONE: Duration = Duration::from_secs(5);
-const PHASES: [&str; 3] = ["alone", "one call", "single calls"];
+const PHASES: [&str; 3] = ["none", "one call", "single calls"];
 
 /// The work of the writers during one phase.
 #[derive(Default)]
@@ -75,9 +75,9 @@ fn main() -> Result<()> {
     })?;
 
     println!(
-        "{erased} of {records} records are erased twice, while {WRITERS} writers insert single records:"
+        "{erased} of {records} records are erased twice, while {WRITERS} writers insert single records:\n"
     );
-    println!("| | seconds | inserts per second | longest insert, ms |");
+    println!("| erasure | seconds | inserts per second | longest insert, ms |");
     println!("|---|---:|---:|---:|");
     for ((name, time), work) in PHASES.iter().zip(times).zip(&work) {
         let seconds = time.as_secs_f64();
@@ -154,7 +154,8 @@ fn erase_single_records(events: &Collection, records: u64, erased: u64) -> Resul
         bytes_max = bytes_max.max(written_bytes().unwrap_or(before) - before);
     }
     if count > 0 {
-        println!("Erasing one of {records} records writes up to {:.1} MB.", bytes_max as f64 / 1e6);
+        println!("| erasure | most MB written |\n|---|---:|");
+        println!("| one record | {:.1} |\n", bytes_max as f64 / 1e6);
     }
     Ok(count)
 }

@@ -207,9 +207,10 @@ for sql in sys.argv[2:]:
 /// The milliseconds that a query took, and its rows.
 type Timed = (f64, Vec<String>);
 
-/// Asks DuckDB. Returns `None` if the Python package is missing.
+/// Asks DuckDB, through the interpreter `PYTHON` or `python3`. Returns `None` if the Python package is missing.
 fn ask_duckdb(folder: &Path, records: u64) -> Result<Option<Vec<Timed>>> {
-    if !Command::new("python3").args(["-c", "import duckdb"]).output()?.status.success() {
+    let python = std::env::var_os("PYTHON").unwrap_or_else(|| "python3".into());
+    if !Command::new(&python).args(["-c", "import duckdb"]).output()?.status.success() {
         return Ok(None);
     }
     let path = folder.join("records.csv");
@@ -222,7 +223,7 @@ fn ask_duckdb(folder: &Path, records: u64) -> Result<Option<Vec<Timed>>> {
     let queries = questions("strftime(make_timestamp(at_s * 1000000), '%Y-%m')")
         .into_iter()
         .map(|question| question.sql);
-    let ran = Command::new("python3").args(["-c", DUCKDB]).arg(&path).args(queries).output()?;
+    let ran = Command::new(&python).args(["-c", DUCKDB]).arg(&path).args(queries).output()?;
     ensure!(ran.status.success(), "DuckDB failed: {}", String::from_utf8_lossy(&ran.stderr));
     let text = String::from_utf8(ran.stdout)?;
     let answers = text.lines().map(|line| {
@@ -242,7 +243,9 @@ fn main() -> Result<()> {
     let collection = load(&db, records)?;
     let sqlite = load_sqlite(&folder.path().join("t.sqlite"), records)?;
     let duckdb = ask_duckdb(folder.path(), records)?;
-    println!("| {records} records, ms | BlockDB | SQLite | DuckDB |\n|---|---|---|---|");
+    println!(
+        "{records} records\n\n| milliseconds | BlockDB | SQLite | DuckDB |\n|---|---|---|---|"
+    );
     let mut past = Vec::new();
     for (at, question) in questions("strftime('%Y-%m', at_s, 'unixepoch')").into_iter().enumerate()
     {

@@ -81,16 +81,18 @@ fn sorted(mut figures: Vec<f64>) -> Vec<f64> {
     figures
 }
 
-fn tell(what: &str, turns: Vec<f64>, aim: &str) {
+/// Prints a row with times.
+fn tell(what: &str, turns: Vec<f64>) {
     let turns = sorted(turns);
     let (median, best) = (turns[turns.len() / 2], turns[0]);
-    println!("{what}: median {median:.2} us, best {best:.2} us{aim}");
+    println!("| {what}, us | {median:.1} | {best:.1} |");
 }
 
-fn tell_rate(what: &str, turns: Vec<f64>, aim: &str) {
+/// Prints a row with rates.
+fn tell_rate(what: &str, turns: Vec<f64>) {
     let turns = sorted(turns);
     let (median, best) = (1e6 / turns[turns.len() / 2], 1e6 / turns[0]);
-    println!("{what}: median {median:.0} a second, best {best:.0}{aim}");
+    println!("| {what}, per second | {median:.0} | {best:.0} |");
 }
 
 /// Creates proofs for random leaves, new ones in each turn. The first turns read tiles that no earlier proof has
@@ -101,14 +103,13 @@ fn make(db: &Db) -> Result<()> {
     let view = database.shard.snapshot().by_name("records")?.clone();
     let tiles = view.core.ledger.tiles();
     let mut leaves = scattered(size);
-    for pass in ["first 50,000", "next 50,000", "next 50,000", "next 50,000"] {
+    for pass in ["first", "second", "third", "fourth"] {
         let taken = turns(|| {
             let leaf = leaves.next().expect("no end");
             std::hint::black_box(blockdb::proof::inclusion_path(&tiles.path(), leaf, size)?);
             Ok(())
         })?;
-        let mean = taken.iter().sum::<f64>() / taken.len() as f64;
-        tell(&format!("making a proof, {pass}: mean {mean:.2} us"), taken, " (aim 20)");
+        tell(&format!("creating a proof, {pass} 50,000"), taken);
     }
     Ok(())
 }
@@ -121,17 +122,17 @@ fn check(records: &Collection, count: u64, keys: &VerifierKeys, note: &str) -> R
         receipts.push(records.prove(&key(numbers.next().expect("no end")))?);
         Ok(())
     })?;
-    tell("prove, a whole receipt", taken, "");
+    tell("creating a whole receipt", taken);
     receipts.truncate(RECEIPTS);
     let body = document(0).as_bytes().len();
     let largest = receipts.iter().map(Vec::len).max().unwrap_or(0);
-    println!("receipt: {} bytes beyond a body of {body} (aim 2048)", largest - body);
+    println!("| the largest receipt without its document, bytes | {} | |", largest - body);
     let mut next = receipts.iter().cycle();
     let taken = turns(|| {
         std::hint::black_box(blockdb::check(next.next().expect("no end"), keys)?);
         Ok(())
     })?;
-    tell("check, signature included", taken, "");
+    tell("checking a receipt", taken);
     let known = VerifiedCheckpoint::verify(note, keys)?;
     let taken = turns(|| {
         let options = CheckOptions { known: Some(&known), ..Default::default() };
@@ -139,13 +140,14 @@ fn check(records: &Collection, count: u64, keys: &VerifierKeys, note: &str) -> R
         std::hint::black_box(blockdb::proof::check(receipt, keys, options)?);
         Ok(())
     })?;
-    tell("check beyond the signature", taken, " (aim 5)");
+    tell("checking a receipt whose checkpoint is known", taken);
     Ok(())
 }
 
 /// Verified reads. The proof is checked each time, but the signature of the checkpoint was verified before.
 fn read(records: &Collection, count: u64) -> Result<()> {
-    for range in [10_000, 100_000, count].map(|range| range.min(count)) {
+    for (among, range) in [("10,000", 10_000), ("100,000", 100_000), ("all", count)] {
+        let range = range.min(count);
         let mut numbers = scattered(range);
         let mut number = || numbers.next().expect("no end");
         // The records that fit into the cache are read before the measurement.
@@ -153,9 +155,9 @@ fn read(records: &Collection, count: u64) -> Result<()> {
             records.get_verified(&key(number))?;
         }
         let verified = turns(|| Ok(records.get_verified(&key(number())).map(drop)?))?;
-        tell_rate(&format!("verified reads among {range}"), verified, " (aim 100,000)");
+        tell_rate(&format!("verified reads among {among} records"), verified);
         let plain = turns(|| Ok(records.get(&key(number())).map(drop)?))?;
-        tell_rate(&format!("plain reads among {range}"), plain, "");
+        tell_rate(&format!("plain reads among {among} records"), plain);
     }
     let end = count.min(1_000_000);
     let (begun_us, mut scanned) = (thread_us(), 0u64);
@@ -164,7 +166,7 @@ fn read(records: &Collection, count: u64) -> Result<()> {
         scanned += 1;
     }
     let rate = scanned as f64 * 1e6 / (thread_us() - begun_us);
-    println!("verified scan: {rate:.0} records a second");
+    println!("| records of a verified scan, per second | {rate:.0} | |");
     Ok(())
 }
 
@@ -179,7 +181,7 @@ fn verify(db: &Db, count: u64) -> Result<()> {
         anyhow::ensure!(report.is_clean(), "{:?}", report.faults);
         taken.push((thread_us() - begun_us) / count as f64);
     }
-    tell_rate("verify, records", taken, " (aim 500,000)");
+    tell_rate("records of `verify`", taken);
     Ok(())
 }
 
@@ -234,12 +236,13 @@ fn write(db: &Db, records: &Collection, other_records: &Collection, count: u64) 
         prover.join().map_err(|_| anyhow::anyhow!("the prover panicked"))??;
         written
     })?;
+    println!("\n| a durable insert, us | p50 | p99 |\n|---|---:|---:|");
     for (what, taken) in OTHERS.into_iter().zip(taken) {
         let taken = sorted(taken);
         let (p50, p99) = (taken[taken.len() / 2], taken[taken.len() * 99 / 100]);
-        println!("durable insert {what}: p50 {p50:.0} us, p99 {p99:.0} us");
+        println!("| {what} | {p50:.0} | {p99:.0} |");
     }
-    println!("proofs made meanwhile: {}", proofs.load(Ordering::Relaxed));
+    println!("\nproofs made meanwhile: {}", proofs.load(Ordering::Relaxed));
     Ok(())
 }
 
@@ -264,6 +267,7 @@ fn main() -> Result<()> {
 
     let db = Options::new().verifier_key(&line).open(&path)?;
     let records = db.collection("records");
+    println!("\n| one thread | median | best |\n|---|---:|---:|");
     make(&db)?;
     check(&records, count, &keys, &note)?;
     read(&records, count)?;

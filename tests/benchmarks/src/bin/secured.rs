@@ -103,15 +103,20 @@ fn main() -> Result<()> {
     let runtime = Runtime::new()?;
     let plain = serve(&runtime, folder.path(), false)?;
     let secured = serve(&runtime, folder.path(), true)?;
-    println!("{:<8} {:>10} {:>16}  ratio", "", "neither", "TLS and tokens");
+    println!("| per second | TLS and tokens | neither | ratio |\n|---|---:|---:|---:|");
     type Call = fn(&Db, usize) -> Result<()>;
     for (name, call) in [("reads", read as Call), ("writes", write)] {
+        let mut rates = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
-            let [without, with] =
-                [&plain, &secured].map(|served| rate(length, &served.clients, call));
-            let (without, with) = (without?, with?);
-            println!("{name:<8} {without:>8.0}/s {with:>14.0}/s {:>6.2}", with / without);
+            for (served, rates) in [&plain, &secured].into_iter().zip(&mut rates) {
+                rates.push(rate(length, &served.clients, call)?);
+            }
         }
+        let [without, with] = rates.map(|mut rates| {
+            rates.sort_by(f64::total_cmp);
+            rates[ROUNDS / 2]
+        });
+        println!("| {name} | {with:.0} | {without:.0} | {:.2} |", with / without);
     }
     for served in [plain, secured] {
         drop(served.clients);

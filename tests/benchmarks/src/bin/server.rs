@@ -225,16 +225,16 @@ fn main() -> Result<()> {
     let written = here.collection("written");
     let records = here.collection("records");
 
-    println!("{CLIENTS} clients, records of 200 bytes, durable");
+    println!("{CLIENTS} clients, records of 200 bytes, durable\n");
     type Measure<'a> = &'a dyn Fn() -> Result<f64>;
     let show = |what: &str, measure: Measure, embedded: Measure| {
         if what.contains(&only) {
             let (rate, embedded) = (measure()?, embedded()?);
-            println!("{what:<28} {rate:>8.0}/s {embedded:>8.0}/s {:>6.2}", rate / embedded);
+            println!("| {what} | {rate:.0} | {embedded:.0} | {:.2} |", rate / embedded);
         }
         anyhow::Ok(())
     };
-    println!("{:<28} {:>10} {:>10}  ratio", "", "server", "embedded");
+    println!("| per second | server | embedded | ratio |\n|---|---:|---:|---:|");
 
     // The cost of gRPC itself, measured with the standard health service of tonic.
     let (_, health) = tonic_health::server::health_reporter();
@@ -284,7 +284,7 @@ fn main() -> Result<()> {
     let found = |record: Option<_>| record.map(|_: blockdb::Record| 1).context("it is there");
     let embedded = || rate(seconds, CLIENTS, |c, n| found(records.get(&some_key(c, n))?));
     let plain = || rate(seconds, CLIENTS, |c, n| found(of(c, "records").get(&some_key(c, n))?));
-    show("point reads", &plain, &embedded)?;
+    show("point reads, gRPC", &plain, &embedded)?;
     let tasks = |client, number, call| async move {
         let (collection, key) = ("records".to_owned(), some_key(number, call));
         BlockDbClient::new(client)
@@ -292,7 +292,7 @@ fn main() -> Result<()> {
             .await?;
         Ok(())
     };
-    show("point reads, event loop", &|| rate_of_tasks(seconds, &url, tasks), &embedded)?;
+    show("point reads, gRPC, event loop", &|| rate_of_tasks(seconds, &url, tasks), &embedded)?;
     let rest = |client: u64, number| {
         let mut http = open[client as usize].lock().map_err(|_| anyhow!("poisoned"))?;
         http.exchange(&get(client, number), " 200 ").map(|()| 1)

@@ -60,6 +60,11 @@ fn key(kind: &str, round: usize, thread: u64, number: u64, at: u64) -> String {
     format!("{kind}{round}-{thread}-{number:08}-{at}")
 }
 
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 fn main() -> Result<()> {
     let seconds = std::env::args().nth(1).map_or(Ok(4), |word| word.parse())?;
     let folder = tempfile::tempdir_in(".")?;
@@ -68,7 +73,7 @@ fn main() -> Result<()> {
     for name in names {
         db.create_collection(name, Default::default())?;
     }
-    let mut ratios = Vec::new();
+    let mut rates = [Vec::new(), Vec::new()];
     for round in 0..ROUNDS {
         let many = rate(seconds, |thread, number| {
             let items = (0..4).map(|at| (key("m", round, thread, number, at), document(number)));
@@ -83,21 +88,18 @@ fn main() -> Result<()> {
                 Ok(4)
             })
         })?;
-        println!(
-            "round {round}: insert_many of 4 {many:.0} records/s, transactions of 4 over two \
-             collections {transactions:.0} records/s, ratio {:.2}",
-            transactions / many
-        );
-        ratios.push(transactions / many);
+        rates[0].push(transactions);
+        rates[1].push(many);
     }
-    ratios.sort_by(f64::total_cmp);
-    println!("8 threads, durable: transactions reach {:.2} of insert_many (aim 0.5)", ratios[1]);
+    let [transactions, many] = rates.map(median);
+    println!("| medians | transaction | without one |\n|---|---:|---:|");
+    println!("| eight threads, durable, records per second | {transactions:.0} | {many:.0} |");
     db.close()?;
 
     let options = Options::new().durability(Durability::None);
     let db = options.open(folder.path().join("fast"))?;
     let events = db.create_collection("events", Default::default())?;
-    let mut extras = Vec::new();
+    let mut times = [Vec::new(), Vec::new()];
     for round in 0..ROUNDS {
         // Short turns let both use the same memtable under the same load of the machine.
         let (mut plain_ns, mut transaction_ns) = (0, 0);
@@ -118,15 +120,11 @@ fn main() -> Result<()> {
             transaction_ns += thread_ns()? - between;
         }
         let each = |ns: u64| ns as f64 / CALLS as f64 / 1000.0;
-        let (plain, transaction) = (each(plain_ns), each(transaction_ns));
-        println!(
-            "round {round}: insert {plain:.2} us, transaction of one insert {transaction:.2} us of \
-             processor time"
-        );
-        extras.push(transaction - plain);
+        times[0].push(each(transaction_ns));
+        times[1].push(each(plain_ns));
     }
-    extras.sort_by(f64::total_cmp);
-    println!("one thread, no disk: a transaction costs {:.2} us more (aim 2)", extras[1]);
+    let [transaction, plain] = times.map(median);
+    println!("| one insert without a disk, processor time in us | {transaction:.1} | {plain:.1} |");
     db.close()?;
     Ok(())
 }

@@ -35,14 +35,6 @@ fn more_than_one_is_better_for_rates_and_for_times() {
 }
 
 #[test]
-fn new_figures_replace_only_their_section() {
-    let page = "# Benchmarks\n\nfirst\n\n## Speed\n\nold\n\n## Proofs\n\nfigures\n";
-    let replaced = with_speed_section(page, "## Speed\n\nnew\n");
-    assert_eq!(replaced, Some(page.replace("old", "new")));
-    assert_eq!(with_speed_section("old\n", "## Speed\n\nnew\n"), None);
-}
-
-#[test]
 fn numbers_are_grouped_and_small_ones_keep_a_digit() {
     assert_eq!(grouped(1_234_567.0), "1,234,567");
     assert_eq!(grouped(999.6), "1,000");

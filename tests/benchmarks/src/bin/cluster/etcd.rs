@@ -46,7 +46,8 @@ struct Ignored {}
 pub fn version(etcd: &str) -> Result<String> {
     let output = Command::new(etcd).arg("--version").output().context("etcd --version")?;
     let text = String::from_utf8(output.stdout)?;
-    text.lines().next().map(str::to_owned).context("etcd prints no version")
+    let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    version.map(str::to_owned).context("etcd prints no version")
 }
 
 /// Starts three nodes of the program `etcd`. Returns them and their addresses.

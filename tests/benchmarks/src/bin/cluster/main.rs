@@ -186,7 +186,7 @@ fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
         )?);
     }
     if let Ok(program) = std::env::var("ETCD") {
-        println!("{}", etcd::version(&program)?);
+        println!("| peer | version |\n|---|---|\n| etcd | {} |\n", etcd::version(&program)?);
         let (nodes, urls) = etcd::start(&program, folder)?;
         let client = |number: usize| etcd::Client::new(runtime, &urls[number % urls.len()]);
         let clients: Vec<_> = (0..CLIENTS_MAX / SHARING).map(client).collect::<Result<_>>()?;
@@ -259,6 +259,17 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// Returns a row of the final table. `rates` has the rounds of each peer.
+fn row(name: &str, peers: &[&Peer], rates: &[Vec<f64>], separate: f64) -> String {
+    let of = |at: usize| median(rates[at].clone());
+    let (cluster, single) = (of(CLUSTER), of(SINGLE));
+    let etcd = match peers.iter().position(|peer| peer.name == "etcd").map(of) {
+        Some(etcd) => format!("{etcd:.0} | {:.2}", cluster / etcd),
+        None => "|".to_owned(),
+    };
+    format!("| {name} | {cluster:.0} | {etcd} | {single:.0} | {separate:.2} |")
+}
+
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if let [word, folder, listen] = &arguments[..]
@@ -288,6 +299,7 @@ fn main() -> Result<()> {
         let key = next.fetch_add(1, Ordering::Relaxed) % READ;
         read(client, &format!("r-{key}"))
     };
+    let mut rows = Vec::new();
     for (name, clients, calls) in [
         ("writes, 1 client", 1, Calls::Writes),
         ("writes, 16 clients", 16, Calls::Writes),
@@ -295,7 +307,7 @@ fn main() -> Result<()> {
         ("writes, 256 clients", 256, Calls::Writes),
         ("reads, 64 clients", 64, Calls::Reads),
         ("reads, 256 clients", 256, Calls::Reads),
-        ("1s reads, 64 clients", 64, Calls::RecentReads),
+        ("1 s reads, 64 clients", 64, Calls::RecentReads),
     ] {
         let can_run = |peer: &&Peer| calls != Calls::RecentReads || peer.read_recent.is_some();
         let peers: Vec<&Peer> = peers.iter().filter(can_run).collect();
@@ -315,6 +327,7 @@ fn main() -> Result<()> {
         }
         let calculated = separate::ratio(&used[CLUSTER], &used[SINGLE]);
         let first = median(rates[0].clone());
+        rows.push(row(name, &peers, &rates, calculated.ratio));
         for ((peer, rates), used) in peers.iter().zip(rates).zip(used) {
             let last = used.last().context("there is a round")?;
             let each: Vec<String> = last
@@ -342,5 +355,9 @@ fn main() -> Result<()> {
         }
         println!("{name:<20} calculated for separate machines: {calculated}");
     }
+    println!(
+        "\n| per second | cluster | etcd | cluster / etcd | one server | separate machines / one server |"
+    );
+    println!("|---|---:|---:|---:|---:|---:|\n{}", rows.join("\n"));
     Ok(())
 }

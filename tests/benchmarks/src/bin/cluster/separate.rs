@@ -11,7 +11,7 @@ pub struct Ratio {
     pub single_us: f64,
     pub busiest_us: f64,
     /// Calls per second of the cluster, divided by those of the single server.
-    ratio: f64,
+    pub ratio: f64,
     /// The smallest and the largest ratio of a round.
     range: (f64, f64),
 }

@@ -35,11 +35,10 @@ pub fn measure(length: Duration) -> Result<Vec<Row>> {
     let name = format!("{GROUPS} idle groups");
     Ok(vec![
         Row::new(format!("{name}: busiest node"), "% of a core", after.processor_percent)
-            .peer("1 group", before.processor_percent)
-            .target("≤ 5 %"),
+            .peer("1 group", before.processor_percent),
         Row::new(format!("{name}: memory of the largest node"), "MiB", largest(after.memory_mib))
             .peer("1 group", largest(before.memory_mib)),
-        Row::new(format!("{name}: added memory per replica"), "MiB", replica_mib).target("≤ 1 MiB"),
+        Row::new(format!("{name}: added memory per replica"), "MiB", replica_mib),
     ])
 }
 

@@ -6,7 +6,7 @@
 //!     --bin cluster -- groups [--seconds SECONDS] [--move-mb MB] [PART]...
 //! ```
 //!
-//! A missed target is not an error. If a part fails, the others still run, and the exit code is 1.
+//! If a part fails, the others still run, and the exit code is 1.
 
 mod cluster;
 mod idle;

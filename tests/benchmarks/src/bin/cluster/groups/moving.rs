@@ -39,9 +39,7 @@ pub fn measure(length: Duration, size_mb: usize) -> Result<Vec<Row>> {
     }
     let name = format!("{ROUNDS} moves of {size_mb} MB, {WRITERS} writers");
     Ok(vec![
-        Row::new(format!("{name}: longest write"), "ms", moving_ms)
-            .peer("no move", resting_ms)
-            .target("< 1,000 ms with 1 GB"),
+        Row::new(format!("{name}: longest write"), "ms", moving_ms).peer("no move", resting_ms),
         Row::new(format!("{name}: time of a move"), "s", median(seconds)),
     ])
 }

@@ -7,29 +7,23 @@ pub struct Row {
     figure: f64,
     /// What the figure is compared with, and its figure in the same run.
     peer: Option<(&'static str, f64)>,
-    /// A target without a unit applies to the ratio.
-    target: &'static str,
 }
 
 impl Row {
     pub fn new(name: impl Into<String>, unit: &'static str, figure: f64) -> Row {
-        Row { name: name.into(), unit, figure, peer: None, target: "" }
+        Row { name: name.into(), unit, figure, peer: None }
     }
 
     pub fn peer(self, name: &'static str, figure: f64) -> Row {
         Row { peer: Some((name, figure)), ..self }
     }
-
-    pub fn target(self, target: &'static str) -> Row {
-        Row { target, ..self }
-    }
 }
 
 /// Prints the rows as Markdown.
 pub fn print(rows: &[Row]) {
-    println!("| measurement | unit | figure | compared with | its figure | ratio | target |");
-    println!("|---|---|---:|---|---:|---:|---:|");
-    for Row { name, unit, figure, peer, target } in rows {
+    println!("| measurement | unit | figure | compared with | its figure | ratio |");
+    println!("|---|---|---:|---|---:|---:|");
+    for Row { name, unit, figure, peer } in rows {
         let comparison = match *peer {
             Some((peer, other)) if other > 0.0 => {
                 format!("{peer} | {} | {:.2}", rounded(other), figure / other)
@@ -37,7 +31,7 @@ pub fn print(rows: &[Row]) {
             Some((peer, other)) => format!("{peer} | {} |", rounded(other)),
             None => "| |".to_owned(),
         };
-        println!("| {name} | {unit} | {} | {comparison} | {target} |", rounded(*figure));
+        println!("| {name} | {unit} | {} | {comparison} |", rounded(*figure));
     }
 }
 

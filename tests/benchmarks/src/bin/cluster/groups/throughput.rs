@@ -68,7 +68,7 @@ impl Pair {
         };
         let name =
             format!("writes, {} groups and nodes, {clients} clients{mixed}", collections.len());
-        let separate = format!("{name}: calculated for separate machines");
+        let separate = format!("{name}: separate machines");
         Ok([
             Row::new(name, "calls/s", several).peer("1 group", one),
             Row::new(separate, "calls/s per core", 1e6 / calculated.busiest_us)
@@ -80,9 +80,8 @@ impl Pair {
 /// Compares three groups on three nodes with one group.
 pub fn three_groups(length: Duration) -> Result<Vec<Row>> {
     let (pair, mut rows) = (Pair::start(3)?, Vec::new());
-    for (clients, target) in [(64, "≥ 0.5"), (192, "≥ 0.9")] {
-        let [measured, calculated] = pair.write(length, clients, Choice::ByConnection)?;
-        rows.extend([measured.target(target), calculated]);
+    for clients in [64, 192] {
+        rows.extend(pair.write(length, clients, Choice::ByConnection)?);
     }
     rows.extend(pair.write(length, 192, Choice::Mixed)?);
     Ok(rows)

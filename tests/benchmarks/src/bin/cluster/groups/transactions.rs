@@ -45,9 +45,9 @@ pub fn latency(length: Duration) -> Result<Vec<Row>> {
         one.create(name, 0, Default::default())?;
     }
     let mut rows = Vec::new();
-    for (name, needs_numbers, target) in [
-        ("transaction over 2 groups", false, "≤ 2.5"),
-        ("transaction over 2 groups, with sequence numbers", true, "≤ 3.5"),
+    for (name, needs_numbers) in [
+        ("transaction over 2 groups", false),
+        ("transaction over 2 groups, with sequence numbers", true),
     ] {
         let systems = [(&several.db, ["a", "c"]), (&several.db, ["a", "b"]), (&one.db, ["a", "b"])];
         let [over, within, plain] = latencies_ms(length, systems, |(db, names)| {
@@ -67,10 +67,8 @@ pub fn latency(length: Duration) -> Result<Vec<Row>> {
             Ok(elapsed_ms(begun))
         })?;
         rows.extend([
-            Row::new(name, "ms", over)
-                .peer("within 1 group of this cluster", within)
-                .target(target),
-            Row::new(name, "ms", over).peer("cluster of 1 group", plain).target(target),
+            Row::new(name, "ms", over).peer("within 1 group of this cluster", within),
+            Row::new(name, "ms", over).peer("cluster of 1 group", plain),
         ]);
     }
     Ok(rows)
@@ -100,10 +98,8 @@ pub fn cut(length: Duration) -> Result<Vec<Row>> {
     }
     let name = format!("writes of {WRITERS} clients, a cut every {} ms", CUT_PAUSE.as_millis());
     Ok(vec![
-        Row::new("cut over 3 groups", "ms", cut_ms)
-            .peer("cluster of 1 group", snapshot_ms)
-            .target("< 10 ms"),
-        Row::new(name, "calls/s", median(with)).peer("no cuts", median(without)).target("about 1"),
+        Row::new("cut over 3 groups", "ms", cut_ms).peer("cluster of 1 group", snapshot_ms),
+        Row::new(name, "calls/s", median(with)).peer("no cuts", median(without)),
     ])
 }
 
@@ -114,9 +110,7 @@ pub fn lost_coordinator() -> Result<Vec<Row>> {
     let measure = |(group, case)| {
         let (locked_ms, others_ms) = kill_leader_of(group)?;
         let name = format!("keys are free after a kill of their coordinator, which {case}");
-        Ok(Row::new(name, "ms", locked_ms)
-            .peer("keys without locks", others_ms)
-            .target("< 5,000 ms"))
+        Ok(Row::new(name, "ms", locked_ms).peer("keys without locks", others_ms))
     };
     cases.into_iter().map(measure).collect()
 }
