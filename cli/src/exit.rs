@@ -21,7 +21,7 @@ pub enum Failure {
     Error(Error),
     /// A receipt is invalid.
     Refused(Error),
-    /// A monitor has open alarms.
+    /// A monitor has open alarms, or a time stamp is invalid. The error has its own advice.
     #[cfg(feature = "server")]
     Alarm(Error),
     /// Standard output could not be written.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime, timezone
+from pathlib import Path
 
 import pytest
 from conftest import CHECKOUT
@@ -35,3 +36,17 @@ def test_a_missing_or_foreign_time_stamp_is_an_error() -> None:
         check("stamped.receipt", "other.crt")
     with pytest.raises(blockdb.InvalidArgument, match="cannot be read"):
         check("stamped.receipt", "missing.crt")
+
+
+def test_the_name_of_a_file_instead_of_its_content_raises_no_alarm(tmp_path: Path) -> None:
+    with blockdb.open(tmp_path / "db") as db:
+        db["default"].insert({"n": 1}, key="a")
+        receipt, key = db["default"].prove("a"), db.verifier_key()
+        db.backup(tmp_path / "copy")
+    advice = "pass the content of the file"
+    with pytest.raises(blockdb.InvalidArgument, match=advice):
+        blockdb.check("a.receipt", verifier_key=key)
+    with pytest.raises(blockdb.InvalidArgument, match=advice):
+        blockdb.check(receipt, verifier_key=key, since="default.checkpoint")
+    with pytest.raises(blockdb.InvalidArgument, match=advice):
+        blockdb.restore(tmp_path / "copy", tmp_path / "again", erasures="erasures.txt")

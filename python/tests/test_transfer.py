@@ -261,3 +261,15 @@ def test_a_cancelled_awaited_import_is_resumed_at_once(folder: Path) -> None:
             assert 0 < rest.inserted < await counted.count() == 3000
 
     asyncio.run(run())
+
+
+def test_an_open_file_is_refused_and_pythons_name_for_a_mark_is_known(
+    db: blockdb.Database, folder: Path
+) -> None:
+    source = folder / "in.csv"
+    source.write_text("name,n\nZoë,1\n", encoding="utf-8-sig")
+    with source.open(encoding="utf-8") as file, pytest.raises(blockdb.InvalidArgument) as raised:
+        db.import_files("people", file)
+    assert "pass its path" in str(raised.value)
+    db.import_files("people", source, key_field="name", encoding="utf-8-sig")
+    assert [record.key for record in db["people"].scan()] == ["Zoë"]

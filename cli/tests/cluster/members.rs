@@ -129,7 +129,9 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
     // After the new node has left, the remaining three nodes survive the loss of their leader.
     shell.ok(&format!("blockdb --db {} cluster leave", joined.url));
     let status = shell.ok(&format!("blockdb --db {} cluster status", joined.url));
-    assert!(status.contains("node 4 answers, but it was removed"), "{status}");
+    // The node itself may not know it yet.
+    let says_it = ["node 4 answers, but it was removed", "node 4 was removed"];
+    assert!(says_it.iter().any(|sentence| status.contains(sentence)), "{status}");
     let begun = Instant::now();
     while !joined.log().contains("node 4 was removed from its cluster") {
         assert!(begun.elapsed() < Duration::from_secs(10), "{}", joined.log());

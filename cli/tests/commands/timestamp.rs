@@ -65,7 +65,7 @@ fn check_names_the_time_before_which_a_record_existed() {
     shell.ok(&format!("{prove} e-1.receipt"));
     let ran = check("e-1.receipt", "tsa.pem");
     let is_confirmed = ran.stdout.contains("the record existed before 20")
-        && ran.stdout.contains("confirmed by tsa.example");
+        && ran.stdout.contains("confirmed by CN=tsa");
     assert!(ran.status == 0 && is_confirmed, "{ran:?}");
     let options = "--verifier-key auditor.key --timestamp-authority tsa.pem";
     let lines = shell.json(&format!("check e-1.receipt {options}"), 0);
@@ -73,6 +73,7 @@ fn check_names_the_time_before_which_a_record_existed() {
 
     let ran = check("e-1.receipt", "other.pem");
     assert!(ran.status == 3 && ran.stderr.contains("another authority has signed it"), "{ran:?}");
+    assert!(ran.stderr.contains("is proven") && !ran.stderr.contains("verifier key"), "{ran:?}");
     let ran = check("e-1.receipt", "auditor.key");
     assert!(ran.status == 2 && ran.stderr.contains("PEM"), "{ran:?}");
 }

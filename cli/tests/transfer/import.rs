@@ -279,7 +279,7 @@ fn an_import_can_revise_or_skip_existing_documents() {
         shell.write("thursday", "{\"id\":\"p2\",\"name\":\"Bo\"}\n{\"id\":\"p1\",\"active\":1}\n");
         let options = "--on-existing revise --on-error stop --batch 1";
         let ran = shell.run(&format!("blockdb import people thursday {options}"));
-        assert!(ran.status == 1 && ran.stderr.contains("; 1 records were stored"), "{ran:?}");
+        assert!(ran.status == 1 && ran.stderr.contains("; 1 record was stored"), "{ran:?}");
         assert_eq!(names("p2").len(), 4);
     }
 }

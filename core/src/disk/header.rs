@@ -144,7 +144,7 @@ impl FileHeader {
         if Self::encryption_of(bytes).is_some() {
             return Err(Error::invalid(format!(
                 "{} is encrypted; open the database with its master key: BLOCKDB_MASTER_KEY, or the option \
-                 `master_key`",
+                 `master_key` of `open`",
                 path.display()
             )));
         }

@@ -26,6 +26,7 @@ use super::replacement::Replacement;
 use super::tlog_proof::TlogProof;
 use super::{Cosigner, Hash, hash_leaf, violation};
 use crate::error::{Code, Error, Result};
+use crate::text::refuse_file_name;
 
 /// Requirements of the caller in addition to a valid receipt.
 #[derive(Clone, Copy, Debug, Default)]
@@ -110,6 +111,8 @@ pub enum CoseStanding {
 /// ```
 pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Verdict> {
     Receipt::refuse_checkpoint(receipt)?;
+    refuse_file_name("the receipt", receipt)?;
+    refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
     let receipt = Receipt::read(receipt).map_err(|error| in_part("receipt", error))?;
     let verdict = judge(&receipt, keys, options)?;
     let body = receipt.opening.map(|opening| document_of(&verdict.leaf, opening.body));

@@ -20,6 +20,22 @@ pub fn without_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix(MARK).unwrap_or(text)
 }
 
+/// Refuses the name of a file where its content is expected. `what` names the content.
+pub(crate) fn refuse_file_name(what: &str, given: &[u8]) -> Result<()> {
+    const NAME_BYTES_MAX: usize = 1024;
+    // No such content is one line with a dot or a slash, except for JSON.
+    let is_name = |text: &&str| {
+        text.contains(['.', '/', '\\']) && !text.contains(|it: char| it.is_control() || it == '"')
+    };
+    let short = Some(given).filter(|given| given.len() <= NAME_BYTES_MAX);
+    match short.and_then(|given| std::str::from_utf8(given).ok()).filter(is_name) {
+        Some(name) => Err(Error::invalid(format!(
+            "{what} is {name:?}, which looks like the name of a file; pass the content of the file"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// The text in `bytes`, without byte-order mark. `invalid_argument` if it is neither UTF-8 nor UTF-16.
 ///
 /// ```

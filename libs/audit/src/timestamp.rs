@@ -103,6 +103,15 @@ struct Info {
     extensions: Option<Extensions>,
 }
 
+/// A token that was verified.
+struct Opened {
+    /// The text existed before this time.
+    time: Timestamp,
+    /// The subject of the signer's certificate, in the form of RFC 4514.
+    signer: String,
+    info: Info,
+}
+
 impl Request {
     /// A request for `text`, whose hash is sent. `random` makes the answer unique.
     pub fn new(text: &str, mut random: [u8; 8]) -> Result<Self> {
@@ -135,7 +144,7 @@ impl Request {
     /// Reads the answer. Returns the verified token.
     pub fn read(&self, answer: &[u8], authority: &Authority) -> Result<Vec<u8>> {
         let token = message::token_of(answer)?;
-        let (_, info) = authority.open(&token, &self.text)?;
+        let Opened { info, .. } = authority.open(&token, &self.text)?;
         match info.nonce.as_ref() == Some(&self.nonce) {
             true => Ok(token),
             false => Err(invalid("it is the answer to another request")),
@@ -177,10 +186,10 @@ impl Authority {
     ///
     /// Returns `integrity_violation` with the cause if the token is invalid.
     pub fn verify(&self, token: &[u8], text: &str) -> Result<Timestamp> {
-        self.open(token, text.as_bytes()).map(|(time, _)| time)
+        self.open(token, text.as_bytes()).map(|opened| opened.time)
     }
 
-    fn open(&self, token: &[u8], text: &[u8]) -> Result<(Timestamp, Info)> {
+    fn open(&self, token: &[u8], text: &[u8]) -> Result<Opened> {
         let message = Message::parse(token)?;
         let signed = message.content.econtent.as_ref();
         let signed = signed.filter(|_| message.content.econtent_type == ID_TST_INFO);
@@ -199,7 +208,8 @@ impl Authority {
 
         let time = time_of(&info.time).ok_or_else(|| invalid("its time is malformed"))?;
         self.check_certificate(certificate, &certificates, time)?;
-        Ok((latest(time, &info), info))
+        let signer = Certificate::from_der(certificate).map_err(malformed)?.tbs_certificate.subject;
+        Ok(Opened { time: latest(time, &info), signer: signer.to_string(), info })
     }
 
     /// Checks that the signer's certificate is for time stamps, that it was valid then, and that it is trusted or that a

@@ -59,17 +59,40 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
 
 /// Opens a file for writing. An existing file is truncated.
 pub fn create(path: &Path) -> Result<File> {
-    File::create(path).map_err(|error| {
-        Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
-    })
+    File::create(path).map_err(|error| unwritable(path, &error))
+}
+
+/// Opens a file to overwrite it, and locks it until it is closed. Its content stays until [`empty`]. Returns `None` if it
+/// stays locked for `wait`.
+pub(crate) fn lock_output(path: &Path, wait: Duration) -> Result<Option<File>> {
+    let open = || {
+        let opened = OpenOptions::new().write(true).create(true).truncate(false).open(path);
+        opened.map_err(|error| unwritable(path, &error))
+    };
+    // Many programs may write to a pipe or a device.
+    let is_special = std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
+    if is_special { open().map(Some) } else { locked(open, wait) }
+}
+
+/// Removes the content of a file. A pipe or a device has none.
+pub(crate) fn empty(file: &File) -> std::io::Result<()> {
+    if file.metadata().is_ok_and(|metadata| metadata.is_file()) { file.set_len(0) } else { Ok(()) }
+}
+
+fn unwritable(path: &Path, error: &std::io::Error) -> Error {
+    Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
 }
 
 /// Opens a file to append to it, and locks it until it is closed. Returns `None` if it stays locked for `wait`.
 pub(crate) fn lock(path: &Path, wait: Duration) -> Result<Option<File>> {
+    locked(|| append(path), wait)
+}
+
+fn locked(open: impl Fn() -> Result<File>, wait: Duration) -> Result<Option<File>> {
     let begun = Instant::now();
     loop {
         // The holder of the lock can replace the file, so it is opened again each time.
-        let file = append(path)?;
+        let file = open()?;
         match try_lock(&file) {
             Ok(false) if begun.elapsed() >= wait => return Ok(None),
             Ok(false) => std::thread::sleep(LOCK_POLL),
@@ -82,9 +105,8 @@ pub(crate) fn lock(path: &Path, wait: Duration) -> Result<Option<File>> {
 /// Opens a file to append to it. It is created if it is missing.
 fn append(path: &Path) -> Result<File> {
     // Windows cannot lock a file that is only open for appending.
-    OpenOptions::new().read(cfg!(windows)).append(true).create(true).open(path).map_err(|error| {
-        Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
-    })
+    let opened = OpenOptions::new().read(cfg!(windows)).append(true).create(true).open(path);
+    opened.map_err(|error| unwritable(path, &error))
 }
 
 /// Locks a file until it is closed. Returns false if another process has the lock.

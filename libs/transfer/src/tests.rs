@@ -1,9 +1,11 @@
 //! Tests of the public calls. The tests of the command (`cli/tests/transfer`) cover the formats, also with servers.
 #![allow(clippy::disallowed_methods, reason = "the tests write the user's files")]
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use blockdb::{Code, CollectionOptions, Db, LogBound, OnError, Result, Timestamp, doc};
 use tempfile::TempDir;
@@ -185,6 +187,44 @@ fn a_cancelled_export_fails() {
         let error = export_to(&place.db.collection("c"), &mut Vec::new(), &options).unwrap_err();
         assert_eq!(error.code(), Code::Unavailable);
     }
+}
+
+#[test]
+fn a_cancelled_export_leaves_no_part_that_looks_complete() {
+    let place = Place::new();
+    import_files(&place.db, "c", &place.file("a.jsonl", &numbers(1500)), &Default::default())
+        .unwrap();
+    for name in ["c.jsonl", "c.jsonl.gz", "c.jsonl.zst"] {
+        let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+        let options = ExportOptions { observer: Some(observer), ..Default::default() };
+        let (records, path) = (place.db.collection("c"), place.path(name));
+        assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
+        assert_eq!(std::fs::read(&path).unwrap(), b"", "{name}");
+
+        // An export that was cancelled before it reached the file leaves that of the next one alone.
+        export_file(&records, &path, &Default::default()).unwrap();
+        let complete = std::fs::read(&path).unwrap();
+        assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
+        assert_eq!(std::fs::read(&path).unwrap(), complete, "{name}");
+    }
+}
+
+#[test]
+fn an_export_waits_for_the_earlier_writer_of_its_file() {
+    let place = Place::new();
+    let input = place.file("a.jsonl", &numbers(3));
+    import_files(&place.db, "c", &input, &Default::default()).unwrap();
+    let (records, path) = (place.db.collection("c"), place.path("c.jsonl"));
+    let earlier = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
+    let options = ExportOptions { documents: true, ..Default::default() };
+    std::thread::scope(|scope| {
+        let export = scope.spawn(|| export_file(&records, &path, &options));
+        std::thread::sleep(Duration::from_millis(200));
+        (&earlier).write_all(&[b'x'; 1000]).unwrap();
+        drop(earlier);
+        assert_eq!(export.join().unwrap().unwrap().exported, 3);
+    });
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), numbers(3));
 }
 
 #[test]

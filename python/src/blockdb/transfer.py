@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from blockdb import _native, results
+from blockdb.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -146,6 +148,8 @@ def _listed(files: _Path | Iterable[_Path]) -> list[_Path]:
     """Returns one or several paths as a list. The engine rejects items that are not paths."""
     if isinstance(files, (str, bytes, os.PathLike)) or not isinstance(files, Iterable):
         return [files]
+    if isinstance(files, io.IOBase):
+        raise InvalidArgument("files is an open file; pass its path")
     return list(files)
 
 

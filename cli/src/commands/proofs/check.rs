@@ -29,8 +29,9 @@ channel that you trust. It is one line, or a file with one key per line. --since
 made with prove --since and the same checkpoint. With --state, the last checkpoint of each log is
 stored, and later receipts must be consistent with it, also after a restore.
 
-Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, or no consistency proof for
---since or --state), 2 not a receipt, 3 invalid receipt, or a second history.")]
+Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, no time stamp, or no
+consistency proof for --since or --state), 2 not a receipt, 3 invalid receipt or time stamp, or a
+second history.")]
 pub struct Check {
     /// Receipt file in CBOR or JSON, or - for standard input
     receipt: PathBuf,
@@ -151,7 +152,10 @@ impl Check {
     #[cfg(feature = "server")]
     fn existed_before(&self, receipt: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
-        Ok(Some(Authority::from_file(path)?.confirm(receipt).map_err(Failure::of_receipt)?))
+        match Authority::from_file(path)?.confirm(receipt) {
+            Err(error) if error.code() == Code::IntegrityViolation => Err(Failure::Alarm(error)),
+            confirmed => Ok(Some(confirmed?)),
+        }
     }
 
     #[cfg(not(feature = "server"))]

@@ -23,7 +23,7 @@ contain the signing keys. Nothing is signed until you have put them back.")]
 pub struct Restore {
     /// Backup folder, or s3://bucket/prefix
     dir: PathBuf,
-    /// Restore the last state that was backed up at or before this time
+    /// Restore the newest state in the backup whose last write is not after this time
     #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
     at: Option<String>,
     /// Last block to restore of a collection; can be repeated

@@ -75,6 +75,8 @@ fn errors_quote_records_only_for_callers_who_may_read_them() {
     let many = own.insert_many_with(items, options, &mut |_, _| {}).unwrap();
     let transaction = writer.begin(Default::default()).unwrap();
     let staged = transaction.collection("mails").insert(("own", doc! { "mail": "a" })).unwrap_err();
+    // It holds the lock of the value, for which the next inserts would wait.
+    transaction.rollback();
     assert_eq!((refused.code(), staged.code()), (Code::DuplicateKey, Code::DuplicateKey));
     assert_eq!(many.errors[0].code, Code::DuplicateKey);
     let guess = [("key-1", doc! { "mail": "a" })];

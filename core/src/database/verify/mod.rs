@@ -5,7 +5,7 @@
 //! ```text
 //!   keys ──▶ signatures ──▶ promised roots ─┐
 //!   blocks ──▶ leaves ──▶ tree ──▶ roots ◀──┘     tables.rs, indexes.rs: the expected entries
-//!                  └─────▶ sums ◀── entries       folder_check: all other files
+//!                  └─────▶ sums ◀── entries       folder.rs: all other files
 //! ```
 //!
 //! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.

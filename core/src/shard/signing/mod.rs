@@ -475,7 +475,8 @@ fn check_continues(view: &View, next: &Signed) -> Result<()> {
 
 fn no_signer() -> Error {
     Error::invalid(
-        "the signing key is kept outside of the database; open it with the key's file or command",
+        "the signing key is kept outside of the database; open it with the key's file or command. After a restore, \
+         put the keys back into global_metadata/keys",
     )
 }
 

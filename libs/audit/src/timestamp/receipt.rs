@@ -50,33 +50,43 @@ pub fn check(
 }
 
 impl Authority {
-    /// The second half of [`check`], for a caller that has verified the receipt. Also returns the name under which the receipt
-    /// lists the authority.
+    /// The second half of [`check`], for a caller that has verified the receipt. Also returns the name in the signer's
+    /// certificate.
     pub fn confirm(&self, receipt: &Receipt) -> Result<(Timestamp, String)> {
-        self.existed_before(&TlogProof::parse(&receipt.proof)?)?.ok_or_else(|| {
+        let advised = |error: Error| {
+            match error.code() {
+            Code::IntegrityViolation => error.note(
+                "the record is proven, but not its time; ask the operator which authority stamps the log, and get \
+                 the certificate from that authority",
+            ),
+            _ => error,
+        }
+        };
+        self.existed_before(&TlogProof::parse(&receipt.proof)?).map_err(advised)?.ok_or_else(|| {
             let detail = "the receipt is valid, but it has no time stamp; request a new one after the server has \
                           received a time stamp";
             Error::new(Code::Unverified, detail)
         })
     }
 
-    /// Returns the earliest time before which the leaf of `proof` existed, and the name of the authority. The caller must have
+    /// Returns the earliest time before which the leaf of `proof` existed, and the name in the signer's certificate. The name
+    /// of a signature line proves nothing, because anyone can change it. The caller must have
     /// verified the proof. Returns `None` if it has no time stamp, and the error of the first one if none is valid.
     pub fn existed_before(&self, proof: &TlogProof) -> Result<Option<(Timestamp, String)>> {
         let note = Note::parse(&proof.checkpoint)?;
         let shown = Checkpoint::parse_text(note.text())?;
         let time_of = |line: &NoteSignature| {
             if is_timestamp(line) {
-                return self.verify(&line.signature, note.text()).map(Some);
+                return self.open(&line.signature, note.text().as_bytes()).map(Some);
             }
             let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
             earlier.check_contains(&shown, proof.index)?;
-            self.verify(&earlier.token, &earlier.text).map(Some)
+            self.open(&earlier.token, earlier.text.as_bytes()).map(Some)
         };
         let (mut times, mut refusal) = (Vec::new(), None);
         for line in note.signatures() {
             match time_of(line) {
-                Ok(time) => times.extend(time.map(|time| (time, line.name.clone()))),
+                Ok(opened) => times.extend(opened.map(|opened| (opened.time, opened.signer))),
                 Err(error) => refusal = refusal.or(Some(error)),
             }
         }

@@ -27,10 +27,9 @@ use serde::Serialize;
 use crate::advice::{self, NEWEST};
 use crate::failure::{Failure, Outcome};
 use crate::observer::Messages;
-use crate::{files, similar};
+use crate::similar;
 
 use layout::Layout;
-use packed::Packed;
 use salvage::Salvage;
 use selection::Selected;
 
@@ -55,11 +54,11 @@ pub struct ExportReport {
     pub seconds: f64,
 }
 
-/// Writes records to a file. An existing one is overwritten, and a name that ends with `.gz` or `.zst` compresses it. After
-/// an error the file can be incomplete.
+/// Writes records to a file. An existing one is overwritten, and a name that ends with `.gz` or `.zst` compresses it. An
+/// error while it is written leaves it empty.
 ///
 /// Errors: `invalid_argument` for options or a path that cannot be used, `unavailable` if the observer has cancelled the
-/// export, `corrupt` if damaged records are missing in the file, and those of the database.
+/// export, `locked` if another export writes the file, `corrupt` if damaged records are missing in the file, and those of the database.
 pub fn export_file(
     collection: &Collection,
     path: impl AsRef<Path>,
@@ -140,10 +139,7 @@ impl<'a> Export<'a> {
             if let Some(sentence) = format::misleading(path).filter(|_| layout.is_json()) {
                 messages.note(&sentence);
             }
-            let mut file = Packed::create(path, files::create(path)?)?;
-            let written = layout.write(records, file.writer())?;
-            file.finish()?;
-            Ok(written)
+            packed::write_file(path, &*messages.observer, |out| layout.write(records, out))
         };
         self.options.caller.within(|| self.write_with(write)).map_err(|failure| match failure {
             Failure::Output(error) if error.kind() != ErrorKind::BrokenPipe => {

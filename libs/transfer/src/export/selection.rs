@@ -115,7 +115,7 @@ impl Selected {
         records.filter_map(move |record| {
             let checked = |record: Record| -> Result<Option<Record>> {
                 if observer.is_cancelled() {
-                    return Err(Error::new(Code::Unavailable, "the export was interrupted"));
+                    return Err(interrupted());
                 }
                 let is_match = filter.is_all() || filter.check(&record.encoded())?;
                 Ok(is_match.then_some(record))
@@ -123,4 +123,9 @@ impl Selected {
             record.and_then(checked).transpose()
         })
     }
+}
+
+/// The error of a cancelled export.
+pub fn interrupted() -> Error {
+    Error::new(Code::Unavailable, "the export was interrupted")
 }

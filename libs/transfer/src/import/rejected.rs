@@ -28,6 +28,7 @@ impl InputLine {
     pub fn to(&self, last: &InputLine) -> String {
         match &self.name {
             _ if self.file != last.file => format!("{self} to {last}"),
+            _ if self.number == last.number => self.to_string(),
             None => format!("lines {} to {}", self.number, last.number),
             Some(name) => format!("{name}, lines {} to {}", self.number, last.number),
         }

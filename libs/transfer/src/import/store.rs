@@ -206,15 +206,15 @@ impl Store {
         let key = item.key.unwrap_or_default();
         match self.collection.put(&key, item.document, Some(before)) {
             Ok(_) => Ok(true),
-            Err(error) if is_about_item(error.code()) && self.on_error == OnError::Stop => {
-                Err(stopped(&item.line, error.code(), error.detail()))
-            }
             Err(error) if is_about_item(error.code()) => {
                 let error = if item.revision > 1 && !item.is_partial {
                     without_earlier(error)
                 } else {
                     error
                 };
+                if self.on_error == OnError::Stop {
+                    return Err(stopped(&item.line, error.code(), error.detail()));
+                }
                 left_out.add(Rejection::new(item.line, &error));
                 Ok(false)
             }
@@ -225,9 +225,13 @@ impl Store {
     /// Adds the number of stored records, including new revisions, to the error that ended the import.
     pub fn ended(&self, error: Error) -> Error {
         let revised = self.existing.as_ref().map_or(0, |existing| existing.revised);
-        let stored = format!("{} records were stored", self.inserted + revised);
+        let stored = match self.inserted + revised {
+            1 => "1 record was stored".to_owned(),
+            count => format!("{count} records were stored"),
+        };
         error.note(match self.rejected.count() {
             0 => stored,
+            1 => format!("{stored}, 1 line was rejected"),
             rejected => format!("{stored}, {rejected} lines were rejected"),
         })
     }

@@ -7,7 +7,8 @@ use std::io::{BufRead, Error, ErrorKind, Read, Result};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
 /// Code pages of Windows that have another name in the standard.
-const CODE_PAGES: [(&str, &str); 5] = [
+const CODE_PAGES: [(&str, &str); 6] = [
+    ("utf-8-sig", "utf-8"),
     ("latin-1", "windows-1252"),
     ("cp932", "shift_jis"),
     ("cp936", "gbk"),

@@ -42,6 +42,7 @@ impl ErasureFile {
                 "the file of erasures {what}; use the unchanged output of `blockdb erasures`"
             ))
         };
+        crate::text::refuse_file_name("the text of the erasures", text.as_bytes())?;
         // Editors and shells add byte-order marks, and empty lines at the end.
         let lines: Vec<&str> = text.trim_start_matches('\u{FEFF}').trim_end().lines().collect();
         if lines.first() != Some(&FIRST_LINE) {
