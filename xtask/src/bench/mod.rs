@@ -20,16 +20,16 @@ const COMPARISON: &str = "blockdb-benchmarks";
 const PROGRAMS: [&str; 12] = [
     "blockdb-benchmarks --engines blockdb,rocksdb,fjall,sqlite --seconds 1",
     "transactions 2",
-    "encryption 1000000 0.2",
+    "encryption 100000 0.1",
     "proofs",
     "erasing",
-    "imports.py",
+    "imports.py --records 300000",
     "groups",
     "server 1",
     "secured 1",
     "watched.py --clients 64 --rounds 3",
     "cluster 1",
-    "cluster groups --move-mb 200",
+    "cluster groups writes idle transactions move coordinator cut",
 ];
 
 /// Runs the comparison of engines with these arguments.
