@@ -20,7 +20,7 @@ const COMPARISON: &str = "blockdb-benchmarks";
 const PROGRAMS: [&str; 12] = [
     "blockdb-benchmarks --engines blockdb,rocksdb,fjall,sqlite --seconds 1",
     "transactions 2",
-    "encryption 100000 0.1",
+    "encryption 1000000 0.2",
     "proofs",
     "erasing",
     "imports.py --records 300000",
