@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::{SUITES, suites};
+use super::suites;
 use crate::parallel::each;
 use crate::step::Step;
 use crate::{terminal, workspace};
@@ -25,6 +25,8 @@ const BUGS: &str = include_str!("../../../core/bugs.txt");
 const VARIABLE: &str = "BLOCKDB_BUG";
 /// The value of [`VARIABLE`] for a build, and for a program without a defect.
 const ANY: &str = "any";
+/// The settings of the engine's profile.
+const ENGINE: [&str; 2] = ["opt-level=1", "codegen-units=1"];
 /// Timeout of a suite. In CI, no suite takes a tenth of this.
 const SUITE_TIME_MAX: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -122,34 +124,26 @@ fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
     lines.map(|line| bug(line).with_context(|| format!("core/bugs.txt: {line}"))).collect()
 }
 
-/// Builds the suites with all defects.
+/// Builds the suites with all defects. As in CI, only the engine is optimised, and only a little: the suites run with
+/// CI's small counts, so a full optimisation would take longer than it saves.
 fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, Suite>> {
     // If several packages have a suite of this name, the first one has the simulation.
     let mut found = Vec::new();
     for name in names {
         let mut selection = suites::find(name)?;
-        let (package, program) = selection.programs.swap_remove(0);
-        found.push((name, package == "blockdb-cli", program, selection.filter));
+        found.push((name, selection.programs.swap_remove(0), selection.filter));
     }
+    let programs: BTreeSet<&str> = found.iter().map(|(_, (_, name), _)| name.as_str()).collect();
+    let step = Step::cargo("suites", ["build", "--message-format", "json-render-diagnostics"])
+        .args(workspace::TREE.map(str::to_owned))
+        .args(ENGINE.map(|setting| format!("--config=profile.dev.package.blockdb.{setting}")))
+        .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
+        .arg("--target-dir")
+        .arg(workspace::word(&workspace::target().join("bugs")));
+    let messages = compile(step)?;
     let mut built = BTreeMap::new();
-    // The command is built apart, because both packages have a program `cluster`.
-    for (is_of_command, package) in [(false, "blockdb-schedules"), (true, "blockdb-cli")] {
-        let own: Vec<_> = found.iter().filter(|suite| suite.1 == is_of_command).collect();
-        if own.is_empty() {
-            continue;
-        }
-        let programs: BTreeSet<&str> = own.iter().map(|suite| suite.2.as_str()).collect();
-        let step = Step::cargo("suites", ["test", "--no-run", "--message-format", "json"])
-            .args(["-p", package].map(str::to_owned))
-            .args(SUITES.map(str::to_owned))
-            .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
-            .arg("--target-dir")
-            .arg(workspace::word(&workspace::target().join("bugs")));
-        let messages = compile(step)?;
-        for (name, _, program, filter) in own {
-            let program = program_of(program, &messages)?;
-            built.insert(*name, Suite { program, filter: filter.clone() });
-        }
+    for (name, (package, program), filter) in found {
+        built.insert(name, Suite { program: program_of(package, &program, &messages)?, filter });
     }
     Ok(built)
 }
@@ -163,13 +157,17 @@ fn compile(step: Step) -> anyhow::Result<Vec<u8>> {
     Ok(built.stdout)
 }
 
-/// Finds the path of a test program in cargo's messages (one JSON object per line).
-fn program_of(name: &str, messages: &[u8]) -> anyhow::Result<PathBuf> {
+/// Finds the path of a package's test program in cargo's messages (one JSON object per line).
+fn program_of(package: &str, name: &str, messages: &[u8]) -> anyhow::Result<PathBuf> {
     let lines = messages.split(|byte| *byte == b'\n');
     let artifacts = lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
-    let mut programs = artifacts.filter(|message| message["target"]["name"] == name);
+    let of_package = format!("#{package}@");
+    let mut programs = artifacts.filter(|message| {
+        message["target"]["name"] == name
+            && message["package_id"].as_str().is_some_and(|id| id.contains(&of_package))
+    });
     let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
-    program.with_context(|| format!("cargo built no test program {name}"))
+    program.with_context(|| format!("cargo built no test program {name} of {package}"))
 }
 
 /// The parts that all runs of test programs share.
@@ -304,11 +302,12 @@ mod tests {
 
     #[test]
     fn the_program_of_a_suite_is_found_among_cargos_messages() {
-        let messages =
-            br#"{"reason":"compiler-artifact","target":{"name":"blockdb"},"executable":null}
-{"reason":"compiler-artifact","target":{"name":"crash"},"executable":"target/crash-1"}
+        let messages = br#"{"package_id":"path+file:///core#blockdb@0.1.0","target":{"name":"blockdb"},"executable":null}
+{"package_id":"path+file:///cli#blockdb-cli@0.1.0","target":{"name":"cluster"},"executable":"target/cluster-1"}
+{"package_id":"path+file:///tests#blockdb-tests@0.1.0","target":{"name":"cluster"},"executable":"target/cluster-2"}
 {"reason":"build-finished","success":true}"#;
-        assert_eq!(program_of("crash", messages).unwrap(), Path::new("target/crash-1"));
-        assert!(program_of("kill", messages).is_err());
+        let found = program_of("blockdb-tests", "cluster", messages).unwrap();
+        assert_eq!(found, Path::new("target/cluster-2"));
+        assert!(program_of("blockdb-tests", "kill", messages).is_err());
     }
 }

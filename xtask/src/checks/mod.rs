@@ -114,11 +114,6 @@ const LAST: [Part; 1] = [Part::Network];
 /// The parts of `--only lint` and `cargo xtask lint`.
 const LINT: [Part; 3] = [Part::Fmt, Part::Deny, Part::Clippy];
 
-/// Selects the crate of the suites with seeded defects, and its profile. The profile is optimised, because more
-/// iterations find more bugs. It keeps all assertions, and has no link-time optimisation, because the suites are linked
-/// often.
-pub const SUITES: [&str; 5] = ["-p", "blockdb-tests", "--profile", "suites", "--locked"];
-
 impl Part {
     /// The name on the command line.
     fn name(self) -> String {

@@ -24,7 +24,7 @@ pub const ON_REQUEST: [(&str, &str); 5] = [
     ("sql tests", "they take 20 minutes to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
     ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
-    ("seeded defects", "they need an optimised build; run `cargo xtask soak bugs`"),
+    ("seeded defects", "they need a second build; run `cargo xtask soak bugs`"),
 ];
 
 /// The checks that were left out of parts that ran.
