@@ -144,6 +144,10 @@ impl Step {
             command.stdout(output.try_clone()?).stderr(output);
         }
         leftovers::mark(&mut command);
+        // Tests start some large Python programs many times. Their compiled modules are kept below the build folder, also on
+        // machines that forbid writing them next to the sources.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
+        command.env("PYTHONPYCACHEPREFIX", workspace::target().join("bytecode"));
         if self.lints {
             command.envs(compiler::environment()?);
         }
