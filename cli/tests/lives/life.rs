@@ -54,10 +54,19 @@ pub struct Life {
     seen: Seen,
 }
 
+/// The steps of a life.
+#[derive(Clone, Copy)]
+pub enum Plan {
+    /// This many steps, which the seed chooses.
+    Random(u64),
+    /// The steps with these names. The seed chooses their details.
+    Fixed(&'static [&'static str]),
+}
+
 /// Plays the life with this seed. The text of a failure lists its steps.
-pub fn play(way: Way, seed: u64, count: u64) -> Result<Seen, String> {
+pub fn play(way: Way, seed: u64, plan: Plan) -> Result<Seen, String> {
     let mut life = Life::begin(way, seed).map_err(|Failure(what)| what)?;
-    let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| life.live(count)));
+    let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| life.live(plan)));
     let what = match lived {
         Ok(Ok(())) => return Ok(life.seen),
         Ok(Err(Failure(what))) => what,
@@ -92,26 +101,43 @@ impl Life {
         })
     }
 
-    fn live(&mut self, count: u64) -> Outcome {
+    fn live(&mut self, plan: Plan) -> Outcome {
+        match plan {
+            Plan::Random(count) => self.take_random_steps(count)?,
+            Plan::Fixed(names) => {
+                for (number, name) in (1..).zip(names) {
+                    let step = steps::all(self.way).find(|step| step.name == *name);
+                    let step = step.filter(|step| (step.is_possible)(self));
+                    self.take(number, step.ok_or(Failure(format!("{name:?} is not possible")))?)?;
+                }
+            }
+        }
+        self.story.push("     at the end, all defences look".to_owned());
+        defences::look_all(self)
+    }
+
+    fn take_random_steps(&mut self, count: u64) -> Outcome {
         let steps = steps::choose(self.way, &mut self.dice);
         let weighted = steps.iter().flat_map(|step| std::iter::repeat_n(*step, step.weight));
         let weighted: Vec<&Step> = weighted.collect();
         let mut number = 0;
         while number < count {
             let step = self.pick(&weighted);
-            if !(step.is_possible)(self) {
-                continue;
+            if (step.is_possible)(self) {
+                number += 1;
+                self.take(number, step)?;
             }
-            number += 1;
-            let day = (self.now_us - START_US) / (24 * HOUR_US);
-            self.story.push(format!("{number:>3}. day {day}: {}", step.name));
-            self.count(step.name);
-            self.advance(STEP_US);
-            (step.play)(self)?;
-            checks::after_step(self)?;
         }
-        self.story.push("     at the end, all defences look".to_owned());
-        defences::look_all(self)
+        Ok(())
+    }
+
+    fn take(&mut self, number: u64, step: &Step) -> Outcome {
+        let day = (self.now_us - START_US) / (24 * HOUR_US);
+        self.story.push(format!("{number:>3}. day {day}: {}", step.name));
+        self.count(step.name);
+        self.advance(STEP_US);
+        (step.play)(self)?;
+        checks::after_step(self)
     }
 
     /// The database as its clients use it.

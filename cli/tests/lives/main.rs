@@ -47,7 +47,7 @@ use std::sync::{Mutex, PoisonError};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 
-use life::Seen;
+use life::{Plan, Seen};
 use sites::Way;
 
 /// The steps of a life.
@@ -73,7 +73,8 @@ fn play(test: &'static str, way: Way, count: u64) {
         campaign.each(&numbers, |number| {
             let name = Name { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
             campaign.case(&name, || {
-                let own = life::play(way, mixed(mixed(seed, way as u64), *number), STEPS)?;
+                let own =
+                    life::play(way, mixed(mixed(seed, way as u64), *number), Plan::Random(STEPS))?;
                 let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                 own.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
                 Ok(1)
@@ -103,4 +104,23 @@ fn a_server_with_a_monitor_keeps_its_promises_through_years() {
 #[test]
 fn a_cluster_keeps_its_promises_through_years() {
     play("a_cluster_keeps_its_promises_through_years", Way::Cluster, 200);
+}
+
+/// Few random lives have these steps in this order.
+#[test]
+fn a_commit_and_restarts_do_not_make_a_wrong_clock_look_right() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "set a maximum",
+        "write records",
+        "a clock jumps",
+        "write records",
+        "restart",
+        "restart",
+        "hours pass",
+    ];
+    for number in 0..12 {
+        let lived = life::play(Way::Embedded, mixed(0, number), Plan::Fixed(STORY));
+        lived.unwrap_or_else(|what| panic!("{what}"));
+    }
 }

@@ -87,6 +87,24 @@ fn a_node_with_an_older_copy_of_its_folder_copies_the_data_before_it_votes() {
 }
 
 #[test]
+fn a_node_with_an_older_copy_of_its_folder_elects_no_leader_that_lacks_a_write() {
+    for seed in [0, 4, 8, 12] {
+        let mut world = World::with_patient_clients(seed).unwrap();
+        let kept = world.forget_write_while_leader_is_silent().and_then(|()| world.finish());
+        kept.unwrap_or_else(|what| panic!("walk {seed}: {what}"));
+    }
+}
+
+#[test]
+fn a_node_that_starts_again_shows_no_older_state_than_its_ledgers_have() {
+    for seed in [0, 4, 8, 12] {
+        let mut world = World::with_patient_clients(seed).unwrap();
+        let whole = world.restart_between_two_ledgers().and_then(|()| world.finish());
+        whole.unwrap_or_else(|what| panic!("walk {seed}: {what}"));
+    }
+}
+
+#[test]
 fn an_erased_text_is_in_no_file_of_any_node() {
     // With the first seed, the leader keeps log entries for a node that is away. With the other one, it keeps almost nothing.
     for (seed, is_away) in [(4, false), (4, true), (1, false), (1, true)] {

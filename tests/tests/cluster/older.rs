@@ -9,6 +9,9 @@ use super::{HEALED_MS, NODES, World, is_of_group, text};
 const PAUSE_MS_MAX: u64 = 1000;
 /// Time from the end of a process to the start of the next one. Messages of the old process arrive before its end.
 const RESTART_MS: u64 = 100;
+/// Long enough for an election. TCP sends a lost question again after 1.4 s, and the next time only after the node has stopped
+/// waiting for the leader, which then counts as a second fault.
+const SILENCE_MS: u64 = 1300;
 /// Interval of the writes meanwhile.
 const WRITE_EVERY_MS: u64 = 10;
 
@@ -62,6 +65,32 @@ impl World {
             self.pass(WRITE_EVERY_MS)?;
         }
         Ok(copies)
+    }
+
+    /// Lets the leader and one follower acknowledge a write that the other follower lacks. Then the first follower returns with
+    /// an older copy, and the leader is silent for a moment. The followers must not elect one of themselves meanwhile.
+    pub fn forget_write_while_leader_is_silent(&mut self) -> Result<(), String> {
+        let leader = self.first_leader()?;
+        self.wait_until_equal()?;
+        let followers: Vec<NodeId> = NODES.into_iter().filter(|node| *node != leader).collect();
+        let (forgets, lacks) = (followers[0], followers[1]);
+        let older = self.seats[&forgets].disk.process_crash_image();
+        self.cut_off(lacks);
+        if !self.write_more()? {
+            return Err("two nodes cannot write".to_owned());
+        }
+        self.crash(forgets, Some(older));
+        self.heal();
+        self.cut_off(leader);
+        self.pass(RESTART_MS)?;
+        self.start(forgets).map_err(text)?;
+        for _ in 0..SILENCE_MS / RESTART_MS {
+            self.pass(RESTART_MS)?;
+            if let Some(node) = followers.iter().find(|node| self.leads(**node)) {
+                return Err(format!("node {node} leads, although it lacks an acknowledged write"));
+            }
+        }
+        Ok(())
     }
 
     /// Writes until all nodes have applied the same entries. Returns the longest time without a successful write, in

@@ -55,7 +55,7 @@ impl World {
     }
 
     /// Waits until a leader has acknowledged a write, and returns this leader.
-    fn first_leader(&mut self) -> Result<NodeId, String> {
+    pub(super) fn first_leader(&mut self) -> Result<NodeId, String> {
         self.network.weather().late = None;
         while !self.write_next()? {
             if self.now_us > HEALED_MS * 1000 {
@@ -64,6 +64,36 @@ impl World {
             self.pass(10)?;
         }
         self.newest_leader().ok_or_else(|| "the leader is gone".to_owned())
+    }
+
+    /// Restarts a follower without a network, when the ledger of only one collection has the records of some transactions.
+    /// Its restart point is then older than this ledger. It must answer no reads before it has caught up.
+    pub fn restart_between_two_ledgers(&mut self) -> Result<(), String> {
+        let leader = self.first_leader()?;
+        let node = NODES.into_iter().find(|node| *node != leader).ok_or("no follower")?;
+        // A block of `partners` has three records, and one of `things` has seven.
+        while self.seen.get("written together").is_none_or(|count| *count < 3) {
+            self.write_together()?;
+        }
+        self.pass(20)?;
+        self.cut_off(node);
+        let shard = self.ready(node).ok_or("it is not ready")?.database().shard.clone();
+        shard.run_background().and_then(|()| shard.make_restart_point()).map_err(text)?;
+        let shown = shard.snapshot().applied;
+        let (restart, _) = shard.restart_member().ok_or("no member")?;
+        if restart.index >= shown {
+            return Err(format!("the restart point has all {shown} entries"));
+        }
+        drop(shard);
+        self.crash(node, None);
+        self.start(node).map_err(text)?;
+        self.pass(100)?;
+        match self.ready(node).map(|db| db.database().shard.snapshot().applied) {
+            Some(applied) if applied < shown => Err(format!(
+                "node {node} answers reads as of entry {applied}, but it has shown entry {shown} before"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Cuts off the leader, and lets it confirm its lead for two reads, one after the other. Returns both results. A result
