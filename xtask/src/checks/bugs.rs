@@ -25,8 +25,9 @@ const BUGS: &str = include_str!("../../../core/bugs.txt");
 const VARIABLE: &str = "BLOCKDB_BUG";
 /// The value of [`VARIABLE`] for a build, and for a program without a defect.
 const ANY: &str = "any";
-/// The settings of the engine's profile.
-const ENGINE: [&str; 2] = ["opt-level=1", "codegen-units=1"];
+/// The packages in which the suites spend their time, and the settings of their profile.
+const OPTIMISED: [&str; 4] = ["blockdb", "blockdb-schedules", "shuttle-engine", "shuttle-std"];
+const SETTINGS: [&str; 2] = ["opt-level=1", "codegen-units=1"];
 /// Timeout of a suite. In CI, no suite takes a tenth of this.
 const SUITE_TIME_MAX: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -134,9 +135,11 @@ fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str,
         found.push((name, selection.programs.swap_remove(0), selection.filter));
     }
     let programs: BTreeSet<&str> = found.iter().map(|(_, (_, name), _)| name.as_str()).collect();
+    let profile =
+        |package| SETTINGS.map(|it| format!("--config=profile.dev.package.{package}.{it}"));
     let step = Step::cargo("suites", ["build", "--message-format", "json-render-diagnostics"])
         .args(workspace::TREE.map(str::to_owned))
-        .args(ENGINE.map(|setting| format!("--config=profile.dev.package.blockdb.{setting}")))
+        .args(OPTIMISED.into_iter().flat_map(profile))
         .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
         .arg("--target-dir")
         .arg(workspace::word(&workspace::target().join("bugs")));
