@@ -203,6 +203,17 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
 }
 
 #[test]
+fn a_refused_restore_from_a_bucket_removes_only_the_folders_that_it_has_created() {
+    let ((_, variables), shell) = (bucket(), Shell::new());
+    std::fs::create_dir(shell.path("old")).unwrap();
+    for target in ["old", "old/shop", "old/new/inner/shop"] {
+        let ran = run(&shell, &format!("--db {target} restore s3://b/shop"), &variables);
+        assert!(!ran.0 && ran.1.contains("there is no backup in s3://b/shop"), "{ran:?}");
+        assert_eq!(std::fs::read_dir(shell.path("old")).unwrap().count(), 0, "{target}");
+    }
+}
+
+#[test]
 fn the_limits_of_policy_files_and_proxies_are_named() {
     let shell = Shell::new();
     shell.ok("blockdb create events");

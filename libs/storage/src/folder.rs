@@ -150,7 +150,7 @@ fn list_folder(
 }
 
 /// The folder of `path`.
-fn parent(path: &Path) -> &Path {
+pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -181,12 +181,15 @@ pub fn finish(file: NamedTempFile, path: &Path) -> Result<()> {
 }
 
 /// Creates a folder and those above it, durably.
-fn create_folder(folder: &Path) -> Result<()> {
+pub fn create_folder(folder: &Path) -> Result<()> {
     if folder.is_dir() {
         return Ok(());
     }
     let above = parent(folder);
-    create_folder(above)?;
+    // `.` is its own parent, and `is_dir` fails for it if this user may not enter it.
+    if above != folder {
+        create_folder(above)?;
+    }
     match fs::create_dir(folder) {
         // Another call has created it.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && folder.is_dir() => {}

@@ -13,7 +13,7 @@ use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 use crate::backup::fetch;
 use crate::runtime::block_on;
 use crate::{Place, PlaceOptions, folder_of};
-use download::Download;
+use download::{Download, missing_folders, remove_empty};
 
 /// Options of [`restore`]. By default, the newest state is restored completely.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,14 +56,20 @@ pub fn restore(
         return restore(&folder);
     }
     let place = Place::open(address, &options.place)?;
-    let download = Download::begin(dir)?;
-    let from = download.backup();
-    let restored = block_on(|| fetch(&place, &from)).and_then(|()| restore(&from));
-    let restored = restored.map_err(|error| naming(address, &from, error));
-    match (restored, download.remove()) {
-        (Err(error), Err(left)) => Err(error.note(left.detail())),
-        (restored, removed) => removed.and(restored),
-    }
+    let missing = missing_folders(dir);
+    let restored = Download::begin(dir).and_then(|download| {
+        let from = download.backup();
+        let restored = block_on(|| fetch(&place, &from)).and_then(|()| restore(&from));
+        let restored = restored.map_err(|error| naming(address, &from, error));
+        match (restored, download.remove()) {
+            (Err(error), Err(left)) => Err(error.note(left.detail())),
+            (restored, removed) => removed.and(restored),
+        }
+    });
+    restored.map_err(|error| match remove_empty(&missing) {
+        Ok(()) => error,
+        Err(left) => error.note(left.detail()),
+    })
 }
 
 /// Replaces the temporary folder `from` in an error by the address from which it was fetched.

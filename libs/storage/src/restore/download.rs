@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, Result};
 
+use crate::folder::{create_folder, parent};
+
 const PREFIX: &str = ".blockdb-restore-";
 
 /// A folder that this process has locked.
@@ -20,11 +22,10 @@ pub struct Download {
 }
 
 impl Download {
-    /// Creates the folder for a restore into `database`.
+    /// Creates the folder for a restore into `database`, and the missing folders above it.
     pub fn begin(database: &Path) -> Result<Download> {
-        let parent = database.parent().filter(|it| !it.as_os_str().is_empty());
-        let parent = parent.unwrap_or(Path::new("."));
-        fs::create_dir_all(parent).map_err(|error| Error::storage("create", parent, error))?;
+        let parent = parent(database);
+        create_folder(parent)?;
         let unlisted = |error| Error::storage("list", parent, error);
         for entry in fs::read_dir(parent).map_err(unlisted)? {
             let entry = entry.map_err(unlisted)?;
@@ -89,4 +90,27 @@ impl Download {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns `database` and the folders above it, as far as they do not exist. The innermost is first.
+pub fn missing_folders(database: &Path) -> Vec<&Path> {
+    let is_missing = |folder: &&Path| {
+        folder.file_name().is_some()
+            && folder.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    };
+    database.ancestors().take_while(is_missing).collect()
+}
+
+/// Removes the [`missing_folders`] that a failed restore has created, up to the first one that has content.
+pub fn remove_empty(folders: &[&Path]) -> Result<()> {
+    for folder in folders {
+        match fs::remove_dir(folder) {
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => break,
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(Error::storage("remove", folder, error));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
