@@ -135,6 +135,21 @@ fn the_short_help_has_the_examples_and_the_long_one_also_the_notes() {
 }
 
 #[test]
+fn the_short_help_of_configure_lists_the_settings() {
+    let short = help("configure -h");
+    for setting in ["block_records", "key_field", "compression", "retain_max_days"] {
+        assert!(short.contains(setting), "{setting}: {short}");
+    }
+}
+
+#[test]
+fn the_period_of_erasures_selects_erasures_and_that_of_other_commands_records() {
+    let [erasures, find] = ["erasures -h", "find -h"].map(help);
+    assert_eq!(erasures.matches("List the erasures made").count(), 2, "{erasures}");
+    assert!(!erasures.contains("Only records") && find.contains("Only records"), "{erasures}");
+}
+
+#[test]
 fn every_command_has_an_example_and_all_examples_are_valid() {
     for (name, command) in all_commands() {
         let text = examples_and_notes(&command);

@@ -1,6 +1,6 @@
 //! `erasures`: prints the file of erasures, which `restore --erasures` applies, or lists the erasures of a period.
 
-use clap::Args;
+use clap::{Arg, Args};
 
 use crate::args::Cli;
 use crate::exit::Outcome;
@@ -19,9 +19,23 @@ outside of the database after each erasure, because an older backup still has th
 
 With --since or --until it prints a table instead: the time, the actor and the number of records of
 each erasure in the period. A restore always needs the whole file.")]
+#[command(mut_args(describe_period))]
 pub struct Erasures {
     #[command(flatten)]
     period: Period,
+}
+
+/// Replaces the help of [`Period`], because this command selects by the time of the erasure and not of its records.
+fn describe_period(option: Arg) -> Arg {
+    let help = match option.get_long() {
+        Some("since") => {
+            "List the erasures made at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or \
+             2026-03-03T12:00:00Z"
+        }
+        Some("until") => "List the erasures made up to this time, or to the end of this day",
+        _ => return option,
+    };
+    option.help(help)
 }
 
 impl Erasures {
