@@ -54,7 +54,7 @@ Without a key field, every document gets a new key, so repeating the import doub
 If the input is a complete export of the source, --mark-missing marks records as ended that are not
 in it any more. find, count and scan leave them out, and history shows them.
 
-Several files are read in the order of the arguments. A folder stands for all files in it, except
+Several files are read in the order of the arguments. A folder means all files in it, except
 for hidden ones. With --state, a repeated import skips the files that are stored already, and
 continues within a file after an interruption. A file is recognised by its documents, also after it
 was renamed, copied or compressed.

@@ -13,7 +13,7 @@ pub struct TableOptions {
     /// Format of the input, if it is not detected
     #[arg(long, value_enum, value_name = "json|csv|tsv|copy", help_heading = TABLES)]
     format: Option<Format>,
-    /// Type of a column; * stands for all others. Can be repeated
+    /// Type of a column; * means all others. Can be repeated
     #[arg(
         long = "type",
         value_name = "FIELD=text|int|float|bool|timestamp",
