@@ -263,3 +263,14 @@ fn wrong_usage_and_a_damaged_memory_are_refused_at_once() {
     let ran = monitor(&shell, "http://127.0.0.1:1", "");
     assert!(ran.status == 1 && ran.stderr.contains("newer version"), "{ran:?}");
 }
+
+#[cfg(unix)]
+#[test]
+fn a_monitor_that_cannot_read_its_state_does_not_start_with_an_empty_one() {
+    let shell = database();
+    let server = serve(&shell);
+    // The link points to itself, so even root cannot read it.
+    shell.ok("mkdir seen && ln -s monitor.json seen/monitor.json");
+    let ran = monitor(&shell, &server.url, "");
+    assert!(ran.status != 0 && ran.stderr.contains("monitor.json cannot be read"), "{ran:?}");
+}

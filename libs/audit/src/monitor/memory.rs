@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::disk::VfsLock;
+use blockdb::disk::found::found;
 use blockdb::disk::replace::replace_file;
 use blockdb::host::Host;
 use blockdb::{Code, Error, Result};
@@ -36,10 +37,7 @@ impl Memory {
                 ),
                 _ => Error::storage("lock", &lock, error),
             })?;
-        let state = match path.exists() {
-            true => read(&path)?,
-            false => State::default(),
-        };
+        let state = read(&path)?;
         Ok(Memory { host, path, state, _lock: lock })
     }
 
@@ -57,10 +55,12 @@ impl Memory {
     }
 }
 
+/// Only a missing file means a new monitor. After any other error, an empty state would accept a rewritten log.
 fn read(path: &Path) -> Result<State> {
-    let bytes = std::fs::read(path).map_err(|error| {
+    let bytes = found(std::fs::read(path)).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
+    let Some(bytes) = bytes else { return Ok(State::default()) };
     let version = serde_json::from_slice::<serde_json::Value>(&bytes);
     let version = version.ok().and_then(|state| state["version"].as_u64());
     if version.is_some_and(|version| version > u64::from(VERSION)) {
