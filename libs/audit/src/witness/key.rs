@@ -18,6 +18,7 @@ const BYTES_MAX: usize = 4 << 10;
 pub fn read(host: &Host, dir: &Path, name: Option<&str>) -> Result<Option<WitnessKey>> {
     let path = dir.join(NAME);
     let Some(bytes) = read_found(&*host.vfs, &path, BYTES_MAX)? else { return Ok(None) };
+    let bytes = Zeroizing::new(bytes);
     let text = String::from_utf8_lossy(&bytes);
     // The error of the parser contains no part of the secret.
     let key = WitnessKey::parse(&text)
@@ -39,11 +40,9 @@ pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
     let name = name.ok_or_else(|| {
         Error::invalid("a new witness needs a name, such as witness.example.com; use --name")
     })?;
-    let mut seed = [0; 32];
-    host.random.fill_unique(&mut seed);
-    let key = WitnessKey::from_seed(name, &seed);
-    seed.fill(0);
-    let key = key?;
+    let mut seed = Zeroizing::new([0_u8; 32]);
+    host.random.fill_unique(seed.as_mut_slice());
+    let key = WitnessKey::from_seed(name, &seed)?;
     let path = dir.join(NAME);
     let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
     let file = Replacement::of(&path).through(path.with_extension("tmp"));
