@@ -134,16 +134,16 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
     let mut command = process::blockdb();
     command.args(["--db", "data", "serve", "--join", &ports[0]]);
     command.args(["--listen", &ports[1], "--peer-listen", &ports[2]]);
-    let mut node = command.current_dir(shell.path("")).stderr(Stdio::null()).spawn().unwrap();
+    command.current_dir(shell.path("")).stderr(Stdio::null());
+    let node = Server::spawn(command);
     // The node marks its folder before it tries to connect. No other node runs.
     let (mark, begun) = (shell.path("data/copying"), Instant::now());
     while !mark.exists() {
         assert!(begun.elapsed() < Duration::from_secs(30));
         std::thread::sleep(Duration::from_millis(20));
     }
-    process::ask_to_end(&node);
     // In a container, the system would ignore a signal without a handler.
-    assert!(node.wait().unwrap().success());
+    assert!(node.terminate().success());
 }
 
 /// The three databases have the same id and size, but one record differs in one of them.

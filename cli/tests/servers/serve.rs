@@ -5,13 +5,13 @@
     reason = "tests look at real time and files"
 )]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, ChildStderr, Stdio};
 
 use blockdb_server::{Config, Sources};
 
-use crate::shell::{Shell, process};
+use crate::shell::Shell;
+use crate::shell::server::Server;
 
 #[test]
 fn the_printed_configuration_has_the_defaults_and_can_be_read_back() {
@@ -53,66 +53,25 @@ fn serve_creates_a_database_only_in_a_folder_that_is_named() {
     assert!(ran.stderr.contains("`blockdb --db FOLDER serve`"), "{ran:?}");
 }
 
-/// A server process. It is killed when this value is dropped.
-struct Process {
-    child: Child,
-    log: BufReader<ChildStderr>,
+/// Makes the server read its configuration again.
+#[cfg(unix)]
+fn reload(server: &Server) {
+    server.signal(crate::shell::process::Signal::HUP);
 }
 
-impl Process {
-    fn start(shell: &Shell, arguments: &[&str]) -> Self {
-        let mut command = process::blockdb();
-        command.args(["--db", "data", "serve"]).args(arguments);
-        command.current_dir(shell.path("")).stderr(Stdio::piped()).stdout(Stdio::null());
-        let mut child = command.spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap());
-        Process { child, log }
-    }
-
-    /// Returns the next line of the log that contains `word`.
-    fn line_with(&mut self, word: &str) -> String {
-        loop {
-            let mut line = String::new();
-            assert!(self.log.read_line(&mut line).unwrap() > 0, "the log ends without {word}");
-            if line.contains(word) {
-                return line;
-            }
-        }
-    }
-
-    /// Returns the lines that the server logs until it answers requests.
-    fn beginning(&mut self) -> String {
-        let mut lines = String::new();
-        while !lines.contains("the server is ready") {
-            assert!(self.log.read_line(&mut lines).unwrap() > 0, "the server ended: {lines}");
-        }
-        lines
-    }
-
-    /// Makes the server read its configuration again. On Windows, it notices the changed file by itself.
-    fn reload(&self) {
-        #[cfg(unix)]
-        process::signal(&self.child, process::Signal::HUP);
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process has ended already, unless the test failed.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+/// On Windows, the server notices the changed file by itself.
+#[cfg(windows)]
+fn reload(_: &Server) {}
 
 #[test]
 fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
     let shell = Shell::new();
     shell.write("blockdb.toml", "[server]\nlisten = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\n");
     shell.ok("blockdb create events && blockdb insert events '{\"n\":1}'");
-    let mut server = Process::start(&shell, &["--config", "blockdb.toml"]);
-    let line: serde_json::Value =
-        serde_json::from_str(&server.line_with("the server is ready")).unwrap();
-    let mut stream = TcpStream::connect(line["address"].as_str().unwrap()).unwrap();
+    let mut server = Server::with_own_log_format(shell.blockdb("serve --config blockdb.toml"));
+    let line = server.beginning.lines().next_back().unwrap();
+    assert!(line.starts_with('{') && line.contains("the server is ready"), "{line}");
+    let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
     stream
         .write_all(b"GET /health/live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .unwrap();
@@ -131,20 +90,19 @@ fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
         shell.write("blockdb.toml", format!("[server]\nlisten = \"127.0.0.1:0\"\n{log}"));
     };
     with_level("warning");
-    server.reload();
-    let line = server.line_with("the configuration stays as it was");
+    reload(&server);
+    let line = server.next_line_with("the configuration stays as it was");
     assert!(line.contains("there is no level") && line.contains("error, warn, info"), "{line}");
     with_level("info");
-    server.reload();
-    server.line_with("the configuration was read again");
+    reload(&server);
+    server.next_line_with("the configuration was read again");
 
     shell.write("blockdb.toml", "[server]\nmemory_mb = 64\n[log]\nlevel = \"warn\"\n");
-    server.reload();
-    let line = server.line_with("next start");
+    reload(&server);
+    let line = server.next_line_with("next start");
     assert!(line.contains("server.listen, server.memory_mb, log.format"), "{line}");
 
-    process::ask_to_end(&server.child);
-    assert_eq!(server.child.wait().unwrap().code(), Some(0));
+    assert_eq!(server.terminate().code(), Some(0));
     let ran = shell.run("blockdb insert events '{\"n\":2}'");
     assert!(ran.status == 0 && ran.stderr.is_empty(), "it was not closed: {ran:?}");
 }
@@ -153,14 +111,11 @@ fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
 fn a_server_can_have_its_database_in_memory() {
     let shell = Shell::new();
     shell.write("blockdb.toml", "[server]\nlisten = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\n");
-    let mut server = Process::start(&shell, &["--db", ":memory:", "--config", "blockdb.toml"]);
-    let line: serde_json::Value =
-        serde_json::from_str(&server.line_with("the server is ready")).unwrap();
-    let blockdb = format!("blockdb --db http://{}", line["address"].as_str().unwrap());
+    let server = Server::of(shell.blockdb("--db data serve --db :memory: --config blockdb.toml"));
+    let blockdb = format!("blockdb --db {}", server.url);
     shell.ok(&format!("{blockdb} create events && {blockdb} insert events '{{\"n\":1}}'"));
     assert_eq!(shell.ok(&format!("{blockdb} count events")).trim(), "1");
-    process::ask_to_end(&server.child);
-    assert_eq!(server.child.wait().unwrap().code(), Some(0));
+    assert_eq!(server.terminate().code(), Some(0));
     assert_eq!(shell.ok("ls"), "blockdb.toml\n");
 
     for (command, word) in [
@@ -179,8 +134,8 @@ fn a_server_logs_by_how_much_commit_times_are_ahead_of_the_clock() {
     // The last record in this database was written with a clock that was 100 years ahead.
     let ahead = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/ahead/db");
     shell.ok(&format!("cp -r '{ahead}' data"));
-    let mut server = Process::start(&shell, &["--listen", "127.0.0.1:0"]);
-    let log = server.beginning();
+    let server = Server::with_own_log_format(shell.blockdb("serve --listen 127.0.0.1:0"));
+    let log = &server.beginning;
     assert!(log.contains("days ahead of this machine's clock"), "{log}");
 }
 

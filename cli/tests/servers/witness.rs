@@ -22,17 +22,10 @@ use blockdb_tests::simulation::{Machine, tiny};
 
 use crate::shell::PATIENCE;
 use crate::shell::Shell;
+use crate::shell::server::Server;
 
-/// A process that is killed at the end of the test.
+/// A third-party program that is killed at the end of the test.
 struct Process(Child);
-
-impl Process {
-    /// Kills the process, and returns what it has logged since it was ready.
-    fn last_words(mut self) -> String {
-        self.0.kill().unwrap();
-        std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap()
-    }
-}
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -42,25 +35,10 @@ impl Drop for Process {
     }
 }
 
-/// Starts the witness in the folder `witness`. Returns its address.
-fn start(shell: &Shell) -> (Process, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
-    command.args(["witness", "serve", "witness", "--logs", "logs.txt", "--listen", "127.0.0.1:0"]);
-    command.current_dir(shell.path("")).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    let mut log = BufReader::new(child.stderr.take().unwrap());
-    let mut process = Process(child);
-    loop {
-        let mut line = String::new();
-        assert!(log.read_line(&mut line).unwrap() > 0, "the witness ended before it was ready");
-        // Terminals get colours between the name and the value.
-        if let Some((_, address)) = line.split_once("127.0.0.1:") {
-            let port: String = address.chars().take_while(char::is_ascii_digit).collect();
-            // The witness logs little, and the pipe has space for it.
-            process.0.stderr = Some(log.into_inner());
-            return (process, format!("127.0.0.1:{port}"));
-        }
-    }
+/// Starts the witness in the folder `witness`.
+fn start(shell: &Shell) -> Server {
+    let arguments = "witness serve witness --logs logs.txt --listen 127.0.0.1:0";
+    Server::with_own_log_format(shell.blockdb(arguments))
 }
 
 #[test]
@@ -78,12 +56,12 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
     assert!(ran.status == 1 && ran.stderr.contains("request another receipt"), "{ran:?}");
 
     for number in 2..4 {
-        let (process, address) = start(&shell);
-        let ask = format!("witness ask events --witness 'http://{address} {key}'");
+        let witness = start(&shell);
+        let ask = format!("witness ask events --witness '{} {key}'", witness.url);
         let asked = shell.json(&ask, 0);
         assert_eq!(asked[0]["witnesses"][0], "w1.example", "{asked:?}");
         // Dropping it kills the process.
-        drop(process);
+        drop(witness);
         shell.ok("blockdb prove events e-1 -o e-1.receipt");
         let told = shell.ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
         assert!(told.contains("1 of 1 configured witnesses signed"), "{told}");
@@ -208,9 +186,9 @@ fn our_witness_cosigns_a_log_of_tessera() {
     let log_key = line();
     shell.write("logs.txt", &log_key);
     let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
-    let (_witness, address) = start(&shell);
+    let witness = start(&shell);
     let mut input = log.0.stdin.take().unwrap();
-    writeln!(input, "{} http://{address}", keys.lines().next().unwrap()).unwrap();
+    writeln!(input, "{} {}", keys.lines().next().unwrap(), witness.url).unwrap();
     let known: Vec<_> = [&*log_key, keys.lines().next().unwrap()]
         .map(|key| VerifierKey::parse(key).unwrap())
         .into();

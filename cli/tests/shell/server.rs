@@ -1,4 +1,4 @@
-//! Runs `blockdb serve` as a process, and kills it at the end of the test.
+//! Runs `blockdb serve` or `blockdb witness serve` as a process, and kills it at the end of the test.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -10,8 +10,10 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
-use super::process;
+use super::{PATIENCE, process};
 
 pub struct Server {
     child: Child,
@@ -20,6 +22,10 @@ pub struct Server {
     /// The log lines until the server accepted requests.
     pub beginning: String,
     log: Arc<Mutex<String>>,
+    /// The thread that fills `log`. It ends with the process.
+    reader: Option<JoinHandle<()>>,
+    /// The number of lines of `log` that [`Server::next_line_with`] has passed.
+    passed_lines: usize,
 }
 
 impl Server {
@@ -50,28 +56,44 @@ impl Server {
 
     /// Runs `command`, which is `blockdb serve` without TLS. Returns when the server accepts requests.
     pub fn of(mut command: Command) -> Server {
-        command.env("BLOCKDB_LOG_FORMAT", "json").stderr(Stdio::piped()).stdout(Stdio::null());
-        let mut child = command.spawn().unwrap();
-        let mut log = BufReader::new(child.stderr.take().unwrap());
-        let mut before = String::new();
-        let url = loop {
+        command.env("BLOCKDB_LOG_FORMAT", "json");
+        Server::with_own_log_format(command)
+    }
+
+    /// [`Server::of`] for a witness, or for a server whose configuration sets the format of the log.
+    pub fn with_own_log_format(mut command: Command) -> Server {
+        command.stderr(Stdio::piped()).stdout(Stdio::null());
+        let mut server = Server::spawn(command);
+        let mut log = BufReader::new(server.child.stderr.take().unwrap());
+        server.url = loop {
             let mut line = String::new();
-            assert!(log.read_line(&mut line).unwrap() > 0, "the server has ended: {before}");
-            before += &line;
-            let Ok(line) = serde_json::from_str::<serde_json::Value>(&line) else { continue };
-            if let Some(address) = line["address"].as_str() {
+            let has_ended = log.read_line(&mut line).unwrap() == 0;
+            assert!(!has_ended, "the server has ended: {}", server.beginning);
+            server.beginning += &line;
+            if let Some(address) = address_in(&line) {
                 break format!("http://{address}");
             }
         };
-        let read = Arc::<Mutex<String>>::default();
-        let target = read.clone();
+        let target = server.log.clone();
         // Read the log continuously, because a full pipe would block the server.
-        std::thread::spawn(move || {
+        server.reader = Some(std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
                 *target.lock().unwrap() += &(line + "\n");
             }
-        });
-        Server { child, url, beginning: before, log: read }
+        }));
+        server
+    }
+
+    /// Runs `command` and returns at once, for a server that never accepts requests. Its URL and its log are empty.
+    pub fn spawn(mut command: Command) -> Server {
+        Server {
+            child: command.spawn().unwrap(),
+            url: String::new(),
+            beginning: String::new(),
+            log: Arc::default(),
+            reader: None,
+            passed_lines: 0,
+        }
     }
 
     /// The id of the process.
@@ -84,12 +106,33 @@ impl Server {
         self.log.lock().unwrap().clone()
     }
 
+    /// Waits for a log line that contains `words`. The next call searches the lines after it.
+    pub fn next_line_with(&mut self, words: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            let log = self.log();
+            for line in log.lines().skip(self.passed_lines) {
+                self.passed_lines += 1;
+                if line.contains(words) {
+                    return line.to_owned();
+                }
+            }
+            assert!(begun.elapsed() < PATIENCE, "the log lacks {words:?}: {log}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     /// Waits until the server ends by itself, and returns its log.
     pub fn log_at_its_end(mut self) -> String {
         self.child.wait().unwrap();
-        // The thread that reads the log may not have received the last lines yet.
-        std::thread::sleep(std::time::Duration::from_millis(200));
+        self.reader.take().unwrap().join().unwrap();
         self.log()
+    }
+
+    /// Kills the process with SIGKILL, and returns its log.
+    pub fn log_after_kill(mut self) -> String {
+        self.child.kill().unwrap();
+        self.log_at_its_end()
     }
 
     /// The resident memory of the process.
@@ -116,6 +159,18 @@ impl Server {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
+}
+
+/// The address in the log line with which a server reports that it listens. The line is JSON or text.
+fn address_in(line: &str) -> Option<String> {
+    if let Ok(event) = serde_json::from_str::<serde_json::Value>(line) {
+        return event["address"].as_str().map(str::to_owned);
+    }
+    // Text has colours between the name of a field and its value.
+    let (_, fields) = line.split_once(" is ready")?;
+    let (_, rest) = fields.split_once("127.0.0.1:")?;
+    let port: String = rest.chars().take_while(char::is_ascii_digit).collect();
+    Some(format!("127.0.0.1:{port}"))
 }
 
 impl Drop for Server {

@@ -3,14 +3,14 @@
 use blockdb::proof::{Checkpoint, KeyKind, Note, SigningKey, VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Db, Options, doc};
 
-use super::{Process, start};
+use super::start;
 use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 /// A database with two records, and all defences against its operator. `old` and `backup` have only the first record.
 struct Watched {
     shell: Shell,
-    witness: Process,
+    witness: Server,
     ask: String,
     witness_key: String,
 }
@@ -26,8 +26,8 @@ impl Watched {
         shell.write("logs.txt", &logs);
         shell.write("auditor.key", logs + &keys);
         let witness_key = keys.lines().next().unwrap().to_owned();
-        let (witness, address) = start(&shell);
-        let ask = format!("blockdb witness ask --witness 'http://{address} {witness_key}'");
+        let witness = start(&shell);
+        let ask = format!("blockdb witness ask --witness '{} {witness_key}'", witness.url);
         let watched = Watched { shell, witness, ask, witness_key };
         assert_eq!(watched.statuses("o-2"), [0; 4]);
         watched.shell.ok("blockdb checkpoint orders > held.checkpoint");
@@ -101,8 +101,8 @@ impl Watched {
         for file in ["auditor.key", "logs.txt"] {
             shell.write(file, [shell.read(file), format!("{line}\n").into_bytes()].concat());
         }
-        let (witness, address) = start(&shell);
-        let ask = format!("blockdb witness ask --witness 'http://{address} {witness_key}'");
+        let witness = start(&shell);
+        let ask = format!("blockdb witness ask --witness '{} {witness_key}'", witness.url);
         Watched { shell, witness, ask, witness_key }
     }
 }
@@ -360,7 +360,7 @@ fn a_witness_logs_the_signed_checkpoint_of_a_log_that_was_rolled_back() {
     watched.shell.ok("mv data original && mv old data");
     let older = watched.shell.ok("blockdb checkpoint orders");
     assert_eq!(watched.shell.run(&watched.ask).status, 3);
-    let (log, root) = (watched.witness.last_words(), older.lines().nth(2).unwrap());
+    let (log, root) = (watched.witness.log_after_kill(), older.lines().nth(2).unwrap());
     assert!(log.contains("smaller than the cosigned one") && log.contains(root), "{log}");
 }
 
