@@ -1,5 +1,6 @@
 //! Access to the user's files: receipts and certificates. The demonstration also uses it to change
 //! one byte of a ledger. No other module of this crate opens files; the engine alone manages database files.
+//! [`check_output`] refuses to write among them.
 #![allow(
     clippy::disallowed_methods,
     reason = "the engine's file-system trait is only for database files"
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use blockdb::disk::real::RealVfs;
 use blockdb::disk::replace::{Readers, Replacement};
 use blockdb::{Error, Result};
-use blockdb_transfer::files::{create, open};
+use blockdb_transfer::files::{check_output, create, open};
 
 /// Maximum length read from a text file. Tokens, certificates and keys have only a few kilobytes.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
@@ -26,6 +27,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 /// Writes files into a folder, which is created if it is missing. If any of the files exists already, nothing is
 /// written.
 pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
+    files.iter().try_for_each(|(name, _)| check_output(&dir.join(name)))?;
     if let Some((name, _)) =
         files.iter().find(|(name, _)| dir.join(name).symlink_metadata().is_ok())
     {
@@ -49,6 +51,7 @@ pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
 
 /// Creates a folder if it is missing.
 pub fn create_folder(dir: &Path) -> Result<()> {
+    check_output(dir)?;
     std::fs::create_dir_all(dir).map_err(|error| {
         Error::invalid(format!("the folder {} cannot be created: {error}", dir.display()))
     })
@@ -56,6 +59,7 @@ pub fn create_folder(dir: &Path) -> Result<()> {
 
 /// Replaces a file atomically and durably, so that a running server never reads a partial file.
 pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> Result<()> {
+    check_output(path)?;
     Replacement::of(path).readers(readers).write(&RealVfs, bytes)
 }
 

@@ -32,6 +32,13 @@ impl<'a> Request<'a> {
         self.0.str().map_err(malformed)
     }
 
+    /// Reads the path of a file or folder that the call writes.
+    pub fn output_path(&mut self) -> Result<&'a str> {
+        let path = self.text()?;
+        blockdb_transfer::files::check_output(path.as_ref())?;
+        Ok(path)
+    }
+
     /// Reads a number that is not negative.
     pub fn number(&mut self) -> Result<u64> {
         self.0.u64().map_err(malformed)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use blockdb::shard::read::KeyRange;
 use blockdb::{Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, Keyed, ProveOptions};
+use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 
 use crate::argument::{Arg, place};
@@ -414,6 +415,9 @@ impl Collection {
     }
 
     fn export_tlog(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
-        self.call(py, None, move |events| told(&events.export_tlog(&path.0, &|_, _| {})?))
+        self.call(py, None, move |events| {
+            check_output(&path.0)?;
+            told(&events.export_tlog(&path.0, &|_, _| {})?)
+        })
     }
 }

@@ -10,6 +10,7 @@ use blockdb::{
     TransactionOptions, VerifyOptions,
 };
 use blockdb_storage::PublishedOptions;
+use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -108,6 +109,7 @@ pub fn open(
     let durability = Durability::parse(durability.0).or_raise(py)?;
     let verifier_key = verifier_key.0.map(absolute_if_file);
     let master_key = master_key.0.map(absolute_if_file);
+    state.0.as_deref().map(check_output).transpose().or_raise(py)?;
     let state = state.0.map(absolute);
     let options = move || {
         let mut options = Options::new().create(create.0).read_only(read_only.0);
@@ -150,6 +152,7 @@ pub fn connect(
     awaited: Arg<bool>,
 ) -> Given {
     let reads = reads.0.map(str::parse).transpose().or_raise(py)?;
+    state.0.as_deref().map(check_output).transpose().or_raise(py)?;
     let (verifier_key, state) = (verifier_key.0.map(absolute_if_file), state.0.map(absolute));
     let options = move || {
         let mut options = ConnectOptions::new().timeout_ms(timeout_ms.0);
@@ -193,6 +196,7 @@ pub fn restore(
 ) -> Given {
     let time = time("at", at)?;
     Style::of(awaited.0).call(py, None, move || {
+        check_output(&path.0)?;
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
         let options = Options::new().apply_erasures(erasures.0.as_deref());
         let chosen =
@@ -410,6 +414,7 @@ impl Database {
     ) -> Given {
         let not_unicode = |address| blockdb::Error::invalid(format!("{address:?} is not Unicode"));
         let address = address.0.into_os_string().into_string().map_err(not_unicode).or_raise(py)?;
+        evidence.0.as_deref().map(check_output).transpose().or_raise(py)?;
         let options = PublishedOptions {
             collection: collection.0,
             verifier_key: verifier_key.0,
@@ -424,7 +429,10 @@ impl Database {
     }
 
     fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
-        self.call(py, move |db| told(&db.backup(&path.0)?))
+        self.call(py, move |db| {
+            check_output(&path.0)?;
+            told(&db.backup(&path.0)?)
+        })
     }
 
     fn close(&self, py: Python<'_>) -> Given {

@@ -73,6 +73,8 @@ mod native {
     use crate::scan::{Answer, Pages};
     #[pymodule_export]
     use crate::transaction::Transaction;
+    #[pymodule_export]
+    use crate::transfer::check_output;
 
     /// The version of the engine.
     #[pymodule_export]

@@ -1,5 +1,6 @@
 //! Import and export of files. `blockdb-transfer` reads the options and does the work.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
@@ -10,6 +11,7 @@ use blockdb_transfer::named::Call;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
+use crate::argument::Arg;
 use crate::database::Home;
 use crate::error::OrRaise;
 use crate::fork::calls;
@@ -18,6 +20,12 @@ use crate::wait::{Given, Style, await_answer};
 
 /// How long Ctrl-C waits for the end of the current batch, in milliseconds. A batch that waits for a lock takes longer.
 const END_MS_MAX: u64 = 5000;
+
+/// Refuses a path among the files of a database, for a file that Python writes.
+#[pyfunction]
+pub fn check_output(py: Python<'_>, path: Arg<PathBuf>) -> PyResult<()> {
+    blockdb_transfer::files::check_output(&path.0).or_raise(py)
+}
 
 /// Runs `act`, which returns a report as JSON, on another thread.
 pub fn run(

@@ -1,15 +1,22 @@
 //! Access to the user's files: inputs, exports and state files. No other module of this crate opens them.
+//! Each function that writes calls [`check_output`] first.
 #![allow(
     clippy::disallowed_methods,
     reason = "the engine's file-system trait is only for database files"
 )]
 
+mod destination;
+
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
+
+pub use destination::check_output;
+pub(crate) use destination::is_database;
 
 /// Interval at which a locked file is tried again.
 const LOCK_POLL: Duration = Duration::from_millis(20);
@@ -59,19 +66,21 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
 
 /// Opens a file for writing. An existing file is truncated.
 pub fn create(path: &Path) -> Result<File> {
+    check_output(path)?;
     File::create(path).map_err(|error| unwritable(path, &error))
 }
 
 /// Opens a file to overwrite it, and locks it until it is closed. Its content stays until [`empty`]. Returns `None` if it
 /// stays locked for `wait`.
 pub(crate) fn lock_output(path: &Path, wait: Duration) -> Result<Option<File>> {
+    check_output(path)?;
     let open = || {
         let opened = OpenOptions::new().write(true).create(true).truncate(false).open(path);
         opened.map_err(|error| unwritable(path, &error))
     };
     // Many programs may write to a pipe or a device.
     let is_special = std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
-    if is_special { open().map(Some) } else { locked(open, wait) }
+    if is_special { open().map(Some) } else { locked(path, open, wait) }
 }
 
 /// Removes the content of a file. A pipe or a device has none.
@@ -85,10 +94,11 @@ fn unwritable(path: &Path, error: &std::io::Error) -> Error {
 
 /// Opens a file to append to it, and locks it until it is closed. Returns `None` if it stays locked for `wait`.
 pub(crate) fn lock(path: &Path, wait: Duration) -> Result<Option<File>> {
-    locked(|| append(path), wait)
+    check_output(path)?;
+    locked(path, || append(path), wait)
 }
 
-fn locked(open: impl Fn() -> Result<File>, wait: Duration) -> Result<Option<File>> {
+fn locked(path: &Path, open: impl Fn() -> Result<File>, wait: Duration) -> Result<Option<File>> {
     let begun = Instant::now();
     loop {
         // The holder of the lock can replace the file, so it is opened again each time.
@@ -96,10 +106,28 @@ fn locked(open: impl Fn() -> Result<File>, wait: Duration) -> Result<Option<File
         match try_lock(&file) {
             Ok(false) if begun.elapsed() >= wait => return Ok(None),
             Ok(false) => std::thread::sleep(LOCK_POLL),
-            // Some file systems have no locks.
-            _ => return Ok(Some(file)),
+            Ok(true) => return Ok(Some(file)),
+            Err(error) if lacks_locks(&error) => return Ok(Some(file)),
+            Err(error) => return Err(Error::storage("lock", path, error)),
         }
     }
+}
+
+/// Whether the error of a lock means that the file system has no locks. NFS without its lock service returns `ENOLCK`.
+#[cfg(unix)]
+fn lacks_locks(error: &std::io::Error) -> bool {
+    use rustix::io::Errno;
+    error.kind() == ErrorKind::Unsupported
+        || matches!(Errno::from_io_error(error), Some(Errno::NOTSUP | Errno::NOLCK))
+}
+
+/// Whether the error of a lock means that the file system has no locks.
+#[cfg(windows)]
+fn lacks_locks(error: &std::io::Error) -> bool {
+    const ERROR_INVALID_FUNCTION: i32 = 1;
+    const ERROR_NOT_SUPPORTED: i32 = 50;
+    error.kind() == ErrorKind::Unsupported
+        || matches!(error.raw_os_error(), Some(ERROR_INVALID_FUNCTION | ERROR_NOT_SUPPORTED))
 }
 
 /// Opens a file to append to it. It is created if it is missing.
@@ -131,4 +159,21 @@ pub(crate) fn read_all(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::lacks_locks;
+
+    #[test]
+    fn only_errors_about_missing_locks_let_a_file_stay_unlocked() {
+        for errno in [Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOLCK] {
+            assert!(lacks_locks(&errno.into()), "{errno}");
+        }
+        for errno in [Errno::IO, Errno::BADF, Errno::STALE, Errno::NOMEM] {
+            assert!(!lacks_locks(&errno.into()), "{errno}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
 
-from blockdb._native import Record
+from blockdb._native import Record, check_output
 from blockdb.errors import InvalidArgument
 from blockdb.rows import Row, documents
 from blockdb.tables import arrow_table
@@ -35,6 +35,7 @@ class ParquetFile:
         self, path: str | os.PathLike[str], schema: Mapping[str, str] | None = None
     ) -> None:
         self._path = os.fspath(path)
+        check_output(self._path)
         self._chosen = schema
         self._schema: pyarrow.Schema = arrow_table([], schema).schema
         self._chunks = 0

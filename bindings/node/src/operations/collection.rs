@@ -107,7 +107,9 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             let options = EraseOptions { revisions, reason, in_background: ask.flag()? };
             Items::new().info(&events.erase(&keys, &options)?).into()
         }
-        "export_tlog" => Items::new().info(&events.export_tlog(ask.text()?, &|_, _| {})?).into(),
+        "export_tlog" => {
+            Items::new().info(&events.export_tlog(ask.output_path()?, &|_, _| {})?).into()
+        }
         _ => return Err(unknown(operation)),
     })
 }

@@ -47,7 +47,7 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
                 collection: ask.optional(Request::text)?.map(str::to_owned),
                 verifier_key: ask.optional(Request::text)?.map(str::to_owned),
                 endpoint: ask.optional(Request::text)?.map(str::to_owned),
-                evidence: ask.optional(Request::text)?.map(Into::into),
+                evidence: ask.optional(Request::output_path)?.map(Into::into),
             };
             Items::new().info(&verify_published(db, address, &options)?).into()
         }
@@ -61,7 +61,7 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
             Items::new().text(&transfer(&mut ask)?.export_file(db, Path::new(ask.text()?))?).into()
         }
         "recovery" => Items::new().info(&db.recovery()).into(),
-        "backup" => Items::new().info(&db.backup(ask.text()?)?).into(),
+        "backup" => Items::new().info(&db.backup(ask.output_path()?)?).into(),
         "close" => db.close()?.into(),
         _ => return Err(unknown(operation)),
     })

@@ -58,7 +58,7 @@ fn open(mut ask: Request<'_>) -> Result<Answer> {
     if let Some(key) = ask.optional(Request::text)? {
         options = options.verifier_key(key);
     }
-    if let Some(state) = ask.optional(Request::text)? {
+    if let Some(state) = ask.optional(Request::output_path)? {
         options = options.state(state);
     }
     if let Some(wait_ms) = ask.optional(Request::number)? {
@@ -81,7 +81,7 @@ fn connect(mut ask: Request<'_>) -> Result<Answer> {
     if let Some(key) = ask.optional(Request::text)? {
         options = options.verifier_key(key);
     }
-    if let Some(state) = ask.optional(Request::text)? {
+    if let Some(state) = ask.optional(Request::output_path)? {
         options = options.state(state);
     }
     if let Some(token) = ask.optional(Request::text)? {
@@ -131,7 +131,7 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
 }
 
 fn restore(mut ask: Request<'_>) -> Result<Answer> {
-    let (backup, dir) = (ask.text()?, ask.text()?);
+    let (backup, dir) = (ask.text()?, ask.output_path()?);
     let time = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
     let options = Options::new().apply_erasures(ask.optional(Request::text)?);
     let mut blocks = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
@@ -31,6 +32,7 @@ pub struct ExportTlog {
 
 impl ExportTlog {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        check_output(&self.dir)?;
         let name = &self.name;
         let bar = progress_bar(0, "{bar:30} {human_pos} of {human_len} leaves, {eta} left");
         let export = |db: &blockdb::Db| {

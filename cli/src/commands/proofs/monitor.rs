@@ -10,6 +10,7 @@ use blockdb::host::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Result, Timestamp};
 use blockdb_audit::monitor::{self, Level, MonitorOptions};
+use blockdb_transfer::files::check_output;
 use clap::Args;
 use serde_json::json;
 
@@ -80,6 +81,8 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        check_output(&self.folder)?;
+        self.copy.as_deref().map(check_output).transpose()?;
         let mut options = MonitorOptions::new(&self.url, self.keys()?, &self.folder);
         options.connect = cli.connect_options()?;
         options.copy = self.copy.clone();

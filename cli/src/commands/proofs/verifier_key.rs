@@ -6,6 +6,7 @@ use std::path::Path;
 use blockdb::host::Host;
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};
+use blockdb_transfer::files::check_output;
 use clap::Args;
 use serde::Serialize;
 
@@ -75,6 +76,7 @@ impl VerifierKey {
 /// Reads the trusted keys from the option `--verifier-key`, which is a key or a file, and the state file from
 /// `--state`.
 pub fn trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust> {
+    state.map(check_output).transpose()?;
     let vfs = Host::real().vfs;
     match verifier_key {
         // Keys are ASCII, so this is the name of a file.

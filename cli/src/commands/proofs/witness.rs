@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use blockdb::{Code, Cosigned, Db, Result};
 use blockdb_audit::cosigning::{ANSWER, addresses, ask_once, parse_policy};
 use blockdb_audit::witness::{WitnessOptions, verifier_keys};
+use blockdb_transfer::files::check_output;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -98,6 +99,7 @@ impl Witness {
 
 impl Serve {
     fn run(&self, output: &mut Output) -> Outcome {
+        check_output(&self.dir)?;
         if let (false, Some(logs)) = (self.print_key, &self.logs) {
             return Ok(blockdb_server::process::witness::run(&WitnessOptions {
                 dir: self.dir.clone(),

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use blockdb::Error;
+use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
@@ -41,6 +42,7 @@ impl Backup {
             )
             .into());
         }
+        self.dir.as_deref().map(check_output).transpose()?;
         // A server takes an empty name for the place in its configuration.
         let dir = self.dir.clone().unwrap_or_default();
         let report = cli.write(|db| Ok(db.backup(&dir)?))?;

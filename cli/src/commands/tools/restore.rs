@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::{Options, RestoreReport, Timestamp};
+use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
@@ -43,6 +44,7 @@ fn parse_block(text: &str) -> Result<(String, u64), &'static str> {
 impl Restore {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let to = cli.folder()?;
+        check_output(to)?;
         let at = self.at.as_deref().map(Timestamp::parse).transpose()?;
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;

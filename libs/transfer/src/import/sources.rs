@@ -105,7 +105,7 @@ impl Search {
             self.found.push(Source::new(path, files::stamp(path)?));
             return Ok(());
         }
-        if self.skips_databases && path.join("global_metadata").is_dir() {
+        if self.skips_databases && files::is_database(path) {
             return Ok(());
         }
         for path in files::list(path)? {
