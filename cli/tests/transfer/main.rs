@@ -3,6 +3,8 @@
 #[path = "../shell/mod.rs"]
 mod shell;
 
+mod destinations;
+mod erased;
 mod export;
 mod export_parquet;
 mod formats;

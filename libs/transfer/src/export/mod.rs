@@ -8,6 +8,7 @@
 mod columns;
 mod extended_json;
 mod format;
+mod gaps;
 mod layout;
 mod options;
 mod packed;
@@ -29,6 +30,7 @@ use crate::failure::{Failure, Outcome};
 use crate::observer::Messages;
 use crate::similar;
 
+use gaps::Gaps;
 use layout::Layout;
 use salvage::Salvage;
 use selection::Selected;
@@ -55,7 +57,7 @@ pub struct ExportReport {
 }
 
 /// Writes records to a file. An existing one is overwritten, and a name that ends with `.gz` or `.zst` compresses it. An
-/// error while it is written leaves it empty.
+/// error while it is written leaves it empty. A path among the files of a database is refused.
 ///
 /// Errors: `invalid_argument` for options or a path that cannot be used, `unavailable` if the observer has cancelled the
 /// export, `locked` if another export writes the file, `corrupt` if damaged records are missing in the file, and those of the database.
@@ -189,11 +191,15 @@ impl<'a> Export<'a> {
             None => selected.records()?,
         };
         let (field, mut has_ended) = (self.ended_field()?, false);
+        let mut gaps = if self.needs_all_revisions() { Gaps::of(selected)? } else { None };
         let mut records = records.zip(0..).map(|(record, count): (_, u64)| -> Result<Record> {
             if count > 0 && count.is_multiple_of(PROGRESS_RECORDS) {
                 messages.observer.exported(count);
             }
             let record = record?;
+            if let Some(gaps) = &mut gaps {
+                gaps.add(&record);
+            }
             if !has_ended && let Some(field) = &field {
                 has_ended =
                     !Reached::in_object(&record.document.try_to_object()?, field).is_missing();
@@ -206,6 +212,9 @@ impl<'a> Export<'a> {
 
         self.layout.notes(written.count > 0).iter().for_each(|sentence| messages.note(sentence));
         self.note_filter(written.count > 0)?;
+        if let Some(sentence) = gaps.and_then(Gaps::note) {
+            messages.note(&sentence);
+        }
         if let Some(field) = field.filter(|_| has_ended) {
             messages.note(&format!(
                 "the export has ended records; {NEWEST} leaves them out, and a copy needs: {}",
@@ -220,6 +229,13 @@ impl<'a> Export<'a> {
             notes: messages.notes(),
             seconds: messages.seconds(),
         })
+    }
+
+    /// Whether an import of the file expects each revision of a key. Damaged ones are reported in another way.
+    fn needs_all_revisions(&self) -> bool {
+        let ExportOptions { documents, extended_json, skip_damaged, .. } = *self.options;
+        self.layout.is_json()
+            && !(documents || extended_json || skip_damaged || self.selected.is_partial())
     }
 
     /// The field that marks ended records, if the export can have some, and has no setup that names the field.

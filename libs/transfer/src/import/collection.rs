@@ -2,6 +2,7 @@
 
 use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Error, Result};
 
+use super::erased::Erased;
 use super::existing::{Existing, OnExisting};
 use super::missing::ENDED_FIELD;
 use super::parse::Batch;
@@ -40,6 +41,9 @@ impl Request {
         }
         let mut existing =
             Existing::new(self.options.on_existing, db.collection(&self.name), info)?;
+        if info.is_some() {
+            existing.erased = Erased::of(&db.collection(&self.name))?;
+        }
         existing.equality.continues = self.options.mark_missing;
         // With a chosen batch size, the pauses of a pipe are not noticed.
         let is_paced = self.options.batch != blockdb::InsertMany::default().batch && self.is_piped;

@@ -3,14 +3,14 @@
 
 use std::collections::HashSet;
 
-use blockdb::document::validate_key;
 use blockdb::{Code, Collection, CollectionInfo, Document, Error, OnError, Record, Result};
 
 use super::equality::Equality;
+use super::erased::Erased;
 use super::parse::Item;
 use super::rejected::{InputLine, Rejection, is_about_item};
 use super::repeats::{self, Repeats, Verdict};
-use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped};
+use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped, without_earlier};
 use crate::advice::{MARK_MISSING, NEWEST, ON_EXISTING};
 
 /// Number of keys that are looked up together.
@@ -22,9 +22,10 @@ const SETTLED_BYTES: usize = 8 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnExisting {
-    /// Leaves the stored document alone.
+    /// Leaves the stored document alone. The document of an erased record is left out.
     Skip,
     /// Appends the document as the next revision, unless it is equal. A new collection then keeps revisions.
+    /// The document of an erased record is left out.
     Revise,
     /// Rejects the document with `duplicate_key`.
     #[default]
@@ -36,6 +37,8 @@ pub struct Existing {
     on_existing: OnExisting,
     pub equality: Equality,
     repeats: Repeats,
+    /// `None` if the collection had no erased records when the import began.
+    pub erased: Option<Erased>,
     /// Whether documents may wait for the end of the input. They may not if each batch is acknowledged or remembered.
     pub may_wait: bool,
     /// Whether the documents that have waited are being written.
@@ -53,6 +56,8 @@ enum Step {
     Write(Document, Option<u64>),
     /// The item waits, see `repeats.rs`.
     Wait,
+    /// The item is a revision that was erased.
+    Erased,
 }
 
 impl Existing {
@@ -66,6 +71,7 @@ impl Existing {
             on_existing,
             equality: Equality::new(collection, info)?,
             repeats: Repeats::default(),
+            erased: None,
             may_wait: false,
             is_settling: false,
             revised: 0,
@@ -150,25 +156,52 @@ impl Existing {
         left_out: &mut LeftOut,
     ) -> Result<()> {
         // The engine rejects invalid keys, each with its line.
-        let valid_key = |item: &Item| item.key.clone().filter(|key| validate_key(key).is_ok());
-        let keys: Vec<String> = items.iter().filter_map(valid_key).collect();
-        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+        let keys: Vec<&str> = items.iter().filter_map(Item::valid_key).collect();
         let mut stored = store.collection.get_many(&keys)?.into_iter();
         let mut writes: Vec<Write> = Vec::new();
         for item in items {
-            let newest = valid_key(&item).and_then(|_| stored.next().flatten());
+            let newest = item.valid_key().and_then(|_| stored.next().flatten());
             match self.step(store, &item, newest.as_ref()) {
                 Ok(Step::Unchanged) => self.unchanged += 1,
                 Ok(Step::Write(document, before)) => {
                     writes.push((Item { document, ..item }, before))
                 }
                 Ok(Step::Wait) => self.repeats.add(item.key.clone().unwrap_or_default(), item),
+                Ok(Step::Erased) => self.leave_out_erased(store, &item),
                 Err(error) => reject(store, item.line, error, left_out)?,
+            }
+        }
+        if self.erased.is_some() {
+            // Erased keys look like new ones. They are searched only after a failure, because each key needs a call.
+            match self.write_together(store, &writes) {
+                Err(error) if is_about_item(error.code()) || is_about_others(error.code()) => {
+                    writes = self.without_erased(store, writes)?;
+                }
+                written => return written,
             }
         }
         match store.on_error {
             OnError::Stop => self.write_all(store, &writes),
             OnError::Skip => self.write_each(store, writes, left_out),
+        }
+    }
+
+    /// Leaves out the writes that erased records prevent.
+    fn without_erased(&mut self, store: &mut Store, writes: Vec<Write>) -> Result<Vec<Write>> {
+        let mut others = Vec::with_capacity(writes.len());
+        for write in writes {
+            match &self.erased {
+                Some(erased) if erased.prevents(&write)? => self.leave_out_erased(store, &write.0),
+                _ => others.push(write),
+            }
+        }
+        Ok(others)
+    }
+
+    fn leave_out_erased(&mut self, store: &mut Store, item: &Item) {
+        self.unchanged += 1;
+        if let Some(erased) = &mut self.erased {
+            erased.note(item, &mut store.rejected);
         }
     }
 
@@ -178,7 +211,7 @@ impl Existing {
             self.on_existing == OnExisting::Revise && !item.is_numbered && !self.is_settling;
         let key = item.key.as_deref().filter(|_| is_watched);
         let is_repeated = key.is_some_and(|key| self.repeats.see(key, item, &mut store.rejected));
-        let is_whole = item.is_numbered && !item.is_partial;
+        let is_whole = item.is_whole();
         let Some(newest) = newest else {
             // An export can have later revisions without the first one.
             let before = item.revision.checked_sub(1).filter(|before| is_whole && *before > 0);
@@ -207,7 +240,7 @@ impl Existing {
             OnExisting::Revise
                 if is_whole || (item.is_numbered && item.revision < newest.revision) =>
             {
-                self.check_stored(store, item, newest).map(|()| Step::Unchanged)
+                self.check_stored(store, item, newest)
             }
             OnExisting::Revise => {
                 if is_watched && self.repeats.has(&newest.key) {
@@ -265,8 +298,9 @@ impl Existing {
         }
     }
 
-    /// Returns an error unless the item equals the revision that it names, or its edits are stored already.
-    fn check_stored(&self, store: &Store, item: &Item, newest: &Record) -> Result<()> {
+    /// Returns an error unless the item equals the revision that it names, this revision was erased, or the edits are stored
+    /// already.
+    fn check_stored(&self, store: &Store, item: &Item, newest: &Record) -> Result<Step> {
         let is_revision = |number: u64| -> Result<bool> {
             let record = match number == newest.revision {
                 true => Some(newest.clone()),
@@ -276,14 +310,19 @@ impl Existing {
         };
         let (key, named) = (&newest.key, item.revision);
         if is_revision(named)? {
-            return Ok(());
+            return Ok(Step::Unchanged);
+        }
+        if let Some(erased) = &self.erased
+            && erased.has_revision(item)?
+        {
+            return Ok(Step::Erased);
         }
         if !item.is_partial {
             let detail = format!("key {key:?} has another document as revision {named}");
             return Err(Error::new(Code::DuplicateKey, detail));
         }
         if is_revision(newest.revision)? || is_revision(named + 1)? {
-            return Ok(());
+            return Ok(Step::Unchanged);
         }
         Err(Error::new(
             Code::PreconditionFailed,
@@ -299,7 +338,11 @@ impl Existing {
     fn write_all(&mut self, store: &mut Store, writes: &[Write]) -> Result<()> {
         let (Some(first), Some(last)) = (writes.first(), writes.last()) else { return Ok(()) };
         let written = self.write_together(store, writes);
-        written.map_err(|error| of_lines(&error, 0, &first.0.line, &last.0.line))
+        let has_later = writes.iter().any(|(item, before)| item.is_whole() && before.is_some());
+        written.map_err(|error| {
+            let error = of_lines(&error, 0, &first.0.line, &last.0.line);
+            if has_later { without_earlier(error) } else { error }
+        })
     }
 
     /// Writes the documents, and leaves out those that are rejected.

@@ -14,6 +14,7 @@ mod collection;
 mod columns;
 mod dots;
 mod equality;
+mod erased;
 mod existing;
 mod exports;
 mod inputs;
@@ -61,7 +62,7 @@ pub struct ImportReport {
     pub inserted: u64,
     /// Number of documents that became the next revision of an existing key.
     pub revised: u64,
-    /// Number of documents that changed nothing, because their keys exist.
+    /// Number of documents that changed nothing, because their keys exist or their records were erased.
     pub unchanged: u64,
     /// Number of records that `mark_missing` has ended.
     pub ended: u64,

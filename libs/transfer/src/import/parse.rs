@@ -65,6 +65,16 @@ pub struct Item {
 }
 
 impl Item {
+    /// The key, unless it is missing or invalid.
+    pub fn valid_key(&self) -> Option<&str> {
+        self.key.as_deref().filter(|key| blockdb::document::validate_key(key).is_ok())
+    }
+
+    /// Whether the item comes from an export with all revisions, so that it keeps its number.
+    pub fn is_whole(&self) -> bool {
+        self.is_numbered && !self.is_partial
+    }
+
     /// Whether the item is a row of a table with the column `$key`.
     pub fn is_exported_row(&self) -> bool {
         self.row.as_ref().is_some_and(|row| row.is_export())

@@ -9,7 +9,7 @@ use blockdb::{
 use super::existing::{Existing, OnExisting};
 use super::parse::{Batch, Item};
 use super::rejected::{InputLine, Rejected, Rejection, is_about_item};
-use crate::advice::{AFTER, SINCE};
+use crate::advice::{AFTER, NEWEST, SINCE};
 use crate::failure;
 
 /// Rejected lines of one batch. `count` can exceed the length of `known`, because the engine returns details only for
@@ -259,11 +259,12 @@ pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &I
 }
 
 /// Adds a hint if a later revision was rejected: an export can lack the earlier ones.
-fn without_earlier(error: Error) -> Error {
+pub(super) fn without_earlier(error: Error) -> Error {
     match error.code() {
         Code::PreconditionFailed => error.note(format!(
             "the export lacks earlier revisions: if it was made with {AFTER} or {SINCE}, import the part before it \
-             first; erased revisions are in no export"
+             first; if they were erased or have expired, export with {NEWEST}, and import that file into a new \
+             collection"
         )),
         _ => error,
     }

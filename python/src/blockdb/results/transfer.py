@@ -27,7 +27,7 @@ class ImportReport:
     revised: int
     """Documents that became the next revision of an existing key."""
     unchanged: int
-    """Documents that changed nothing, because their keys exist."""
+    """Documents that changed nothing, because their keys exist or were erased."""
     ended: int
     """Records that `mark_missing` has ended."""
     rejected: int
