@@ -55,7 +55,7 @@ export interface ImportOptions {
 export interface ExportOptions extends Moment {
   /** The format of the file (default: `jsonl`). Its name does not change the format. */
   format?: 'jsonl' | 'csv' | 'parquet'
-  /** The columns of a table: fields of the documents, `$key`, `$seq`, `$revision`, `$time` and the like. */
+  /** The columns of a table: one name or an array of fields, `$key`, `$seq`, `$revision`, `$time` and the like. */
   fields?: string | string[]
   /** Write only the documents, without key, revision and time. */
   documents?: boolean
@@ -93,7 +93,7 @@ export interface ImportReport {
   inserted: number
   /** Documents that became the next revision of an existing key. */
   revised: number
-  /** Documents that changed nothing, because their keys exist. */
+  /** Documents that changed nothing, because their keys exist or their records were erased. */
   unchanged: number
   /** Records that `markMissing` has ended. */
   ended: number
@@ -156,7 +156,17 @@ export function exportArguments(name: string, path: string, options: Waiting): A
 function encoded({ signal: _, timeoutMs, ...options }: Waiting): Encoded {
   checkOptions({ timeoutMs })
   const given = Object.entries(options).filter(([, value]) => value !== undefined)
-  return new Encoded(Object.fromEntries(given), true)
+  const described = given.map(([name, value]) => [name, name === 'types' ? shown(value) : value])
+  return new Encoded(Object.fromEntries(described), true)
+}
+
+/** Replaces classes such as `Number` by text. The engine rejects it, and lists the names of the types. */
+function shown(types: unknown): unknown {
+  if (typeof types !== 'object' || types === null) return types
+  const classes = Object.entries(types).filter(([, type]) => typeof type === 'function')
+  if (classes.length === 0) return types
+  const texts = classes.map(([column, type]) => [column, `class ${type.name}`])
+  return { ...types, ...Object.fromEntries(texts) }
 }
 
 /** @internal Unlike `readInfo`, it leaves the names in documents as they are. */

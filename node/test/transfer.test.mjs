@@ -125,6 +125,7 @@ test('an export takes filters and times, and writes tables', async t => {
   const write = options => db.exportFile('default', file, options)
   await write({ format: 'csv', fields: 'user', filter: { born: BORN }, since: '1h' })
   assert.equal(await readFile(file, 'utf8'), '\ufeffuser\nu1\n')
+  await assert.rejects(write({ format: 'csv', fields: '$key,user' }), /must be a list of names/)
   assert.equal((await write({ until: BORN })).exported, 0)
   assert.deepEqual((await write({ format: 'parquet', fields: ['usr'] })).notes, [
     'no document has the field "usr"',
@@ -136,6 +137,7 @@ test('an invalid option is named as in JavaScript', async t => {
   const db = await database(t, blockdb)
   for (const [options, text] of [
     [{ key_field: 'id' }, 'there is no option "key_field"; options are asIs, batch'],
+    [{ types: { n: Number } }, '"bool" or "timestamp", got {"n":"class Number"}'],
     [{ missingMax: 1.5 }, 'missingMax must be a whole number from 0, got 1.5'],
     [{ markMissing: true }, 'markMissing: true needs onExisting: "revise"'],
   ]) {

@@ -11,9 +11,10 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import Server
@@ -103,6 +104,43 @@ def test_an_export_takes_filters_and_times_and_reports_likely_mistakes(
     assert path.read_bytes().startswith(b"PAR1")
 
 
+def test_several_fields_in_one_string_are_refused(
+    db: blockdb.Database, events: blockdb.Collection, folder: Path
+) -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="fields must be a list of names"):
+        db.export_file("events", folder / "out", format="csv", fields="$key,user")
+
+
+def test_a_time_zone_can_be_an_object_with_a_name(
+    db: blockdb.Database, events: blockdb.Collection, folder: Path
+) -> None:
+    path = folder / "out"
+    for zone in [ZoneInfo("Europe/Zurich"), timezone.utc]:
+        assert db.export_file("events", path, since="yesterday", time_zone=zone).exported == 2
+        assert events.aggregate(per="year", time_zone=zone)
+    with pytest.raises(blockdb.InvalidArgument, match="time_zone has no name"):
+        db.export_file("events", path, time_zone=timezone(timedelta(hours=1)))
+
+
+def test_no_output_is_written_among_the_files_of_a_database(
+    anywhere: blockdb.Database, folder: Path
+) -> None:
+    records = anywhere.create_collection("c")
+    with blockdb.open(folder / "other"):
+        new = folder / "other" / "shard" / "0" / "new"
+        calls: list[Any] = [
+            lambda: anywhere.export_file("c", new),
+            lambda: anywhere.backup(new),
+            lambda: records.export_tlog(new),
+            lambda: records.scan().to_parquet(new),
+            lambda: blockdb.open(folder / "third", state=new),
+        ]
+        for call in calls:
+            with pytest.raises(blockdb.InvalidArgument, match="among the files of the database"):
+                call()
+        assert not new.exists()
+
+
 def test_a_refused_file_creates_no_collection_and_the_advice_works(
     anywhere: blockdb.Database, folder: Path
 ) -> None:
@@ -162,6 +200,8 @@ def test_a_preview_describes_the_documents_and_stores_nothing(
         ({"on_existing": "replace"}, 'must be one of "reject", "skip", "revise", got "replace"'),
         ({"header": -1}, "header must be a whole number from 0, got -1"),
         ({"as_is": "no"}, 'as_is must be True or False, got "no"'),
+        ({"types": {"n": int}}, '"bool" or "timestamp", got {"n":"<class \'int\'>"}'),
+        ({"time_zone": timezone.utc}, 'there is no option "time_zone"'),
         ({"encoding": "klingon"}, 'invalid encoding "klingon"'),
         ({"mark_missing": True}, 'mark_missing=True needs on_existing="revise"'),
     ],

@@ -112,7 +112,10 @@ impl Call {
             ("csv", FileFormat::Csv),
             ("parquet", FileFormat::Parquet),
         ];
-        let names = |value: &Value| texts(value).or_else(|| Some(vec![value.as_str()?.to_owned()]));
+        // A text with a comma is a list in the notation of the command, and would become a single empty column.
+        let single =
+            |value: &Value| value.as_str().filter(|it| !it.contains(',')).map(str::to_owned);
+        let names = |value: &Value| texts(value).or_else(|| Some(vec![single(value)?]));
         let filter = |value: &Value| value.as_object().cloned();
         let as_of = match (given.place(advice::AS_OF)?, given.whole(advice::AS_OF_SEQ)?) {
             (Some(_), Some(_)) => {
@@ -125,7 +128,7 @@ impl Call {
         let options = ExportOptions {
             format: given.choice(advice::FILE_FORMAT, &formats)?.unwrap_or_default(),
             fields: given
-                .take(advice::FIELDS, "a name or a list of names", names)?
+                .take(advice::FIELDS, "a list of names, or one name without a comma", names)?
                 .unwrap_or_default(),
             documents: given.switch(advice::DOCUMENTS)?,
             extended_json: given.switch(advice::EXTENDED_JSON)?,

@@ -260,3 +260,12 @@ fn options_that_contradict_each_other_are_refused() {
     let error = export_file(&place.db.collection("c"), place.path("out"), &options).unwrap_err();
     assert_eq!(error.detail(), "after cannot be combined with newest: true");
 }
+
+#[test]
+fn a_note_quotes_a_number_as_the_file_has_it() {
+    let place = Place::new();
+    let file = place.file("a.csv", "id;amount\na;1.234,50\nb;7,5\n");
+    let options = ImportOptions { decimal: Some(Decimal::Comma), ..keyed() };
+    let notes = import_files(&place.db, "c", &file, &options).unwrap().notes.join("\n");
+    assert!(notes.contains("\"1.234,50\"") && !notes.contains("1234,50"), "{notes}");
+}

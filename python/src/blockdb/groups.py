@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import Any, Literal, TypedDict
+
+from blockdb._zones import zone_name
 
 
 class Groups(TypedDict, total=False):
@@ -16,7 +18,7 @@ class Groups(TypedDict, total=False):
     """Also form a group for each period of time."""
     time: str | None
     """The field with the time for `per` (default: `$time`, the commit time)."""
-    time_zone: str | None
+    time_zone: str | tzinfo | None
     """The time zone in which periods begin, such as `Europe/Zurich` (default: `UTC`)."""
     sum: str | Sequence[str]
     min: str | Sequence[str]
@@ -46,4 +48,6 @@ def described(filter: Mapping[str, Any] | None, groups: Mapping[str, Any]) -> di
         query[name] = [value] if isinstance(value, str) and name not in SINGLE else value
     if isinstance(query.get("as_of"), datetime):
         query["as_of"] = query["as_of"].isoformat()
+    if "time_zone" in query:
+        query["time_zone"] = zone_name(query["time_zone"])
     return query

@@ -5,10 +5,11 @@ from __future__ import annotations
 import io
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from blockdb import _native, results
+from blockdb._zones import zone_name
 from blockdb.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -68,7 +69,7 @@ class ExportOptions(TypedDict, total=False):
     format: Literal["jsonl", "csv", "parquet"] | None
     """The format of the file (default: `jsonl`). Its name does not change the format."""
     fields: str | Sequence[str] | None
-    """The columns of a table: fields, `$key`, `$seq`, `$revision`, `$time` and the like."""
+    """The columns of a table: one name or a list of fields, `$key`, `$revision` and the like."""
     documents: bool
     """Write only the documents, without key, revision and time."""
     extended_json: bool
@@ -87,7 +88,7 @@ class ExportOptions(TypedDict, total=False):
     """Write only records committed from this time on. Also `yesterday`, `2h` or `2026-03-03`."""
     until: int | datetime | str | None
     """Write only records up to this time, the end of this day, or this sequence number."""
-    time_zone: str | None
+    time_zone: str | tzinfo | None
     """The time zone in which days begin, such as `Europe/Zurich` (default: `UTC`)."""
     skip_damaged: bool
     """Write all records that are not damaged, and then raise `Corrupt` if some are."""
@@ -140,7 +141,7 @@ class Transfers:
         >>> db.import_files("copy", "events.jsonl.gz").inserted
         2
         """
-        told = self._native.export_file(name, path, dict(options))
+        told = self._native.export_file(name, path, _described(options))
         return results.read(results.ExportReport, told)
 
 
@@ -154,8 +155,21 @@ def _listed(files: _Path | Iterable[_Path]) -> list[_Path]:
 
 
 def _described(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the options with paths as text."""
-    return {
+    """Returns the options with paths, time zones and the types of columns as text."""
+    described = {
         name: os.fspath(value) if isinstance(value, os.PathLike) else value
         for name, value in options.items()
     }
+    if "time_zone" in described:
+        described["time_zone"] = zone_name(described["time_zone"])
+    # The engine rejects a class such as `int`, and lists the names of the types.
+    types = described.get("types")
+    if isinstance(types, Mapping):
+        described["types"] = {name: _shown(kind) for name, kind in types.items()}
+    elif isinstance(types, type):
+        described["types"] = repr(types)
+    return described
+
+
+def _shown(value: object) -> str:
+    return value if isinstance(value, str) else repr(value)

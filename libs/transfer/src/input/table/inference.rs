@@ -69,14 +69,14 @@ impl Evidence {
         if matches!(declared, Some(Type::Int | Type::Float)) {
             let amount = number::amount(value);
             self.currencies.extend(amount.currency);
-            return self.add(line, &amount.number);
+            return self.add(line, &amount.number, value);
         }
         let digits = decimal.and_then(|decimal| number::ungrouped(value, decimal));
-        self.add(line, digits.as_deref().unwrap_or(value));
+        self.add(line, digits.as_deref().unwrap_or(value), value);
     }
 
-    /// Adds the value of the row that begins at `line`.
-    pub fn add(&mut self, line: u64, value: &str) {
+    /// Adds the value of the row that begins at `line`. Messages quote `cell`, its text in the file.
+    fn add(&mut self, line: u64, value: &str, cell: &str) {
         let value = value.trim();
         if value.is_empty() {
             return;
@@ -93,10 +93,10 @@ impl Evidence {
         let has_only_digits =
             !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         self.has_code |= points.is_none() && has_only_digits;
-        self.points.add(line, value, points);
-        self.commas.add(line, value, commas);
+        self.points.add(line, cell, points);
+        self.commas.add(line, cell, commas);
         if points.is_none() && commas.is_none() && value.contains(['.', ',']) {
-            self.add_grouped(line, value);
+            self.add_grouped(line, value, cell);
         }
         if points.is_some() || commas.is_some() {
             return;
@@ -109,7 +109,7 @@ impl Evidence {
             |decimal| bare.is_some_and(|bare| number::any(bare.trim(), decimal).is_some());
         if is_number(Decimal::Point) || is_number(Decimal::Comma) {
             self.signed.0 += 1;
-            self.signed.1.get_or_insert_with(|| (line, shown(value)));
+            self.signed.1.get_or_insert_with(|| (line, shown(cell)));
         }
     }
 
@@ -131,22 +131,22 @@ impl Evidence {
     }
 
     /// Adds a number with marks between thousands. Only declared columns have such numbers.
-    fn add_grouped(&mut self, line: u64, value: &str) {
+    fn add_grouped(&mut self, line: u64, value: &str, cell: &str) {
         let is_number = |decimal| number::any(value, decimal).is_some();
         let numbers = match (is_number(Decimal::Point), is_number(Decimal::Comma)) {
             (true, false) => &mut self.points,
             (false, true) => &mut self.commas,
             _ => return,
         };
-        numbers.proof = numbers.proof.take().or_else(|| Some((line, shown(value))));
+        numbers.proof = numbers.proof.take().or_else(|| Some((line, shown(cell))));
         self.grouped.0 += 1;
-        self.grouped.1.get_or_insert_with(|| (line, shown(value)));
+        self.grouped.1.get_or_insert_with(|| (line, shown(cell)));
     }
 }
 
 impl Numbers {
-    fn add(&mut self, line: u64, value: &str, number: Option<Plain>) {
-        let example = || Some((line, shown(value)));
+    fn add(&mut self, line: u64, cell: &str, number: Option<Plain>) {
+        let example = || Some((line, shown(cell)));
         let Some(number) = number else {
             self.other = self.other.take().or_else(example);
             return;
@@ -349,7 +349,7 @@ mod tests {
             .map(|values| {
                 let mut evidence = Evidence::default();
                 for (line, value) in (2..).zip(*values) {
-                    evidence.add(line, value);
+                    evidence.add(line, value, value);
                 }
                 evidence
             })

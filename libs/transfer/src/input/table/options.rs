@@ -9,7 +9,8 @@ use crate::advice::{COLUMNS, DECIMAL, HEADER, NO_QUOTES, Opt, SEPARATOR, TYPES};
 
 /// Name that stands for all columns without a type of their own.
 const OTHERS: &str = "*";
-const ONE_CHARACTER: &str = "expected one character such as \";\", or \"tab\"";
+const ONE_CHARACTER: &str =
+    "expected one ASCII punctuation character such as \";\", a space, or \"tab\"";
 
 /// The format of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +103,7 @@ pub fn type_named(name: &str) -> Option<Type> {
     declarable.into_iter().find(|kind| kind.name() == name)
 }
 
-/// Parses one character, or `tab`.
+/// Parses one ASCII character, or `tab`.
 pub fn parse_separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"\\t" | b"tab" => Ok(b'\t'),
@@ -135,5 +136,6 @@ mod tests {
         assert!(parse_type("a=number").is_err() && parse_type("a").is_err());
         assert_eq!((parse_separator("tab"), parse_separator(";")), (Ok(b'\t'), Ok(b';')));
         assert!(parse_separator("ab").is_err() && parse_separator("x").is_err());
+        assert!(parse_separator("§").unwrap_err().contains("ASCII"));
     }
 }
