@@ -24,6 +24,8 @@ pub mod leaves;
 pub mod mark;
 pub mod operation;
 pub mod operation_list;
+#[doc(hidden)]
+pub mod other_types;
 pub mod place;
 pub mod proofs;
 pub mod range;

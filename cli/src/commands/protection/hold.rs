@@ -1,11 +1,11 @@
 //! `hold`: legal holds, and the records that expire soon.
 
+use blockdb::api::other_types::{self, Missed};
 use blockdb::{Document, HoldInfo};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::commands::protection::other_types;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
 use crate::output::{Output, note, note_types};
@@ -96,8 +96,8 @@ impl Hold {
                         let failed = |error| {
                             Some(format!("the types in the filter could not be checked: {error}"))
                         };
-                        if let Some(sentence) =
-                            other_types::missed(&collection, &keys, &filter).unwrap_or_else(failed)
+                        let missed = other_types::missed(&collection, &keys, &filter);
+                        if let Some(sentence) = missed.map_or_else(failed, |it| it.map(unprotected))
                         {
                             note(output.format(), &sentence);
                         }
@@ -131,6 +131,15 @@ impl Hold {
             }
         }
     }
+}
+
+/// The advice for records that the filter of a new hold misses.
+fn unprotected(Missed { records, key, filter }: Missed) -> String {
+    format!(
+        "the filter misses {records} records only because of a type, such as key {key:?}: numbers, texts and timestamps \
+         are compared differently. To protect them, set another hold with --filter '{}'",
+        filter.to_json().replace('\'', "'\\''")
+    )
 }
 
 /// The advice if the number of records under a new hold is not shown.

@@ -9,5 +9,4 @@ pub mod erasures;
 pub mod expire;
 pub mod hold;
 pub mod key;
-mod other_types;
 pub mod subject;

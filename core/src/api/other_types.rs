@@ -1,11 +1,24 @@
 //! Finds the records that a filter misses because their values have another type: 500 next to "500", or timestamps next to
 //! times as text. A legal hold must not leave them out silently.
 
-use blockdb::collection::query::Reading;
-use blockdb::{Collection, Document, Object, Result, Timestamp, Value};
+use crate::api::collection::Collection;
+use crate::collection::query::Reading;
+use crate::document::{Document, Object, Timestamp, Value};
+use crate::error::Result;
 
-/// A sentence about the records that a hold with these keys and this filter misses. `None` if there are none.
-pub fn missed(collection: &Collection, keys: &[&str], filter: &Object) -> Result<Option<String>> {
+/// The records that a hold misses only because of a type.
+#[derive(Clone, Debug)]
+pub struct Missed {
+    /// Their number, with all revisions.
+    pub records: u64,
+    /// The key of one of them.
+    pub key: String,
+    /// A filter that also matches them.
+    pub filter: Document,
+}
+
+/// The records that a hold with these keys and this filter misses. `None` if there are none.
+pub fn missed(collection: &Collection, keys: &[&str], filter: &Object) -> Result<Option<Missed>> {
     let wider = widened(filter);
     if wider == *filter {
         return Ok(None);
@@ -14,13 +27,8 @@ pub fn missed(collection: &Collection, keys: &[&str], filter: &Object) -> Result
     let others = [wider.clone(), one("$not", filter.clone()), one("$key", one("$nin", keys))];
     let find = collection.find(joined("$and", others))?.all_revisions(true);
     let Some(first) = find.clone().first()? else { return Ok(None) };
-    Ok(Some(format!(
-        "the filter misses {} records only because of a type, such as key {:?}: numbers, texts and timestamps are \
-         compared differently. To protect them, set another hold with --filter '{}'",
-        find.count()?,
-        first.key,
-        Document::from_value(&wider)?.to_json().replace('\'', "'\\''")
-    )))
+    let filter = Document::from_value(&wider)?;
+    Ok(Some(Missed { records: find.count()?, key: first.key, filter }))
 }
 
 fn one(name: &str, value: impl Into<Value>) -> Object {
