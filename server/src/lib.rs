@@ -42,6 +42,8 @@ pub use process::serve::Server;
 #[cfg(windows)]
 pub use process::signals::begin_service;
 pub use process::{NodeFolder, run, run_node};
+#[cfg(feature = "authority")]
+pub use transport::tls::authority;
 pub use transport::tls::names_of;
 
 /// Lets several processes use a folder at the same time. The first one that opens it serves the others over a Unix socket in

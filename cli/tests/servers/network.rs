@@ -12,12 +12,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blockdb::access::{AccessRequest, Answer, NewToken};
-use blockdb::{Code, ConnectOptions, Db, Result, doc};
+use blockdb::{Code, ConnectOptions, Db, Result, Timestamp, doc};
+use blockdb_server::authority::{Authority, Holder};
 use blockdb_server::node::cluster::{Question, ask_as};
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, date_time_ymd,
-};
 
 use crate::shell::PATIENCE;
 use crate::shell::Shell;
@@ -253,20 +250,14 @@ fn renewed_certificates_are_used_without_a_restart_and_expired_ones_are_refused(
     }
     assert_eq!(code(connect("old.crt")), Code::Unavailable);
 
-    // A self-signed certificate that expired long ago.
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-    (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
-    let expired = params.self_signed(&key).unwrap().pem();
-    shell.write("certs/server.key", key.serialize_pem());
-    shell.write("certs/server.crt", &expired);
-    shell.write("expired.crt", &expired);
+    expired(&shell, "next");
+    shell.ok("cp expired/server.key expired/server.crt certs/");
     let begun = Instant::now();
     while connect("next/ca.crt").is_ok() {
         assert!(begun.elapsed() < PATIENCE, "{}", server.log());
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert_eq!(code(connect("expired.crt")), Code::Unavailable);
+    assert_eq!(code(connect("next/ca.crt")), Code::Unavailable);
 }
 
 #[test]
@@ -325,24 +316,16 @@ fn a_renewed_certificate_keeps_its_names() {
 /// Writes expired certificates, signed by the authority in `folder`, to the folder `expired`.
 fn expired(shell: &Shell, folder: &str) {
     shell.ok(&format!("cp -r {folder} expired"));
-    let text = |name: &str| String::from_utf8(shell.read(&format!("{folder}/{name}"))).unwrap();
-    let authority = KeyPair::from_pem(&text("ca.key")).unwrap();
-    let mut name = DistinguishedName::new();
-    name.push(DnType::OrganizationName, "BlockDB");
-    name.push(DnType::CommonName, "BlockDB private authority");
-    let mut params = CertificateParams::new(Vec::new()).unwrap();
-    (params.distinguished_name, params.is_ca) = (name, IsCa::Ca(BasicConstraints::Unconstrained));
-    let issuer = Issuer::new(params, authority);
-    for (kind, name) in [("node", "node.blockdb"), ("client", "client.blockdb")] {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-        (params.not_before, params.not_after) =
-            (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
-        let usages = [ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
-        params.extended_key_usages = usages.to_vec();
-        let signed = params.signed_by(&key, &issuer).unwrap();
-        shell.write(&format!("expired/{kind}.key"), key.serialize_pem());
-        shell.write(&format!("expired/{kind}.crt"), signed.pem());
+    let key = String::from_utf8(shell.read(&format!("{folder}/ca.key"))).unwrap();
+    let authority = Authority::from_key(&key).unwrap();
+    let long_ago = Timestamp::parse("2001-01-02T00:00:00Z").unwrap();
+    let hosts = ["127.0.0.1".to_owned()];
+    for (kind, holder) in
+        [("server", Holder::Server(&hosts)), ("node", Holder::Node), ("client", Holder::Client)]
+    {
+        let identity = authority.sign(holder, long_ago, 364).unwrap();
+        shell.write(&format!("expired/{kind}.key"), identity.key);
+        shell.write(&format!("expired/{kind}.crt"), identity.certificate);
     }
 }
 

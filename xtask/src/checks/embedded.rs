@@ -42,7 +42,7 @@ const VARIANTS: [Variant; 4] = [
         name: "blockdb",
         is_program: true,
         features: &["default", "otel", "parquet", "server"],
-        dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage", "rcgen"],
+        dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage"],
     },
     // Packages for phones have only the feature `client`. The part `sql` checks the engine with only this feature.
     Variant {
@@ -157,7 +157,7 @@ mod tests {
     fn the_features_of_the_server_are_left_out_with_their_dependencies() {
         let line = "--crate-name blockdb src/main.rs --error-format=json --crate-type bin --emit=link \
                     -C metadata=1 -C extra-filename=-1 --cfg feature=\"server\" --cfg feature=\"x\" --out-dir a \
-                    --extern blockdb=a/libblockdb-1.rlib --extern rcgen=a/librcgen.rlib --extern clap=a/libclap.rlib";
+                    --extern blockdb=a/libblockdb-1.rlib --extern blockdb_audit=a/libaudit.rlib --extern clap=a/libclap.rlib";
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let kept = variant(&words, Path::new("out")).unwrap();
         let kept: Vec<&str> = kept.iter().map(|word| word.to_str().unwrap()).collect();

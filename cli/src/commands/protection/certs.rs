@@ -2,24 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::cluster::peer::NODE_NAME;
 use blockdb::disk::replace::Readers;
 use blockdb::host::Host;
 use blockdb::{Error, Result, Timestamp};
+use blockdb_server::authority::{AUTHORITY_DAYS, Authority, Holder, Identity};
 use clap::Args;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
-};
 
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::files;
 use crate::output::{Output, note};
 
-/// Validity of the CA certificate: ten years.
-const AUTHORITY_DAYS: i64 = 3650;
-const DAY_US: i64 = 24 * 3600 * 1_000_000;
 const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
 /// The names of the machine itself.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -60,7 +53,7 @@ pub struct Certs {
 
     /// Validity of the certificates in days
     #[arg(long, value_name = "N", default_value_t = 825)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS))]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
     days: u32,
 
     /// Replace existing certificates; the CA is kept
@@ -68,41 +61,11 @@ pub struct Certs {
     renew: bool,
 }
 
-fn failed(error: rcgen::Error) -> Error {
-    Error::invalid(format!("the certificate cannot be created: {error}"))
-}
-
-/// Certificate parameters valid from yesterday, because the clocks of other machines may be slow.
-fn params(name: &str, hosts: Vec<String>, days: i64) -> Result<CertificateParams> {
-    let mut params = CertificateParams::new(hosts).map_err(failed)?;
-    params.distinguished_name.push(DnType::OrganizationName, "BlockDB");
-    params.distinguished_name.push(DnType::CommonName, name);
-    let now_us = Host::real().clock.wall_us();
-    let day = |us: i64| {
-        let text = Timestamp::from_micros(us).to_string();
-        let part = |range: std::ops::Range<usize>| text[range].parse::<u16>().unwrap_or_default();
-        date_time_ymd(part(0..4).into(), part(5..7) as u8, part(8..10) as u8)
-    };
-    params.not_before = day(now_us - DAY_US);
-    params.not_after = day(now_us + days * DAY_US);
-    Ok(params)
-}
-
-/// Parameters of the CA certificate. They are constant, so that the CA key alone is enough to sign again.
-fn authority_params() -> Result<CertificateParams> {
-    let mut params = params("BlockDB private authority", Vec::new(), AUTHORITY_DAYS)?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Ok(params)
-}
-
 /// Loads the CA from `folder`. If there is none and `is_own` is true, creates it.
-fn authority(folder: &Path, is_own: bool) -> Result<Issuer<'static, KeyPair>> {
+fn authority(folder: &Path, is_own: bool, now: Timestamp) -> Result<Authority> {
     let [certificate, key] = AUTHORITY.map(|name| folder.join(name));
     if key.exists() {
-        let text = files::read_text(&key)?;
-        let key = KeyPair::from_pem(&text).map_err(failed)?;
-        return Ok(Issuer::new(authority_params()?, key));
+        return Authority::from_key(&files::read_text(&key)?);
     }
     if certificate.exists() || !is_own {
         return Err(Error::invalid(format!(
@@ -110,12 +73,16 @@ fn authority(folder: &Path, is_own: bool) -> Result<Issuer<'static, KeyPair>> {
             key.display()
         )));
     }
-    let pair = KeyPair::generate().map_err(failed)?;
-    let params = authority_params()?;
-    let signed = params.self_signed(&pair).map_err(failed)?;
-    files::replace(&key, pair.serialize_pem().as_bytes(), Readers::Owner)?;
-    files::replace(&certificate, signed.pem().as_bytes(), Readers::All)?;
-    Ok(Issuer::new(params, pair))
+    let (authority, identity) = Authority::generate(now)?;
+    store(folder, "ca", &identity)?;
+    Ok(authority)
+}
+
+/// Writes the files `name.key` and `name.crt`.
+fn store(folder: &Path, name: &str, identity: &Identity) -> Result<()> {
+    let path = |end: &str| folder.join(format!("{name}.{end}"));
+    files::replace(&path("key"), identity.key.as_bytes(), Readers::Owner)?;
+    files::replace(&path("crt"), identity.certificate.as_bytes(), Readers::All)
 }
 
 impl Certs {
@@ -135,13 +102,15 @@ impl Certs {
             None => (&self.folder, true),
         };
         let hosts = self.hosts()?;
-        let issuer = authority(place, is_own)?;
+        let now = Timestamp::from_micros(Host::real().clock.wall_us());
+        let authority = authority(place, is_own, now)?;
         if !is_own {
             let certificate = files::read_text(&place.join(AUTHORITY[0]))?;
             files::replace(&self.folder.join(AUTHORITY[0]), certificate.as_bytes(), Readers::All)?;
         }
-        for kind in kinds {
-            self.sign(kind, &hosts, &issuer)?;
+        let holders = [Holder::Server(&hosts), Holder::Node, Holder::Client];
+        for (kind, holder) in kinds.into_iter().zip(holders) {
+            store(&self.folder, kind, &authority.sign(holder, now, self.days)?)?;
         }
         let shown = self.folder.display();
         output.line(&format!("{shown}/{}", AUTHORITY[0]))?;
@@ -171,28 +140,5 @@ impl Certs {
             }
         }
         Ok(hosts)
-    }
-
-    fn sign(&self, kind: &str, hosts: &[String], issuer: &Issuer<'static, KeyPair>) -> Result<()> {
-        let hosts = match kind {
-            "server" => hosts.to_vec(),
-            "node" => vec![NODE_NAME.to_owned()],
-            _ => vec!["client.blockdb".to_owned()],
-        };
-        let mut params = params(&format!("BlockDB {kind}"), hosts, self.days.into())?;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match kind {
-            "server" => vec![ExtendedKeyUsagePurpose::ServerAuth],
-            "node" => {
-                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
-            }
-            _ => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        };
-        params.use_authority_key_identifier_extension = true;
-        let pair = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&pair, issuer).map_err(failed)?;
-        let path = |end: &str| self.folder.join(format!("{kind}.{end}"));
-        files::replace(&path("key"), pair.serialize_pem().as_bytes(), Readers::Owner)?;
-        files::replace(&path("crt"), certificate.pem().as_bytes(), Readers::All)
     }
 }
