@@ -1,6 +1,7 @@
 //! Compares a checkpoint with the folder of a killed process. Its newest leaves are only in the write-ahead log, so it cannot
 //! make consistency proofs until it is opened for writing. A missing proof then shows nothing, so `verify` hashes them.
 
+use blockdb::database::verify::CHECKPOINT_GIVEN;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Db, Error, Result, VerifyOptions};
 
@@ -27,7 +28,7 @@ pub fn contains(db: &Db, name: &str, note: &str, keys: &VerifierKeys) -> Result<
     if !report.is_clean() {
         return Ok(false);
     }
-    match report.not_checked.iter().find(|what| what.contains("the checkpoint given")) {
+    match report.not_checked.iter().find(|what| what.contains(CHECKPOINT_GIVEN)) {
         None => Ok(true),
         Some(what) => Err(Error::new(
             Code::Unverified,

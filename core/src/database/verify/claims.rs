@@ -26,6 +26,10 @@ pub(in crate::database) struct Claims {
 const AGAINST: &str = "against";
 const EXPECT: &str = "expect";
 
+/// The words for [`VerifyOptions::against`] in faults and in [`VerifyReport::not_checked`].
+#[doc(hidden)]
+pub const CHECKPOINT_GIVEN: &str = "the checkpoint given";
+
 impl Claims {
     /// Parses both. Returns `invalid_argument` if one is malformed or if they belong to different
     /// logs.
@@ -70,7 +74,7 @@ impl Claims {
         let mut held = Held { checkpoints: Vec::new(), receipt: None };
         if let Some((note, checkpoint)) = self.checkpoint {
             match keys.verify(&note) {
-                Ok(_) => held.checkpoints.push(("the checkpoint given", checkpoint)),
+                Ok(_) => held.checkpoints.push((CHECKPOINT_GIVEN, checkpoint)),
                 Err(error) => faults.push(refused(AGAINST, &error)),
             }
         }

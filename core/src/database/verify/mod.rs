@@ -37,6 +37,8 @@ use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::state::View;
 
+#[doc(hidden)]
+pub use claims::CHECKPOINT_GIVEN;
 pub use report::{ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyReport};
 pub(super) use report::{add_error, is_damage, of_error};
 
