@@ -24,12 +24,43 @@ use tokio::time::timeout;
 const IDLE: Duration = Duration::from_secs(60);
 
 /// A pool of connections.
-pub(crate) type Client = legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>;
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub pool: legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
+    /// The problem with the certificate authorities, if there is one. It is not an error yet, because `http://` needs no
+    /// authority, and those that were read may be enough.
+    roots_problem: Option<Arc<str>>,
+}
+
+impl Client {
+    /// The end of a message about a connection to `url` that has failed. It is empty if the authorities cannot be the cause.
+    pub fn roots_remark(&self, url: &Uri) -> String {
+        let problem = self.roots_problem.as_ref().filter(|_| url.scheme_str() == Some("https"));
+        problem.map(|problem| format!("; {problem}")).unwrap_or_default()
+    }
+}
+
+/// Reads the trusted certificate authorities. Also returns a sentence if some cannot be read, or if there are none.
+fn roots() -> (RootCertStore, Option<String>) {
+    let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+    roots.add_parsable_certificates(found.certs);
+    let problem = match found.errors.first() {
+        Some(error) => format!("certificate authorities cannot be read: {error}"),
+        None if roots.is_empty() => "no certificate authority was found".to_owned(),
+        None => return (roots, None),
+    };
+    let advice = match std::env::var_os("SSL_CERT_FILE") {
+        Some(path) => {
+            format!("SSL_CERT_FILE is {path:?}, and must name a PEM file with certificates")
+        }
+        None => "install them, or set SSL_CERT_FILE to a PEM file with certificates".to_owned(),
+    };
+    (roots, Some(format!("{problem}; {advice}")))
+}
 
 /// Creates a pool that waits `timeout` for a new connection.
 pub(crate) fn client(timeout: Duration) -> Result<Client> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let (roots, roots_problem) = roots();
     let tls = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::invalid(format!("TLS is not usable: {error}")))?
@@ -46,7 +77,7 @@ pub(crate) fn client(timeout: Duration) -> Result<Client> {
         .wrap_connector(tcp);
     let mut builder = legacy::Client::builder(TokioExecutor::new());
     builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-    Ok(builder.build(https))
+    Ok(Client { pool: builder.build(https), roots_problem: roots_problem.map(Arc::from) })
 }
 
 #[allow(
@@ -111,9 +142,9 @@ impl Sender {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         let exchange = async {
-            let response = self.client.request(request).await.map_err(|error| {
+            let response = self.client.pool.request(request).await.map_err(|error| {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-                format!("{error}{cause}{}", proxy_remark())
+                format!("{error}{cause}{}{}", self.client.roots_remark(url), proxy_remark())
             })?;
             let (status, body) = (response.status().as_u16(), response.into_body());
             if answer_bytes_max == 0 {

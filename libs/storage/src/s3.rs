@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::folder::{begin, finish};
 use crate::runtime::blocking;
-use crate::service::{Connector, Signer};
+use crate::service::{Connector, Signer, cause, code_of};
 use crate::versions::{Lister, Stored};
 use crate::{Item, PlaceOptions};
 
@@ -127,10 +127,8 @@ impl Bucket {
     /// The error of a request. Its text contains no credentials: [`crate::service`] shortens the answers of the service.
     fn failure(&self, action: &str, error: &object_store::Error) -> Error {
         let code = match error {
-            object_store::Error::PermissionDenied { .. }
-            | object_store::Error::Unauthenticated { .. } => Code::PermissionDenied,
             object_store::Error::NotFound { .. } => Code::NotFound,
-            _ => Code::Unavailable,
+            _ => code_of(error),
         };
         Error::new(code, format!("{self}: {action} failed: {}", cause(error)))
     }
@@ -316,15 +314,6 @@ fn is_absent(error: &object_store::Error) -> bool {
 fn is_not_implemented(error: &object_store::Error) -> bool {
     let cause = cause(error);
     cause.contains("NotImplemented") || cause.contains("501 Not Implemented")
-}
-
-/// The innermost cause. The outer ones repeat it, with details of the program.
-fn cause(error: &object_store::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
 }
 
 #[allow(clippy::disallowed_methods, reason = "not a file of a database that is in use")]

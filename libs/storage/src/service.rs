@@ -6,12 +6,12 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use blockdb::Result;
 use blockdb::text::unhex;
+use blockdb::{Code, Result};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
-use hyper::{Method, Response};
+use hyper::{Method, Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
@@ -77,6 +77,34 @@ impl fmt::Display for Failure {
 
 impl StdError for Failure {}
 
+/// The answer of a bucket that refuses the credentials, or this request with them. The request is not repeated.
+#[derive(Debug)]
+struct Denial(String);
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl StdError for Denial {}
+
+/// Whether an answer with this [`message`] is a [`Denial`]. S3 refuses session tokens with the status 400.
+fn is_denial(status: StatusCode, message: &str) -> bool {
+    let code = message.split([':', ';']).next().unwrap_or_default();
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        || matches!(code, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired")
+}
+
+/// The code for a failed request. Refused credentials are `permission_denied` too: a server passes this error to its
+/// client, for which `unauthenticated` means that its own token is invalid.
+pub fn code_of(error: &(dyn StdError + 'static)) -> Code {
+    match innermost(error).is::<Denial>() {
+        true => Code::PermissionDenied,
+        false => Code::Unavailable,
+    }
+}
+
 /// A failure after which object_store repeats the request. Each request of this crate can be repeated.
 fn failure(why: String) -> HttpError {
     HttpError::new(HttpErrorKind::Request, Failure(why))
@@ -90,13 +118,17 @@ fn incomplete(error: &(dyn StdError + 'static)) -> HttpError {
     failure(format!("incomplete answer: {}", cause(error)))
 }
 
-/// The innermost cause.
+/// The text of the innermost cause. The outer ones repeat it, with details of the program.
 pub fn cause(error: &(dyn StdError + 'static)) -> String {
+    innermost(error).to_string()
+}
+
+fn innermost<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'static) {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
     }
-    cause.to_string()
+    cause
 }
 
 #[async_trait]
@@ -108,13 +140,16 @@ impl HttpService for Service {
         let is_content = reads_object(&request);
         let upload_s = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
         let patience = self.timeout + Duration::from_secs(upload_s);
-        let response = match timeout(patience, self.client.request(request)).await {
+        let remark = self.client.roots_remark(request.uri());
+        let response = match timeout(patience, self.client.pool.request(request)).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(unreached(format!("no connection: {}", cause(&error)))),
+            Ok(Err(error)) => {
+                return Err(unreached(format!("no connection: {}{remark}", cause(&error))));
+            }
             Err(_) => return Err(unreached(format!("no answer within {patience:?}"))),
         };
         if response.status().is_client_error() || response.status().is_server_error() {
-            return Ok(self.shorten(response).await);
+            return self.shorten(response).await;
         }
         let (head, body) = response.into_parts();
         let body = TimeoutBody::new(self.timeout, body);
@@ -132,15 +167,20 @@ impl HttpService for Service {
 
 impl Service {
     /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request, and
-    /// so a session token.
-    async fn shorten(&self, response: Response<Incoming>) -> HttpResponse {
+    /// so a session token. A [`Denial`] of a bucket is returned as an error, because object_store loses the status of some
+    /// answers, such as those to a list.
+    async fn shorten(&self, response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
         let content = timeout(self.timeout, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
         let text = match content {
             Ok(Ok(content)) => message(&String::from_utf8_lossy(&content.to_bytes())),
             _ => "the error message is incomplete".to_owned(),
         };
-        HttpResponse::from_parts(head, text.into())
+        if self.signer.is_some() && is_denial(head.status, &text) {
+            let denial = Denial(format!("the answer has the status {}: {text}", head.status));
+            return Err(HttpError::new(HttpErrorKind::Unknown, denial));
+        }
+        Ok(HttpResponse::from_parts(head, text.into()))
     }
 }
 

@@ -121,7 +121,13 @@ impl Lister {
         let authorizer = AwsAuthorizer::new(&self.credentials, "s3", &self.region);
         authorizer.try_authorize(&mut request, None).map_err(|error| failed(&error))?;
         let response = self.client.execute(request).await;
-        let response = response.map_err(|error| failed(&service::cause(&error)))?;
+        let response = response.map_err(|error| {
+            let error = Error::new(service::code_of(&error), service::cause(&error));
+            match error.detail().contains("AccessDenied") {
+                true => error.note("allow s3:ListBucketVersions and s3:GetObjectVersion"),
+                false => error,
+            }
+        })?;
         let (status, body) = (response.status(), response.into_body().bytes().await);
         let body = body.map_err(|error| failed(&service::cause(&error)))?;
         let code = match status {
@@ -130,16 +136,11 @@ impl Lister {
                 return page.map(Some).map_err(|error| failed(&error));
             }
             StatusCode::NOT_IMPLEMENTED => return Ok(None),
-            StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => Code::PermissionDenied,
             StatusCode::NOT_FOUND => Code::NotFound,
             _ => Code::Unavailable,
         };
         let why = String::from_utf8_lossy(&body);
-        let error = Error::new(code, format!("the answer has the status {status}: {why}"));
-        Err(match why.contains("AccessDenied") {
-            true => error.note("allow s3:ListBucketVersions and s3:GetObjectVersion"),
-            false => error,
-        })
+        Err(Error::new(code, format!("the answer has the status {status}: {why}")))
     }
 }
 

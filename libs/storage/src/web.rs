@@ -68,6 +68,10 @@ impl Web {
             StatusCode::OK => {}
             // S3 answers 403 for a missing object if the public may not list the bucket.
             StatusCode::NOT_FOUND | StatusCode::GONE | StatusCode::FORBIDDEN => return Ok(None),
+            StatusCode::UNAUTHORIZED => {
+                let why = "the web server requires a login; make the checkpoints public";
+                return Err(Error::new(Code::PermissionDenied, failed(&why).detail()));
+            }
             status => return Err(failed(&format!("the answer has the status {status}"))),
         }
         match Limited::new(response.into_body(), BYTES_MAX).collect().await {

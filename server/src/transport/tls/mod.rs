@@ -155,7 +155,11 @@ fn forwarding(files: &Files) -> Result<Arc<ClientConfig>> {
     };
     if !files.node_certificate.is_empty() {
         // The certificates for clients may be from a public authority.
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let found = rustls_native_certs::load_native_certs();
+        for error in found.errors {
+            tracing::warn!(%error, "some certificate authorities of this machine cannot be read");
+        }
+        roots.add_parsable_certificates(found.certs);
     }
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
