@@ -214,6 +214,57 @@ fn a_refused_restore_from_a_bucket_removes_only_the_folders_that_it_has_created(
 }
 
 #[test]
+fn a_restore_of_an_encrypted_backup_names_the_variable_and_a_repeated_key_command_loses_no_key() {
+    let shell = Shell::new();
+    shell.ok(
+        "blockdb key master >> master.key && BLOCKDB_MASTER_KEY=master.key blockdb create events",
+    );
+    shell.ok(
+        "blockdb key master >> master.key && BLOCKDB_MASTER_KEY=master.key blockdb backup backup",
+    );
+    let ran = shell.run("blockdb --db again restore backup");
+    assert!(
+        ran.stderr.contains("variable BLOCKDB_MASTER_KEY") && !ran.stderr.contains("`open`"),
+        "{ran:?}"
+    );
+    shell.ok("BLOCKDB_MASTER_KEY=master.key blockdb --db again restore backup");
+}
+
+#[test]
+fn an_address_in_place_of_a_folder_gets_advice_and_creates_nothing() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events && blockdb backup backup");
+    for (arguments, advice) in [
+        ("backup s3://b/shop", "scheduled backups"),
+        ("backup s3:/b/shop", "scheduled backups"),
+        ("--db again restore s3:/b/shop", "two slashes"),
+        ("--db http:/127.0.0.1:1 restore backup", "restore into a new folder"),
+    ] {
+        let ran = run(&shell, arguments, &bucket().1);
+        assert!(!ran.0 && ran.1.contains(advice), "{arguments}: {ran:?}");
+    }
+    assert!(["s3:", "http:", "again"].iter().all(|name| !shell.path(name).exists()));
+}
+
+#[test]
+fn a_failed_https_connection_names_a_wrong_file_of_authorities() {
+    let shell = Shell::new();
+    shell.ok("blockdb create events");
+    shell.write("empty.pem", "");
+    // This web server closes each connection.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    for (scheme, file) in
+        [("https", "missing.pem"), ("https", "empty.pem"), ("http", "missing.pem")]
+    {
+        let variables = [("SSL_CERT_FILE", file.to_owned()), ("SSL_CERT_DIR", String::new())];
+        let ran = run(&shell, &format!("verify --against {scheme}://{address}"), &variables);
+        assert!(!ran.0 && ran.1.contains(file) == (scheme == "https"), "{ran:?}");
+    }
+}
+
+#[test]
 fn the_limits_of_policy_files_and_proxies_are_named() {
     let shell = Shell::new();
     shell.ok("blockdb create events");

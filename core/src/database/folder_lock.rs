@@ -133,12 +133,18 @@ fn announcement(options: &Options) -> String {
     text
 }
 
+/// Whether `path` is a URL. Libraries for paths, such as Python's, reduce its two slashes to one.
+pub(crate) fn is_url(path: &Path) -> bool {
+    let is_reduced = ["s3:", "http:", "https:"].iter().any(|scheme| path.starts_with(scheme));
+    is_reduced || path.to_string_lossy().contains("://")
+}
+
 /// Refuses to create a folder whose name other databases interpret differently.
-fn refuse_no_folder(dir: &Path) -> Result<()> {
+pub(super) fn refuse_no_folder(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
     let advice = if name == IN_MEMORY || name.starts_with("file::memory:") {
         "only `open` with the path `:memory:` makes a database in memory"
-    } else if name.contains("://") {
+    } else if is_url(dir) {
         "to reach a server, use `connect`"
     } else {
         return Ok(());

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::collection::{CollectionId, Descriptor, Settings, Status};
 use crate::database::Options;
 use crate::database::background::Crew;
+use crate::database::backup::restore;
 use crate::database::folder_lock::{is_locked, missing, sync_name, wait_for_lock};
 use crate::database::groups::{Parent, check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
@@ -225,17 +226,18 @@ fn other_kind(dir: &Path, is_member: bool) -> Error {
 
 /// What must be rebuilt in a folder that was copied. Returns an error if the copy cannot be opened.
 fn made_of_copy(dir: &Path, copied: Copied, read_only: bool) -> Result<RepairScope> {
-    let dir = dir.display();
-    Err(Error::invalid(match copied {
-        Copied::Whole { .. } | Copied::Replica if !read_only => return Ok(RepairScope::Restored),
-        Copied::Whole { .. } | Copied::Replica => {
-            format!("the database in {dir} is an unfinished copy; open it once for writing")
-        }
-        Copied::Unfinished => format!("the restore into {dir} was interrupted; run it again"),
-        Copied::Backup => {
-            format!("{dir} is a backup; restore it to create a database from it")
-        }
-    }))
+    let shown = dir.display();
+    match copied {
+        Copied::Whole { .. } | Copied::Replica if !read_only => Ok(RepairScope::Restored),
+        Copied::Whole { .. } | Copied::Unfinished => Err(restore::unfinished(dir)),
+        Copied::Replica => Err(Error::invalid(format!(
+            "{shown} has an unfinished copy of a cluster's data; start its node to complete it: \
+             `blockdb --db {shown} serve`"
+        ))),
+        Copied::Backup => Err(Error::invalid(format!(
+            "{shown} is a backup; restore it to create a database from it"
+        ))),
+    }
 }
 
 /// Syncs folders in which a killed process may have created or renamed entries without a sync: the

@@ -31,7 +31,8 @@ pub struct RestoreOptions<'a> {
 /// restore has ended.
 ///
 /// A backup in a bucket is fetched first, so it needs twice its space next to `dir`. The errors are those of
-/// [`blockdb::restore`], and `unavailable` if the bucket cannot be reached.
+/// [`blockdb::restore`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses the
+/// credentials or a request.
 ///
 /// ```no_run
 /// use blockdb::Options;
@@ -50,12 +51,19 @@ pub fn restore(
     let (backup, dir) = (backup.as_ref(), dir.as_ref());
     let restore = |from: &Path| database.restore_given(from, dir, options.blocks, options.at);
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
-        return restore(backup);
+        return restore(backup).map_err(|error| match error.code() {
+            Code::NotFound if backup.starts_with("s3:") => error.note(
+                "the address of a bucket has two slashes, as in s3://bucket/prefix; pass it as text, because a path \
+                 object removes one",
+            ),
+            _ => error,
+        });
     };
     if let Some(folder) = folder_of(address) {
         return restore(&folder);
     }
     let place = Place::open(address, &options.place)?;
+    database.check_restore(dir, options.blocks, options.at)?;
     let missing = missing_folders(dir);
     let restored = Download::begin(dir).and_then(|download| {
         let from = download.backup();

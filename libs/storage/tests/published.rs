@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::{Code, Db, Options, doc};
-use blockdb_storage::{Place, PlaceOptions, Published, name_of, publish};
+use blockdb::{Code, Db, Options, Timestamp, doc};
+use blockdb_storage::{Place, PlaceOptions, Published, RestoreOptions, name_of, publish, restore};
 use tokio::runtime::Runtime;
 
 fn copy(from: &Path, to: &Path) {
@@ -169,6 +169,48 @@ fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOpti
     });
     let (access_key_id, secret_access_key) = (Some("key".to_owned()), Some("secret".to_owned()));
     PlaceOptions { endpoint, access_key_id, secret_access_key, ..PlaceOptions::default() }
+}
+
+#[test]
+fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not_retryable() {
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    for (status, code) in [(403, "AccessDenied"), (401, "Unauthorized"), (400, "ExpiredToken")] {
+        let place = service(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
+        let bucket = Place::open("s3://backups/shop", &place).unwrap();
+        let options = RestoreOptions { place: place.clone(), ..RestoreOptions::default() };
+        for result in [
+            restore(&Options::new(), "s3://backups/shop", dir.path().join("new"), &options)
+                .map(drop),
+            Published::list("s3://audit", &place).map(drop),
+            runtime.block_on(bucket.list("")).map(drop),
+            runtime.block_on(bucket.get("a")).map(drop),
+            runtime.block_on(bucket.put_new("a", "".into())).map(drop),
+            runtime.block_on(bucket.delete("a")),
+        ] {
+            let error = result.unwrap_err();
+            assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+            assert!(!error.retryable() && error.detail().contains(code), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_restore_refuses_its_arguments_before_it_asks_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, new) = (dir.path().join("data"), dir.path().join("new"));
+    Db::open(&data).unwrap().close().unwrap();
+    // A request would end the restore with `permission_denied`.
+    let place = service(|_| (403, String::new()));
+    for (target, at, fault) in [
+        (data.as_path(), None, "there is a database"),
+        (dir.path(), None, "is not empty"),
+        (Path::new("http://127.0.0.1:1"), None, "is not a folder"),
+        (new.as_path(), Some(Timestamp::from_micros(0)), "both given"),
+    ] {
+        let options = RestoreOptions { blocks: &[("events", 0)], at, place: place.clone() };
+        let error = restore(&Options::new(), "s3://backups/shop", target, &options).unwrap_err();
+        assert!(error.code() == Code::InvalidArgument && error.detail().contains(fault), "{error}");
+    }
 }
 
 #[test]

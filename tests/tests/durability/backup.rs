@@ -537,7 +537,14 @@ fn a_crash_at_every_step_of_a_restore_is_run_again_or_finished_by_an_opening() {
             Ok(_) => again += 1,
             // All files were copied, so the next opening completes the restore.
             Err(error) => {
-                assert!(error.detail().contains("already"), "moment {at}: {error}");
+                // A reader gets the same advice, unless the restore had only to close the database.
+                match left.options().read_only(true).open(Path::new(RESTORED)) {
+                    Ok(_) => assert!(error.detail().contains("already"), "moment {at}: {error}"),
+                    Err(refusal) => {
+                        assert_eq!(refusal.detail(), error.detail(), "moment {at}");
+                        assert!(error.detail().contains("delete this folder"), "{error}");
+                    }
+                }
                 restored(&left).close().expect("closes");
                 finished += 1;
             }

@@ -28,6 +28,7 @@ use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
+use crate::database::folder_lock::is_url;
 use crate::database::memory::is_in_memory;
 use crate::database::stats::DatabaseStats;
 use crate::database::verify::{VerifyOptions, VerifyReport};
@@ -232,7 +233,14 @@ impl Db {
     /// The backup does not contain the signing keys. Store `global_metadata/keys` separately. The errors are
     /// those of [`Database::backup`].
     pub fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
-        self.engine.backup(dir.as_ref())
+        let dir = dir.as_ref();
+        if is_url(dir) {
+            return Err(Error::invalid(format!(
+                "{dir:?} is not a folder; name a folder by its path. For a bucket, use the scheduled backups of a \
+                 server, with the setting `backup.place`"
+            )));
+        }
+        self.engine.backup(dir)
     }
 
     /// Returns a handle with the current state. One that was opened read-only shows the state of that time, so this opens the

@@ -187,18 +187,24 @@ pub(in crate::database) fn take_folder<T>(
     dir: &Path,
     check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
 ) -> Result<(Box<dyn VfsLock>, T)> {
-    let look = || {
-        let found = RestartPoint::load(vfs, dir, SHARD)?;
-        if found.is_none() {
-            refuse_others(vfs, dir)?;
-        }
-        check(found)
-    };
-    look()?;
+    check_folder(vfs, dir, &check)?;
     let lock = take_lock(vfs, dir, true)?;
-    let found = look()?;
+    let found = check_folder(vfs, dir, &check)?;
     make_folders(vfs, dir, &FOLDERS)?;
     Ok((lock, found))
+}
+
+/// The check of [`take_folder`]. It changes nothing.
+pub(in crate::database) fn check_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<T> {
+    let found = RestartPoint::load(vfs, dir, SHARD)?;
+    if found.is_none() {
+        refuse_others(vfs, dir)?;
+    }
+    check(found)
 }
 
 /// Refuses a folder that contains anything except what an interrupted creation leaves.

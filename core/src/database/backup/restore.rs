@@ -3,8 +3,10 @@
 //!
 //! The ledgers are copied in the same way as for a backup. Then the restart point marks the copy as
 //! complete and stores the new incarnation of its logs. The following open builds tables and
-//! indexes, continues each log under its new origin, and removes the mark. If a restore is
-//! interrupted, it can be repeated, or the next open completes it. A partial copy cannot be opened.
+//! indexes, continues each log under its new origin, and removes the mark. A partial copy
+//! cannot be opened, and the restore can be repeated in its folder. An open for writing accepts a
+//! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
+//! folder of an interrupted restore, which is right at every step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,12 +14,14 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
-use crate::database::backup::copy::{Copy, take_folder};
+use crate::database::backup::copy::{Copy, check_folder, take_folder};
 use crate::database::backup::states;
 use crate::database::erasure::file::{AppliedErasures, ErasureFile};
+use crate::database::folder_lock::{is_url, refuse_no_folder};
 use crate::database::recovery::SHARD;
 use crate::database::{Database, Options};
 use crate::disk::Vfs;
+use crate::disk::encryption::folder::id_in;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, Slot, StoredLeaf};
@@ -153,11 +157,22 @@ impl Options {
         blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        match time {
-            None => self.restore(backup, dir, blocks),
-            Some(time) if blocks.is_empty() => self.restore_at(backup, dir, time),
-            Some(_) => Err(Error::invalid("at and blocks are both given; use only one of them")),
-        }
+        check_choice(blocks, time)?;
+        self.restore_state(backup.as_ref(), dir.as_ref(), blocks, time)
+    }
+
+    /// The checks of [`Options::restore_given`] that need no backup, for callers that must fetch it first. It changes
+    /// nothing.
+    #[doc(hidden)]
+    pub fn check_restore(
+        &self,
+        dir: &Path,
+        blocks: &[(&str, u64)],
+        time: Option<Timestamp>,
+    ) -> Result<()> {
+        check_choice(blocks, time)?;
+        check_name(dir)?;
+        check_folder(&*self.host.vfs, dir, |found| check_new(found, dir))
     }
 
     fn restore_state(
@@ -167,7 +182,8 @@ impl Options {
         blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        let (database_id, whole) = load_backup(&*self.host.vfs, backup)?;
+        let (database_id, whole) = load_backup(&*self.host.vfs, backup)
+            .map_err(|error| explain_encrypted(&*self.host.vfs, backup, error))?;
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
         let file = file.transpose()?;
         let promised = match time {
@@ -191,6 +207,7 @@ impl Options {
         };
         let ends = ends(&descriptors, blocks, ledger)?;
 
+        check_name(dir)?;
         let (lock, ()) = take_folder(&*self.host.vfs, dir, |found| check_new(found, dir))?;
         if let Some(encryption) = self.host.vfs.encryption() {
             encryption.begin(dir, false)?;
@@ -330,11 +347,52 @@ pub(in crate::database) fn load_backup(
     }
 }
 
-/// Accepts an empty folder and one with an interrupted restore.
+/// Replaces the error for an encrypted file. Its advice is for `open`, which has other options.
+fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
+    let lacks_key = error.code() == Code::InvalidArgument && vfs.encryption().is_none();
+    if !lacks_key || !matches!(id_in(vfs, backup), Ok(Some(_))) {
+        return error;
+    }
+    Error::invalid(format!(
+        "the backup in {} is encrypted; set the environment variable BLOCKDB_MASTER_KEY to its master key, or to the \
+         path of a file with this key",
+        backup.display()
+    ))
+}
+
+/// The error for a folder whose restore is running or was interrupted.
+pub(in crate::database) fn unfinished(dir: &Path) -> Error {
+    let dir = dir.display();
+    Error::invalid(format!(
+        "the restore into {dir} has not finished; if it was interrupted, delete this folder, and repeat the restore \
+         with the same options: `blockdb --db {dir} restore BACKUP`"
+    ))
+}
+
+/// Refuses a time together with blocks.
+fn check_choice(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
+    match time.is_some() && !blocks.is_empty() {
+        true => Err(Error::invalid("at and blocks are both given; use only one of them")),
+        false => Ok(()),
+    }
+}
+
+/// Refuses a name for the new database that is not that of a folder.
+fn check_name(dir: &Path) -> Result<()> {
+    if is_url(dir) {
+        return Err(Error::invalid(format!(
+            "{dir:?} is not a folder; restore into a new folder, and start a server with this folder"
+        )));
+    }
+    refuse_no_folder(dir)
+}
+
+/// Accepts an empty folder and one with a partial copy.
 fn check_new(found: Option<(CollectionId, RestartPoint)>, dir: &Path) -> Result<()> {
     match found {
         None => Ok(()),
         Some((_, point)) if point.copied == Some(Copied::Unfinished) => Ok(()),
+        Some((_, RestartPoint { copied: Some(Copied::Whole { .. }), .. })) => Err(unfinished(dir)),
         Some(_) => Err(Error::invalid(format!(
             "there is a database in {} already; restore the backup into a new folder",
             dir.display()
