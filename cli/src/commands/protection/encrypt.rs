@@ -16,7 +16,7 @@ const TELL: Duration = Duration::from_secs(5);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb key master > master.key
+  blockdb key master >> master.key
   BLOCKDB_MASTER_KEY=master.key blockdb encrypt
   BLOCKDB_MASTER_KEY=master.key blockdb encrypt --status
   blockdb --db https://db.example.com:7420 encrypt

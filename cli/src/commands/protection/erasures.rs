@@ -10,7 +10,7 @@ use crate::period::Period;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb erasures > erasures.txt
+  blockdb erasures > erasures.new && mv erasures.new erasures.txt
   blockdb --db shop-again restore /mnt/backup/last-year --erasures erasures.txt
   blockdb erasures --since 7d
 

@@ -98,9 +98,10 @@ through a server, which has its own file. The earlier keys in this file open ear
     /// Print a new master key for an encrypted database
     #[command(after_help = "\
 Example:
-  blockdb key master > master.key
+  blockdb key master >> master.key
 
-The key is the base64 of 32 random bytes. See encrypt.")]
+The key is the base64 of 32 random bytes. Append it with >>, because > would destroy a key that the
+file already has. See encrypt.")]
     Master,
     /// Revoke a signing key that has been replaced
     #[command(after_help = "\
