@@ -157,6 +157,11 @@ impl Authority {
     #[allow(clippy::disallowed_methods, reason = "a file of the auditor's, not of a database")]
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
+        if path.to_string_lossy().contains("-----BEGIN") {
+            return Err(Error::invalid(
+                "the time-stamping authority is given as the text of a certificate; pass the path of its PEM file",
+            ));
+        }
         let pem = std::fs::read(path).map_err(|error| {
             Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
         })?;

@@ -1,12 +1,21 @@
 //! Requests for time stamps, and the verification of the answers.
 
 use blockdb::{Code, Error};
-use blockdb_audit::timestamp::Request;
+use blockdb_audit::timestamp::{Authority, Request};
 
 use crate::authority::{Tsa, openssl};
 
 fn request(text: &str) -> Request {
     Request::new(text, [7; 8]).unwrap()
+}
+
+#[test]
+fn a_certificate_in_place_of_its_path_is_refused_with_advice() {
+    let error = Authority::from_file("-----BEGIN CERTIFICATE-----\nMIIB").map(drop).unwrap_err();
+    assert!(
+        error.detail().contains("pass the path") && !error.detail().contains("MIIB"),
+        "{error}"
+    );
 }
 
 #[test]
