@@ -38,7 +38,9 @@ for (const name of ['reverse', 'block', 'cose', 'create', 'readOnly', 'purge', '
   OPTIONS.set(name, FLAG)
 for (const name of ['forUpdate', 'unique', 'sparse', 'background', 'ifNotExists', 'allRevisions'])
   OPTIONS.set(name, FLAG)
-OPTIONS.set('tenant', TEXT).set('dryRun', FLAG)
+for (const name of ['tenant', 'reason', 'erasures', 'masterKey', 'token', 'ca', 'reads'])
+  OPTIONS.set(name, TEXT)
+OPTIONS.set('dryRun', FLAG).set('confirm', FLAG)
 
 function check(name: string, value: unknown, kind: Kind): void {
   if (!kind.accepts(value)) {
@@ -48,6 +50,8 @@ function check(name: string, value: unknown, kind: Kind): void {
 
 /** Formats a value for an error message. */
 function shown(value: unknown): string {
+  // Its content may be a key or a token.
+  if (ArrayBuffer.isView(value)) return `a ${value.constructor.name}`
   const text = typeof value === 'string' ? JSON.stringify(value) : String(value)
   return text.length > 60 ? `${text.slice(0, 59)}…` : text
 }

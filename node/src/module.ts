@@ -4,7 +4,7 @@ import { types } from 'node:util'
 import { Database } from './database.js'
 import { invalid } from './errors.js'
 import { type Recovery, type RepairReport, readInfo, type RestoreReport } from './info.js'
-import { checkOptions, textOf } from './arguments.js'
+import { checkOptions, textOf, wholeOf } from './arguments.js'
 import { type Answer, type Line, type Mode, type Waiting } from './line.js'
 import { line as direct } from './direct.js'
 import { root } from './native.js'
@@ -131,12 +131,13 @@ export function restoreOn<M extends Mode>(
 ): Answer<M, RestoreReport> {
   const args = () => {
     checkOptions(options, 'blocks', 'at', 'erasures')
+    const blocks = Object.entries(options.blocks ?? {})
     return [
       textOf('backup', backup),
       textOf('folder', folder),
       placeOf(options.at),
       options.erasures,
-      ...Object.entries(options.blocks ?? {}).flat(),
+      ...blocks.flatMap(([name, block]) => [name, wholeOf(`blocks.${name}`, block)]),
     ]
   }
   return line.ask(

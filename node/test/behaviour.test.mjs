@@ -308,6 +308,15 @@ test('errors for programs without types name what they wrote', async t => {
       () => events.count({}, { as_of: '2026-01-31' }),
       /no option "as_of"; options are asOf, asOfSeq/,
     ],
+    [
+      () => blockdb.restore('a', 'b', { erasures: Buffer.from('text') }),
+      /erasures must be a string, got a Buffer/,
+    ],
+    [() => blockdb.restore('a', 'b', { blocks: { events: '1' } }), /blocks.events must be a whole/],
+    [
+      () => blockdb.open(':memory:', { masterKey: Buffer.from('secret') }),
+      /masterKey must be a string, got a Buffer/,
+    ],
     [() => events.block('0'), /id must be a whole number from 0, got "0"/],
     [() => events.createIndex(5, 'user'), /name must be a string, got 5/],
     [
