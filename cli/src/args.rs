@@ -60,6 +60,11 @@ pub struct Cli {
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_default_db: bool,
 
+    /// Whether `--db` is on the command line
+    #[arg(skip)]
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
+    pub has_db_argument: bool,
+
     /// The beginning of the commands that messages advise: `blockdb`, and `--db` if this command has it
     #[arg(skip)]
     pub program: String,
@@ -131,7 +136,12 @@ impl Cli {
             }
             _ => "blockdb".to_owned(),
         };
-        Ok(Cli { has_default_db: source == Some(ValueSource::DefaultValue), program, ..cli })
+        Ok(Cli {
+            has_default_db: source == Some(ValueSource::DefaultValue),
+            has_db_argument: source == Some(ValueSource::CommandLine),
+            program,
+            ..cli
+        })
     }
 }
 
@@ -249,7 +259,7 @@ change. It needs no database and removes its temporary files.")]
     Count(find::Count),
     /// Show counts, sums and other values for groups of records
     Aggregate(aggregate::Aggregate),
-    /// Run a query in SQL, or serve the PostgreSQL protocol
+    /// Run SQL, or serve the PostgreSQL protocol (needs blockdb-sql)
     Sql(sql::Sql),
     /// Print records as they are committed
     Watch(watch::Watch),

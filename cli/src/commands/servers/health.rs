@@ -10,7 +10,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::open::check_folder;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -18,8 +18,8 @@ Example:
   blockdb --db https://db.example.com:7420 --ca ca.crt health
   blockdb health --config /etc/blockdb/blockdb.toml
 
-If --db is not a URL, the command asks the server of this machine. It finds the port and the
-certificates as the server does: in the environment, in --config and in --certs.
+Without a URL in --db or BLOCKDB_DB, the command asks the server of this machine. It finds the port
+and the certificates as the server does: in the environment, in --config and in --certs.
 
 It needs no token. Exit status: 0 the server is ready, 1 it is not, or it does not answer.")]
 pub struct Health {
@@ -40,13 +40,29 @@ impl Health {
             None => {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
+                let folder = cli.db.display();
+                if cli.has_db_argument {
+                    return Err(Error::invalid(format!(
+                        "`health` asks a server, but {folder} is a folder; give --db the URL of the server, or omit \
+                         --db for the server of this machine"
+                    ))
+                    .into());
+                }
                 let config = self.config()?;
                 let has_authority = cli.ca.is_some()
                     || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
                 if !has_authority && !config.tls.authority.is_empty() {
                     options = options.ca(&config.tls.authority);
                 }
-                url_of(&config)?
+                let url = url_of(&config)?;
+                // The container image sets BLOCKDB_DB to the folder of its server.
+                if !cli.has_default_db {
+                    note(
+                        cli.output,
+                        &format!("asking {url}, because BLOCKDB_DB is a folder: {folder}"),
+                    );
+                }
+                url
             }
         };
         if url.contains(',') {
