@@ -60,11 +60,6 @@ pub struct Cli {
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_default_db: bool,
 
-    /// Whether `--db` is on the command line
-    #[arg(skip)]
-    #[cfg_attr(not(feature = "server"), allow(dead_code))]
-    pub has_db_argument: bool,
-
     /// The beginning of the commands that messages advise: `blockdb`, and `--db` if this command has it
     #[arg(skip)]
     pub program: String,
@@ -136,12 +131,7 @@ impl Cli {
             }
             _ => "blockdb".to_owned(),
         };
-        Ok(Cli {
-            has_default_db: source == Some(ValueSource::DefaultValue),
-            has_db_argument: source == Some(ValueSource::CommandLine),
-            program,
-            ..cli
-        })
+        Ok(Cli { has_default_db: source == Some(ValueSource::DefaultValue), program, ..cli })
     }
 }
 

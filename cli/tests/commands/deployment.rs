@@ -98,10 +98,8 @@ fn health_finds_the_server_of_its_machine_and_needs_no_token() {
         "BLOCKDB_SERVER_LISTEN={address} blockdb health --config bucket.toml --certs certs"
     );
     assert_eq!(shell.ok(&local), "ready\n");
-    // As in the image, BLOCKDB_DB is a folder. A folder on the command line is refused.
-    assert!(shell.run(&local).stderr.contains(&format!("asking {url}")));
     let ran = shell.run(&format!("{local} --db data"));
-    assert!(ran.status == 2 && ran.stderr.contains("data is a folder"), "{ran:?}");
+    assert!(ran.status == 0 && ran.stderr.contains(&format!("asking {url}")), "{ran:?}");
     assert_eq!(shell.ok(&format!("blockdb --db {url} --ca certs/ca.crt health")), "ready\n");
     // The authority of the server is unknown.
     assert_eq!(shell.run(&format!("blockdb --db {url} health")).status, 1);

@@ -40,14 +40,6 @@ impl Health {
             None => {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
-                let folder = cli.db.display();
-                if cli.has_db_argument {
-                    return Err(Error::invalid(format!(
-                        "`health` asks a server, but {folder} is a folder; give --db the URL of the server, or omit \
-                         --db for the server of this machine"
-                    ))
-                    .into());
-                }
                 let config = self.config()?;
                 let has_authority = cli.ca.is_some()
                     || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
@@ -55,12 +47,10 @@ impl Health {
                     options = options.ca(&config.tls.authority);
                 }
                 let url = url_of(&config)?;
-                // The container image sets BLOCKDB_DB to the folder of its server.
+                // The server of this machine may have another folder.
                 if !cli.has_default_db {
-                    note(
-                        cli.output,
-                        &format!("asking {url}, because BLOCKDB_DB is a folder: {folder}"),
-                    );
+                    let folder = cli.db.display();
+                    note(cli.output, &format!("asking {url}, because {folder} is not a URL"));
                 }
                 url
             }
