@@ -115,8 +115,11 @@ if (browser) {
   const profile = mkdtempSync(join(tmpdir(), "blockdb-browser-"));
   // The sandbox of Chromium does not work for root. The only page is the one above.
   const options = ["--headless", "--no-sandbox", "--disable-gpu", `--user-data-dir=${profile}`];
-  const running = spawn(browser, [...options, `${origin}/page`], { stdio: "ignore" });
-  const ended = new Promise((resolve) => running.on("exit", resolve));
+  // Its helper processes write to the profile after its own end. They inherit the pipe, so it closes after the last one.
+  const stdio = ["ignore", "ignore", "pipe"];
+  const running = spawn(browser, [...options, `${origin}/page`], { stdio });
+  running.stderr.resume();
+  const ended = new Promise((resolve) => running.on("close", resolve));
   try {
     await Promise.race([check(), late]);
   } finally {

@@ -37,6 +37,7 @@ __all__ = [
     "arrow_of",
     "await_threads",
     "check",
+    "check_output",
     "codes",
     "connect",
     "flag",

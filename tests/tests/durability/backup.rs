@@ -201,7 +201,7 @@ fn a_flipped_byte_in_the_backup_is_named_and_nothing_is_restored() {
                     assert_eq!(error.place().map(|(path, _)| path), Some(&*path), "{error}");
                     let refused = other.options().create(false).open(RESTORED).err();
                     let refused = refused.expect("an incomplete restore cannot be opened");
-                    let begun = refused.detail().contains("run it again");
+                    let begun = refused.detail().contains("repeat the restore");
                     assert!(begun || refused.code() == Code::NotFound, "{refused}");
                     named += 1;
                 }
