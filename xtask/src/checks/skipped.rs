@@ -21,7 +21,7 @@ impl std::error::Error for Skipped {}
 /// The checks that no full run includes, and the commands that run them.
 pub const ON_REQUEST: [(&str, &str); 5] = [
     ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
-    ("sql tests", "they take 20 minutes to build; run `cargo xtask sql`"),
+    ("sql tests", "they are slow to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
     ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
     ("seeded defects", "they need a second build; run `cargo xtask soak bugs`"),
