@@ -137,6 +137,15 @@ impl ShardState {
         }
     }
 
+    /// Returns the error that sends a request to another group, if the collection `id` moves or has moved.
+    pub fn moved(&self, id: CollectionId) -> Option<Error> {
+        match self.collections.get(&id).map(|view| &view.descriptor) {
+            Some(known) => (!known.status.is_own()).then(|| elsewhere(&known.name)),
+            // A collection leaves the state after its move, and its name is then unknown.
+            None => (self.is_part || self.directory.is_some()).then(|| elsewhere(&id.to_string())),
+        }
+    }
+
     /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only the
     /// sealer moves records to the ledgers.
     pub(super) fn covered(&self) -> u64 {

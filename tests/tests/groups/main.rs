@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use blockdb::host::simulated::Dice;
 use blockdb::shard::placement::directory::Group;
 use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
-use blockdb::{Code, doc};
+use blockdb::{Code, RequestId, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 use faults::{FAULTS, Fault};
@@ -289,6 +289,26 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
         assert!(target.withdraw(order(12)).unwrap());
         source.resume(order(12)).unwrap();
         assert_eq!(source.stop(order(11), &descriptor).unwrap_err().code(), Code::Conflict);
+        Ok(())
+    });
+    run.map(drop).unwrap();
+}
+
+#[test]
+fn a_group_sends_a_repeated_request_on_while_its_collection_leaves() {
+    let run = World::run(founded(), 1, |world| {
+        world.begin_chores()?;
+        let request = RequestId::named("test", "once");
+        let source = world.leader(1).unwrap();
+        let moving = source.db.collection(MOVING);
+        let insert = || moving.insert_once(("once", doc! { "n": 1 }), &request);
+        let first = insert().unwrap();
+        let id = source.shard().snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
+        let source = MoveSource(source.shard());
+        source.stop(Order { id, stamp: 11 }, &source.describe(id).unwrap()).unwrap();
+        assert_eq!(insert().unwrap_err().code(), Code::NotLeader);
+        source.resume(Order { id, stamp: 12 }).unwrap();
+        assert_eq!(insert().unwrap(), first);
         Ok(())
     });
     run.map(drop).unwrap();

@@ -41,7 +41,8 @@ pub fn commit_of(database: &Database, answer: &Answer) -> Result<CommitInfo> {
 
 fn record(database: &Database, id: CollectionId, seq: u64) -> Result<Record> {
     let state = database.shard.snapshot();
-    let view = state.live(id).ok_or_else(gone)?;
+    // The results of requests move with their collection, so its next group can answer.
+    let view = state.live(id).ok_or_else(|| state.moved(id).unwrap_or_else(gone))?;
     let record = Record::from_leaf(&view.descriptor.name, view.core.read(seq)?)?;
     record.ok_or_else(gone)
 }
