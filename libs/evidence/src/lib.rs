@@ -1,0 +1,1 @@
+//! Records, their receipts and a checker in one HTML file.

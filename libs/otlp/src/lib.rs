@@ -1,0 +1,1 @@
+//! Turns the logs and spans of OpenTelemetry into records.

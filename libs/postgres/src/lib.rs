@@ -1,0 +1,1 @@
+//! Follows the tables of a PostgreSQL database, and compares them with their history.
