@@ -1,0 +1,1 @@
+// built by console/build.mjs
