@@ -1,0 +1,42 @@
+// Shows text from the database. Such text can contain characters that are invisible or that reorder
+// their neighbours, so that `evil<U+202E>fdp.exe` looks like a PDF file.
+
+import type { JSX } from 'preact'
+
+const HIDDEN = /([\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}])/gu
+const NAMES: Record<string, string> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' }
+
+function nameOf(character: string): string {
+  const code = character.codePointAt(0) ?? 0
+  return NAMES[character] ?? `U+${code.toString(16).toUpperCase().padStart(4, '0')}`
+}
+
+/** `text` with names for hidden characters, for attributes and options, which take no elements. */
+export function visible(text: string): string {
+  return text.replace(HIDDEN, character => `‹${nameOf(character)}›`)
+}
+
+/** Compact JSON with escapes for hidden characters. It has the same meaning. */
+export function visibleJson(json: string): string {
+  const escaped = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
+  return json.replace(HIDDEN, character => character.split('').map(escaped).join(''))
+}
+
+/** Shows `text`, or its first `lengthMax` characters, with a mark for each hidden character. */
+export function Text({ text, lengthMax }: { text: string; lengthMax?: number }): JSX.Element {
+  const isCut = lengthMax !== undefined && text.length > lengthMax
+  const shown = isCut ? `${text.slice(0, lengthMax).replace(/[\ud800-\udbff]$/, '')}…` : text
+  return (
+    <bdi dir="ltr" class="text">
+      {shown.split(HIDDEN).map((part, index) =>
+        index % 2 === 0 ? (
+          part
+        ) : (
+          <span key={index} class="hidden-character">
+            {nameOf(part)}
+          </span>
+        ),
+      )}
+    </bdi>
+  )
+}
