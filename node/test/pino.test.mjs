@@ -1,0 +1,240 @@
+// `blockdb/pino` with the real pino: awkward values, programs that end or are killed, and servers that fail.
+
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { connect, createServer } from 'node:net'
+import { join } from 'node:path'
+import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import * as blockdb from 'blockdb'
+import transport, { durable } from 'blockdb/pino'
+import pino from 'pino'
+import { after, folder } from './support/after.mjs'
+import { run, serve } from './support/server.mjs'
+
+const range = count => Array.from({ length: count }, (_, index) => index)
+const documents = async db => (await db.collection('logs').scan().all()).map(it => it.document)
+
+async function storedIn(data) {
+  const db = await blockdb.open(data)
+  return documents(db).finally(() => db.close())
+}
+
+/** Creates a folder in which the packages are installed. */
+async function project(t) {
+  const cwd = await folder(t)
+  await mkdir(join(cwd, 'node_modules'))
+  for (const [name, path] of Object.entries({ blockdb: '..', pino: '../node_modules/pino' })) {
+    await symlink(fileURLToPath(new URL(path, import.meta.url)), join(cwd, 'node_modules', name))
+  }
+  return cwd
+}
+
+/** Runs a program in a project. Returns its standard error. */
+async function execute(cwd, program, name = 'start.mjs') {
+  await writeFile(join(cwd, name), program)
+  return new Promise(resolve => {
+    const options = { cwd, timeout: 60_000 }
+    execFile(process.execPath, [name], options, (_error, _stdout, stderr) => resolve(stderr))
+  })
+}
+
+/** Passes a stream of the transport to `write`, and returns the stored documents. */
+async function through(t, write, prepare) {
+  const data = join(await folder(t), 'data')
+  await prepare?.(data)
+  const stream = transport({ db: data })
+  write(stream)
+  await once(stream.end(), 'close')
+  return storedIn(data)
+}
+
+/** Passes connections on to a server. It can refuse them, or lose one answer. */
+async function relayTo(t, url) {
+  const sockets = []
+  const relay = { isAway: false, cut: () => sockets.forEach(it => it.destroy()) }
+  const listener = createServer(client => {
+    if (relay.isAway) return client.destroy()
+    const server = connect(new URL(url).port, '127.0.0.1')
+    for (const socket of [client, server]) sockets.push(socket.on('error', () => socket.destroy()))
+    client.pipe(server)
+    server.on('data', async data => {
+      server.pause()
+      if (await relay.losesAnswer?.()) {
+        relay.losesAnswer = undefined
+        relay.cut()
+      }
+      client.write(data)
+      server.resume()
+    })
+  })
+  await once(listener.listen(0, '127.0.0.1'), 'listening')
+  after(t, () => (listener.close(), relay.cut()))
+  return Object.assign(relay, { url: `http://127.0.0.1:${listener.address().port}` })
+}
+
+test('the examples of the guide run as printed', async t => {
+  const text = await readFile(new URL('../../docs/guides/logging.md', import.meta.url), 'utf8')
+  const cwd = await project(t)
+  for (const [, program] of text.matchAll(/^```js\n(.*?)^```/gms)) {
+    assert.equal(await execute(cwd, program), '')
+  }
+  const [first, second] = await storedIn(join(cwd, 'data'))
+  assert.deepEqual([first.payment, second.msg], ['1180591620717411303424', 'order o-1 is paid'])
+  const days = run(join(cwd, 'data'), 'aggregate', 'logs', '--per', 'day', '--time', 'time')
+  assert.ok(days.includes(first.time.toISOString().slice(0, 10)), days)
+})
+
+test('no value makes a line disappear', async t => {
+  const cycle = { n: 1 }
+  cycle.self = cycle
+  const lines = await through(t, stream => {
+    const log = pino({ base: null }, stream)
+    log.info({ a: 2n ** 63n - 1n, b: 2n ** 63n, c: [-(2n ** 63n)], d: 1e300, e: NaN, f: 0.1 })
+    log.info({ $timestamp: { $binary: 1 }, text: '\ud800"😀\\', inner: { '\udfff': 1 }, cycle })
+    log.child({ user: 'ada' }).warn({ level: 'gold', time: 'noon', user: 'bo', dropped: 1 }, 'hi')
+    stream.write('not JSON\n[1]\n\n { "time": "soon" , "n": [ 1e999, {} ], "__proto__": 1 }\r\n')
+    stream.write(`{"deep":${'['.repeat(9000)}"]"${']'.repeat(9000)},"after":1}\n{"cut`)
+  })
+  assert.ok(lines.every(({ time }) => Math.abs(time - Date.now()) < 600_000))
+  const [numbers, names, twice, text, array, odd, deep, cut] = lines.map(({ time, ...it }) => it)
+  const exact = { a: 2n ** 63n - 1n, b: '9223372036854775808', c: [-(2n ** 63n)] }
+  assert.deepEqual(numbers, { level: 30, ...exact, d: 1e300, e: null, f: 0.1 })
+  assert.deepEqual(names, {
+    level: 30,
+    _$timestamp: { _$binary: 1 },
+    text: '\\ud800"😀\\',
+    inner: { '\\udfff': 1 },
+    cycle: { n: 1, self: '[Circular]' },
+  })
+  const renamed = { _level: 'gold', _time: 'noon', _user: 'ada', _dropped: 1 }
+  assert.deepEqual(twice, { level: 40, user: 'bo', msg: 'hi', ...renamed })
+  assert.deepEqual([text, array, cut], [{ msg: 'not JSON' }, { msg: '[1]' }, { msg: '{"cut' }])
+  assert.deepEqual(odd, { _time: 'soon', n: ['1e999', {}], ['__proto__']: 1 })
+  assert.deepEqual(deep.deep.flat(49), [`${'['.repeat(8950)}"]"${']'.repeat(8950)}`])
+  assert.equal(deep.after, 1)
+})
+
+test('each form of time becomes a timestamp', async t => {
+  const times = [1769860800123, 1769860800, '2026-01-31T13:00:00.123456789+01:00']
+  const write = stream => times.forEach(time => stream.write(`${JSON.stringify({ time })}\n`))
+  assert.deepEqual(
+    (await through(t, write)).map(({ time }) => time.toISOString()),
+    ['123000', '000000', '123456'].map(fraction => `2026-01-31T12:00:00.${fraction}Z`),
+  )
+})
+
+test('an oversized line keeps its small fields', async t => {
+  const fields = Object.fromEntries(range(20_000).map(n => [`f${n}`, 'x'.repeat(300)]))
+  const fillers = ['€'.repeat(6e6), Array(300_000).fill(0), fields, { ['x'.repeat(5e6)]: 1 }]
+  const lines = await through(t, stream => {
+    for (const filler of fillers) pino(stream).info({ filler, order: { id: 'o-1' } }, 'hi')
+  })
+  assert.deepEqual(
+    lines.map(it => [it.order, it.msg, it.level, it.truncated, it.time instanceof Date]),
+    fillers.map(() => [{ id: 'o-1' }, 'hi', 30, true, true]),
+  )
+})
+
+test('refused lines are kept as text, and do not affect others', async t => {
+  const write = stream => {
+    const values = range(150).flatMap(n => [n, `text ${n}`, n])
+    stream.write(values.map(n => `${JSON.stringify({ n })}\n`).join(''))
+  }
+  const lines = await through(t, write, async data => {
+    const db = await blockdb.open(data)
+    const schema = { properties: { n: { type: 'integer' } } }
+    const logs = await db.createCollection('logs', { schema })
+    await logs.createIndex('by_n', 'n', { unique: true, sparse: true })
+    await db.close()
+  })
+  assert.deepEqual(
+    lines.flatMap(it => it.n ?? []),
+    range(150),
+  )
+  const refused = lines.flatMap(it => it.refused?.line ?? [])
+  assert.equal(refused.length, 300)
+  assert.equal(JSON.parse(refused.at(-2)).n, 'text 149')
+})
+
+test('processes that share a folder keep their last lines, however they end', async t => {
+  const target = `{ target: 'blockdb/pino', options: { db: 'data' } }`
+  const single = `{ transport: ${target} }`
+  const file = `{ target: 'pino/file', options: { destination: 'file.log' } }`
+  const kill = `process.kill(process.pid, 'SIGKILL')`
+  const ends = {
+    exit: [single, 'process.exit(3)'],
+    exception: [single, `setTimeout(() => { log.info({ end, n: 200 }); throw new Error() }, 500)`],
+    targets: [`{ transport: { targets: [${target}, ${file}] } }`, 'process.exit()'],
+    flush: [single, `log.flush(() => ${kill})`],
+    durable: [`require('blockdb/pino').durable({ db: 'data' })`, kill],
+  }
+  const cwd = await project(t)
+  const running = Object.entries(ends).map(([end, [options, last]]) => {
+    const program = `const [end, log] = ['${end}', require('pino')(${options})]
+      for (let n = 0; n < 200; n++) log.info({ end, n })
+      ${last}`
+    return execute(cwd, program, `${end}.cjs`)
+  })
+  const printed = (await Promise.all(running)).join('')
+  const lines = await storedIn(join(cwd, 'data'))
+  for (const end in ends) {
+    const numbers = lines.filter(it => it.end === end).map(it => it.n)
+    assert.deepEqual(numbers, range(end === 'exception' ? 201 : 200), `${end}: ${printed}`)
+  }
+})
+
+test('lines wait for a server, dropped ones are reported, and none is doubled', async t => {
+  const { url, stop } = await serve(join(await folder(t), 'data'))
+  after(t, stop)
+  const [db, relay] = [await blockdb.connect(url), await relayTo(t, url)]
+  after(t, () => db.close())
+  const logs = await db.createCollection('logs')
+  const stream = transport({ db: relay.url, bufferMb: 0.01 })
+  const log = pino(stream)
+
+  relay.isAway = true
+  for (const n of range(500)) log.info({ n })
+  await stream.flush()
+  relay.isAway = false
+  while ((await logs.count({ name: 'blockdb' })) === 0) await sleep(20)
+  while ((await logs.count({ n: 1 })) === 0) await sleep(20)
+  await stream.flush()
+
+  relay.losesAnswer = () => logs.count({ n: 500 })
+  log.info({ n: 500 })
+  await once(stream.end(), 'close')
+  assert.equal(relay.losesAnswer, undefined)
+
+  const lines = await documents(db)
+  const [{ dropped }, ...others] = lines.filter(it => it.name === 'blockdb')
+  assert.ok(dropped.lines > 400 && dropped.since <= dropped.until && others.length === 0)
+  assert.deepEqual(
+    lines.flatMap(it => it.n ?? []),
+    [...range(500 - dropped.lines), 500],
+  )
+})
+
+test('a refused token and the lines that it costs are reported', async t => {
+  const cwd = await project(t)
+  const [data, certs] = [join(cwd, 'data'), join(cwd, 'certs')]
+  run(data, 'certs', certs)
+  const { url, stop } = await serve(data, certs)
+  after(t, stop)
+  const options = { db: url, token: run(data, 'token', 'create', 'app', '--role', 'reader') }
+  const transport = { target: 'blockdb/pino', options: { ...options, ca: 'certs/ca.crt' } }
+  const program = `require('pino')(${JSON.stringify({ transport })}).info('hi')`
+  const printed = await execute(cwd, program, 'start.cjs')
+  assert.match(printed, /^blockdb\/pino: .*permission_denied.*\n.* 1 lines are not stored\n$/)
+})
+
+test('a wrong option is refused at once', () => {
+  for (const create of [transport, durable]) {
+    assert.throws(() => create({}), /db must be a folder/)
+    assert.throws(() => create({ db: 'data', bufferMb: '1' }), /bufferMb must be a number/)
+    assert.throws(() => create({ db: 'data', url: '' }), /no option url/)
+  }
+})

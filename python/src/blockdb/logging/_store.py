@@ -1,0 +1,138 @@
+"""Writes batches of lines to a collection. Writing a batch again stores none of its lines twice."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from blockdb import errors, opening, results
+from blockdb.database import Database
+from blockdb.logging._lines import as_text, refused_notice
+
+TIMEOUT_S = 5
+"""The longest wait for the database: of a request, of a caller, and at the end of the process."""
+CONNECT_S = 0.2
+"""How long a fork waits for a connection attempt. After this time, it only waits for the server."""
+
+Keyed = tuple[str, dict[str, Any]]
+
+
+def warn(message: str) -> None:
+    """Prints on the standard error. `sys.stderr` is avoided, because it can lead to a logger."""
+    # Without a standard error, there is no other place for the message.
+    with contextlib.suppress(OSError):
+        os.write(2, f"blockdb.logging: {message}\n".encode(errors="backslashreplace"))
+
+
+@dataclass(frozen=True)
+class Target:
+    """The collection for the lines, and how to reach it."""
+
+    db: str | Database
+    collection: str
+    token: str | None = field(repr=False)
+    ca: str | os.PathLike[str] | None
+    master_key: str | None = field(repr=False)
+
+    @property
+    def is_server(self) -> bool:
+        return isinstance(self.db, str) and "://" in self.db
+
+    def open(self) -> Database:
+        if isinstance(self.db, Database):
+            return self.db
+        if self.is_server:
+            timeout_ms = TIMEOUT_S * 1000
+            return opening.connect(self.db, token=self.token, ca=self.ca, timeout_ms=timeout_ms)
+        return opening.open(self.db, shared=True, master_key=self.master_key)
+
+
+class Store:
+    """The connection of one process. Only the handler's thread writes."""
+
+    def __init__(self, target: Target) -> None:
+        self.target = target
+        self._db: Database | None = None
+        self._has_warned = False
+        # A child that is forked in the middle of opening or closing would inherit held locks.
+        self._changing = threading.Lock()
+        self._paused_by: int | None = None
+
+    def write(self, lines: list[Keyed], *, is_repeat: bool) -> None:
+        """Stores the lines. A line that the collection refuses is stored as text in a notice.
+
+        `is_repeat` means that an earlier attempt may have stored some of them.
+        """
+        refused = list(self._insert(lines, is_repeat))
+        if refused and not self._has_warned:
+            self._has_warned = True
+            warn(f"{self.target.collection!r} refused a line; it is kept as text: {refused[0][1]}")
+        originals = {f"{key}-refused": (line, reason) for (key, line), reason in refused}
+        notices = [(key, refused_notice(*original)) for key, original in originals.items()]
+        for (key, _), _ in self._insert(notices, is_repeat):
+            line, reason = originals[key]
+            warn(f"this line is not stored ({reason}): {as_text(line)}")
+
+    def close(self) -> None:
+        """Closes the database, unless it belongs to the program. The next write opens it again."""
+        db, self._db = self._db, None
+        if db is not None and db is not self.target.db:
+            with self._changing:
+                try:
+                    db.close()
+                except errors.Error as error:
+                    warn(f"cannot close the database: {error}")
+
+    def pause(self) -> None:
+        """Delays opening and closing until `resume`."""
+        if self._changing.acquire(timeout=CONNECT_S if self.target.is_server else TIMEOUT_S):
+            self._paused_by = threading.get_ident()
+
+    def resume(self) -> None:
+        if self._paused_by == threading.get_ident():
+            self._paused_by = None
+            self._changing.release()
+
+    def _insert(self, lines: list[Keyed], is_repeat: bool) -> Iterator[tuple[Keyed, str]]:
+        """Inserts the lines, and yields the refused ones with the reasons."""
+        if not lines:
+            return
+        try:
+            result = self._insert_many(lines)
+        except errors.TooLarge as error:
+            # The server has a lower limit for requests.
+            if len(lines) == 1:
+                yield lines[0], error.detail
+            else:
+                yield from self._insert(lines[: len(lines) // 2], True)
+                yield from self._insert(lines[len(lines) // 2 :], True)
+            return
+
+        for rejected in result.errors:
+            if not (is_repeat and _is_stored(rejected)):
+                yield lines[rejected.index], rejected.detail
+        if result.rejected > (listed := len(result.errors)):
+            # A result lists only the first errors, so the other lines are sent again in parts.
+            for start in range(result.errors[-1].index + 1, len(lines), listed):
+                yield from self._insert(lines[start : start + listed], True)
+
+    def _insert_many(self, lines: list[Keyed]) -> results.BulkResult:
+        if self._db is None:
+            with self._changing:
+                self._db = self.target.open()
+        collection = self._db[self.target.collection]
+        try:
+            return collection.insert_many(lines, on_error="skip")
+        except errors.CollectionNotFound:
+            # Only now, so that a token needs no permission to create an existing collection.
+            self._db.create_collection(collection.name, if_not_exists=True)
+            return collection.insert_many(lines, on_error="skip")
+
+
+def _is_stored(rejected: results.BulkError) -> bool:
+    """Whether the line's own key exists. Only the detail distinguishes a unique index from it."""
+    return rejected.code == errors.DuplicateKey.code and 'unique index "' not in rejected.detail
