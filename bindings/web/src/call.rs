@@ -41,6 +41,18 @@ pub extern "C" fn check(options: usize) -> *const u8 {
     exchange.as_ptr()
 }
 
+/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys. Returns the address of the answer,
+/// a text with the report in JSON.
+#[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
+#[unsafe(no_mangle)]
+pub extern "C" fn report(keys: usize) -> *const u8 {
+    let mut exchange = exchange();
+    let request = std::mem::take(&mut *exchange);
+    let (keys, file) = request.split_at(keys);
+    Encoder::new(&mut *exchange).str(&crate::report::of(keys, file)).expect(VEC_WRITES);
+    exchange.as_ptr()
+}
+
 /// The options of `check` in `node/verifier`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -59,13 +71,27 @@ impl Options {
                           `blockdb verifier-key` prints on the database's machine";
             return Err(Error::new(Code::Unverified, detail));
         };
-        if text.lines().any(|line| line.trim_start().starts_with(SECRET_MARK)) {
-            let detail = "verifierKey is a signing key, which is secret; use the line that `blockdb verifier-key` prints";
-            return Err(Error::invalid(detail));
-        }
+        refuse_secret(text, "verifierKey")?;
         VerifierKeys::parse(text)
             .map_err(|error| Error::invalid(format!("verifierKey: {}", error.detail())))
     }
+}
+
+/// Refuses a signing key in the place of verifier keys. `name` is that place in the message.
+pub fn refuse_secret(text: &str, name: &str) -> Result<()> {
+    if text.lines().any(|line| line.trim_start().starts_with(SECRET_MARK)) {
+        return Err(Error::invalid(format!(
+            "{name} is a signing key, which is secret; use the line that `blockdb verifier-key` prints"
+        )));
+    }
+    Ok(())
+}
+
+/// Removes the document from a verdict, and checks its encoding.
+pub fn take_document(verdict: &mut Verdict) -> Result<Option<Document>> {
+    let body = verdict.body.take().map(|body| Document::from_canonical(body.into()));
+    body.transpose()
+        .map_err(|error| Error::new(Code::IntegrityViolation, format!("body: {}", error.detail())))
 }
 
 /// Checks a receipt. The answer is an array of the verdict's fields in the order in which `node/verifier/src/check.ts`
@@ -83,10 +109,7 @@ fn answer(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
         known: None,
     };
     let mut verdict = proof::check(receipt, &options.keys()?, required)?;
-    let body = verdict.body.take().map(|body| Document::from_canonical(body.into()));
-    let document = body.transpose().map_err(|error| {
-        Error::new(Code::IntegrityViolation, format!("body: {}", error.detail()))
-    })?;
+    let document = take_document(&mut verdict)?;
     let mut answer = Vec::new();
     encode(&verdict, &mut Encoder::new(&mut answer)).expect(VEC_WRITES);
     match document {
@@ -133,7 +156,7 @@ fn encode(
 }
 
 /// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
-fn transaction_id(bytes: &[u8]) -> String {
+pub fn transaction_id(bytes: &[u8]) -> String {
     match uuid::Uuid::from_slice(bytes) {
         Ok(id) => id.to_string(),
         Err(_) => crate::text::hex(bytes),

@@ -7,11 +7,18 @@
 //!              ── check(length of the options) ──▶ address of the answer, one CBOR item
 //! ```
 //!
+//! The pages of `node/verifier/page` call `report` instead of `check`, with the user's keys and a whole file.
+//!
 //! The crate compiles the engine's modules for proofs and documents again, without the engine. So it gives the same
 //! verdicts. The module imports nothing, and therefore has no access to files, clocks or a network.
 
 #[cfg(target_family = "wasm")]
 mod call;
+#[cfg(target_family = "wasm")]
+#[path = "../../../libs/evidence/src/reader/mod.rs"]
+mod reader;
+#[cfg(target_family = "wasm")]
+mod report;
 
 // The engine's other modules use the items that are unused here.
 #[cfg(target_family = "wasm")]

@@ -1,1 +1,53 @@
 //! Records, their receipts and a checker in one HTML file.
+//!
+//! ```text
+//!   Selection ── collect ──▶ receipts ──▶ data block ─┐
+//!                                    pages/evidence.html ──▶ evidence file ──▶ check, or a browser
+//! ```
+//!
+//! | term | meaning |
+//! |---|---|
+//! | evidence file | a page with one data block |
+//! | data block | the receipts, and unsigned remarks; `docs/audit/evidence.md` specifies it |
+//! | page | the HTML around the data block. It is the same in all files that one version writes |
+//! | checker | a page without data, which checks a dropped file |
+//! | anchor | the checkpoint of the record that is last in the log. All records of a file are proven to be in it |
+//!
+//! Browsers run the module `reader` as WebAssembly, so they read a file as [`check`] does. The folder `pages` is built
+//! from `node/verifier/page` by `cargo xtask pages`.
+//!
+//! ```
+//! # let dir = tempfile::tempdir().unwrap();
+//! use blockdb::proof::{CheckOptions, VerifierKeys};
+//! use blockdb::{Db, Timestamp, doc};
+//! use blockdb_evidence::{Selection, check, collect};
+//!
+//! let db = Db::open(dir.path())?;
+//! let orders = db.create_collection("orders", Default::default())?;
+//! orders.insert(("o-17", doc! { "customer": "c-4" }))?;
+//! let selection = Selection { filter: doc! { "customer": "c-4" }.to_object(), ..Selection::default() };
+//! let evidence = collect(&db, "orders", &selection, Timestamp::parse("2026-03-03T12:00:00Z")?)?;
+//!
+//! // The auditor has received the key separately.
+//! let keys = VerifierKeys::parse(&db.verifier_key()?)?;
+//! let checked = check(evidence.html.as_bytes(), &keys, CheckOptions::default())?;
+//! assert_eq!(checked.findings.records[0].record.key, "o-17");
+//! assert!(checked.is_page_known);
+//! # Ok::<(), blockdb::Error>(())
+//! ```
+
+mod checking;
+mod collecting;
+mod pages;
+mod reader;
+#[cfg(test)]
+mod tests;
+
+// `reader` finds the engine's modules under these names, here and in `bindings/web`.
+use blockdb::{error, proof, text};
+
+pub use checking::{CheckedEvidence, check};
+pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect};
+pub use pages::checker_page;
+pub use reader::file::{RECORDS_MAX, Remarks, is_html};
+pub use reader::proofs::Findings;

@@ -1,0 +1,45 @@
+//! Completes the built pages of the folder `pages` with the verifier and the data.
+
+use std::sync::LazyLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::reader::file::{OPENING, Remarks, VERSION_LINE, checksum_line};
+
+/// The verifier as WebAssembly. Both pages contain it, in the place of [`VERIFIER_MARK`].
+const VERIFIER: &[u8] = include_bytes!("../pages/verifier.wasm.gz");
+const VERIFIER_MARK: &str = "{{verifier}}";
+/// The hashes of the pages that this version and earlier ones write, one per line.
+const KNOWN_PAGES: &str = include_str!("../pages/known-pages.txt");
+
+static CHECKER: LazyLock<String> =
+    LazyLock::new(|| complete(include_str!("../pages/checker.html")));
+
+/// The checker: one HTML file that checks a dropped receipt or evidence file. It contains its Content-Security-Policy.
+pub fn checker_page() -> &'static str {
+    &CHECKER
+}
+
+/// An evidence file with this content.
+pub fn evidence_page(remarks: &Remarks, receipts: &[Vec<u8>]) -> String {
+    let remarks = serde_json::to_vec(remarks).expect("texts can always be written");
+    let mut block = format!("{VERSION_LINE}\nremarks {}\n", STANDARD.encode(remarks));
+    for receipt in receipts {
+        block.push_str("receipt ");
+        STANDARD.encode_string(receipt, &mut block);
+        block.push('\n');
+    }
+    let page = complete(include_str!("../pages/evidence.html"));
+    let (before, after) = page.split_once(OPENING).expect("the page has an empty data block");
+    [before, OPENING, &block, &checksum_line(&block), after].concat()
+}
+
+/// Whether this version or an earlier one writes the page with this hash.
+pub fn is_known(page_hash: &str) -> bool {
+    KNOWN_PAGES.lines().any(|line| line == page_hash)
+}
+
+fn complete(page: &str) -> String {
+    page.replacen(VERIFIER_MARK, &STANDARD.encode(VERIFIER), 1)
+}

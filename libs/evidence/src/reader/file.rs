@@ -1,0 +1,146 @@
+//! The format `blockdb/evidence@1`: finds the data block in an HTML file and parses it. No proof is checked here.
+//!
+//! The block is found by its bytes, without an HTML parser. Its lines contain only base64 and hexadecimal digits, so no
+//! data can end the element or become markup.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::error::{Code, Error, Result};
+use crate::text::{decode, hex, without_mark};
+
+/// Records in one file. A browser shows this many within seconds.
+pub const RECORDS_MAX: usize = 5_000;
+/// Bytes of a file that is read. There is room for the receipts in base64, also after an editor has saved them in UTF-16.
+pub const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// The media type of the data block. It occurs once in a file.
+const MEDIA_TYPE: &str = "application/vnd.blockdb.evidence";
+/// The text before the data block.
+pub const OPENING: &str = "<script type=\"application/vnd.blockdb.evidence\">\n";
+const CLOSING: &str = "</script>";
+/// The first line of the data block.
+pub const VERSION_LINE: &str = "blockdb/evidence@1";
+
+/// How the maker of a file describes it. Nothing of this is signed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Remarks {
+    /// When the file was made, in RFC 3339.
+    pub made_at: String,
+    /// The filter, as JSON text.
+    pub filter: String,
+    /// The fields by which the records are sorted.
+    pub sort: Vec<String>,
+    /// The requested maximum number of records, as digits.
+    pub limit: Option<String>,
+    /// The earlier moment whose state was read, in words.
+    pub as_of: Option<String>,
+    /// Whether all revisions were searched.
+    pub all_revisions: bool,
+    /// The verifier keys of the database, one per line. They show that the file is consistent, and prove nothing.
+    pub keys: String,
+}
+
+/// The content of an evidence file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EvidenceFile {
+    /// The unsigned description.
+    pub remarks: Remarks,
+    /// The receipts in CBOR. There is at least one.
+    pub receipts: Vec<Vec<u8>>,
+    /// SHA-256 of the file without the lines of the data block, in hexadecimal digits.
+    pub page_hash: String,
+}
+
+/// Whether a file begins with markup, in any encoding of text. No receipt does.
+pub fn is_html(bytes: &[u8]) -> bool {
+    let is_skipped = |byte: &&u8| byte.is_ascii_whitespace() || [0, 0xFE, 0xFF].contains(byte);
+    without_mark(bytes).iter().find(|byte| !is_skipped(byte)) == Some(&b'<')
+}
+
+impl EvidenceFile {
+    /// Parses a file. Line ends, a byte-order mark and UTF-16 do not matter, as for a browser.
+    ///
+    /// Errors: `invalid_argument` if it has no data block; `integrity_violation` if the block is changed or there are
+    /// several; `unsupported` for a newer format; `too_large`.
+    pub fn read(bytes: &[u8]) -> Result<Self> {
+        if bytes.len() > FILE_BYTES_MAX {
+            let (found, max) = (bytes.len() as u64, FILE_BYTES_MAX as u64);
+            return Err(Error::too_large("the size of the file in bytes", found, max));
+        }
+        let html = decode(bytes).map_err(|error| changed(&format!("it is {}", error.detail())))?;
+        let html = html.replace("\r\n", "\n").replace('\r', "\n");
+        let (before, block, after) = split(&html)?;
+        let (remarks, receipts) = parse_block(block)?;
+        let page_hash = hex(&Sha256::new().chain_update(before).chain_update(after).finalize());
+        Ok(EvidenceFile { remarks, receipts, page_hash })
+    }
+}
+
+/// The last line of a data block, which follows `lines`. It detects damage to the parts that are not signed.
+pub fn checksum_line(lines: &str) -> String {
+    format!("sha256 {}\n", hex(&Sha256::digest(lines)))
+}
+
+/// Returns the text before the data block, the block, and the text after it.
+fn split(html: &str) -> Result<(&str, &str, &str)> {
+    match html.matches(MEDIA_TYPE).count() {
+        0 => {
+            return Err(Error::invalid(
+                "this HTML file contains no evidence; use a file that `blockdb evidence` or the console has written",
+            ));
+        }
+        1 => {}
+        count => return Err(changed(&format!("it has {count} data blocks instead of one"))),
+    }
+    let start = html.find(OPENING).ok_or_else(|| changed("its data block has no beginning"))?;
+    let (before, rest) = html.split_at(start + OPENING.len());
+    let end = rest.find(CLOSING).ok_or_else(|| changed("its data block has no end"))?;
+    Ok((before, &rest[..end], &rest[end..]))
+}
+
+fn parse_block(block: &str) -> Result<(Remarks, Vec<Vec<u8>>)> {
+    // All versions end with the checksum, so that damage is never reported as a newer version.
+    let covered = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
+    if block[covered.len()..] != checksum_line(covered) {
+        return Err(changed("its data does not match the checksum"));
+    }
+    let mut lines = covered.split_terminator('\n');
+    match lines.next() {
+        Some(VERSION_LINE) => {}
+        Some(line) if line.starts_with("blockdb/evidence@") => {
+            let detail =
+                "the evidence file has a newer format; check it with a newer version of BlockDB";
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+        _ => return Err(changed(&format!("its data does not begin with {VERSION_LINE}"))),
+    }
+    let remarks = serde_json::from_slice(&value_of("remarks", lines.next().unwrap_or_default())?)
+        .map_err(|error| changed(&format!("its remarks are invalid: {error}")))?;
+    match lines.clone().count() {
+        0 => return Err(changed("it contains no record")),
+        1..=RECORDS_MAX => {}
+        count => {
+            let (found, max) = (count as u64, RECORDS_MAX as u64);
+            return Err(Error::too_large("the number of records in the file", found, max));
+        }
+    }
+    Ok((remarks, lines.map(|line| value_of("receipt", line)).collect::<Result<_>>()?))
+}
+
+/// Decodes the line `NAME BASE64`.
+fn value_of(name: &str, line: &str) -> Result<Vec<u8>> {
+    let text = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
+    let value = text.and_then(|text| STANDARD.decode(text).ok());
+    value.ok_or_else(|| changed(&format!("a line of its data is not `{name}` with base64")))
+}
+
+fn changed(what: &str) -> Error {
+    Error::new(
+        Code::IntegrityViolation,
+        format!("the evidence file was changed or damaged: {what}"),
+    )
+}

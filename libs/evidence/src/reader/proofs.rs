@@ -1,0 +1,94 @@
+//! Checks the receipts of an evidence file, each alone and all together.
+//!
+//! Valid receipts could come from two histories of a log. So each receipt must have the anchor as its checkpoint, or a
+//! consistency proof to it. No record is later than the anchor's own, and therefore the anchor contains all of them.
+
+use std::collections::BTreeSet;
+
+use sha2::{Digest, Sha256};
+
+use crate::error::{Code, Error, Result};
+use crate::proof::{
+    CheckOptions, Checkpoint, Receipt, TlogProof, VerifiedCheckpoint, VerifierKey, VerifierKeys,
+    compare,
+};
+use crate::text::hex;
+
+/// The facts that the receipts of a file have proven.
+#[derive(Clone, Debug)]
+pub struct Findings<T> {
+    /// The result for each receipt, in the order of the file.
+    pub records: Vec<T>,
+    /// The signed checkpoint that contains all records.
+    pub anchor: Checkpoint,
+    /// The fingerprints of the caller's keys that have signed the anchor.
+    pub fingerprints: Vec<String>,
+}
+
+/// Checks `receipts` with `keys`. `check_one` must check one receipt completely, with these keys and the given options.
+///
+/// Errors name the record: those of `check_one`, and `integrity_violation` for a duplicate or another history.
+pub fn examine<T>(
+    receipts: &[Vec<u8>],
+    keys: &VerifierKeys,
+    options: CheckOptions<'_>,
+    check_one: impl Fn(&[u8], CheckOptions<'_>) -> Result<T>,
+) -> Result<Findings<T>> {
+    let at = |place: usize| {
+        move |error: Error| {
+            let (number, count, detail) = (place + 1, receipts.len(), error.detail());
+            Error::new(error.code(), format!("record {number} of {count}: {detail}"))
+        }
+    };
+    let mut proofs = Vec::with_capacity(receipts.len());
+    for (place, bytes) in receipts.iter().enumerate() {
+        let receipt = Receipt::decode(bytes).map_err(at(place))?;
+        proofs.push((TlogProof::parse(&receipt.proof).map_err(at(place))?, receipt.since));
+    }
+    let last = proofs.iter().map(|(proof, _)| proof).max_by_key(|proof| proof.index);
+    let last = last.ok_or_else(|| violation("there is no record".to_owned()))?;
+    let anchor = VerifiedCheckpoint::verify(&last.checkpoint, keys)?;
+
+    let (mut records, mut seen, mut lack) = (Vec::new(), BTreeSet::new(), None);
+    let mut known = anchor.clone();
+    for (place, (bytes, (proof, link))) in receipts.iter().zip(&proofs).enumerate() {
+        if known.note() != proof.checkpoint {
+            known = VerifiedCheckpoint::verify(&proof.checkpoint, keys).map_err(at(place))?;
+        }
+        compare(anchor.checkpoint(), known.checkpoint(), link.as_ref()).map_err(|error| {
+            let detail = "it is not shown to be of the same history as the other records";
+            at(place)(violation(format!("{detail}: {}", error.detail())))
+        })?;
+        if !seen.insert(proof.index) {
+            return Err(at(place)(violation(format!("leaf {} is in the file twice", proof.index))));
+        }
+        match check_one(bytes, CheckOptions { known: Some(&known), ..options }).map_err(at(place)) {
+            Ok(record) => records.push(record),
+            // A missing witness must not hide an invalid record after this one.
+            Err(error) if error.code() == Code::Unverified => lack = lack.or(Some(error)),
+            Err(error) => return Err(error),
+        }
+    }
+    if let Some(error) = lack {
+        return Err(error);
+    }
+    let fingerprints = fingerprints_of_signers(&anchor, keys);
+    Ok(Findings { records, anchor: anchor.checkpoint().clone(), fingerprints })
+}
+
+/// The fingerprints of those `keys` that have signed a checkpoint.
+pub fn fingerprints_of_signers(signed: &VerifiedCheckpoint, keys: &VerifierKeys) -> Vec<String> {
+    let logs = keys.logs(&signed.checkpoint().origin);
+    logs.iter().filter(|key| signed.log_key_ids().contains(&key.id())).map(fingerprint).collect()
+}
+
+/// SHA-256 of the public key, in groups of four hexadecimal digits. The id in a key's line is too short for this purpose:
+/// an attacker can find another key with the same id.
+pub fn fingerprint(key: &VerifierKey) -> String {
+    let hash = Sha256::digest(key.as_bytes());
+    hash.chunks(2).map(hex).collect::<Vec<_>>().join(" ")
+}
+
+fn violation(detail: String) -> Error {
+    Error::new(Code::IntegrityViolation, detail)
+}

@@ -1,0 +1,15 @@
+// The checker. A dropped file is only read as bytes: it is never parsed as HTML, shown or run.
+
+import { byId } from './elements.js'
+import { bytesOf, fileField, hasKeys, keyFields, onDrop } from './inputs.js'
+import { Session } from './session.js'
+import { announce } from './verdict.js'
+
+addEventListener('DOMContentLoaded', () => {
+  const session = new Session(byId('known-pages').textContent.trim().split('\n'))
+  const takeKeys = keyFields(session)
+  const takeFile = fileField('file', file => session.setFile(bytesOf(file)))
+  onDrop(async (file, isOnKey) => (isOnKey || (await hasKeys(file)) ? takeKeys : takeFile)(file))
+  announce('neutral', 'Nothing is checked yet', 'Choose a file and give your key, in any order.')
+  document.body.dataset['state'] = 'empty'
+})

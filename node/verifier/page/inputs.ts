@@ -1,0 +1,68 @@
+// Connects the fields of a page and dropped files with its session.
+
+import { byId, visible } from './elements.js'
+import type { Session } from './session.js'
+import { examine } from './verifier.js'
+
+/** The verifier refuses longer files, so more is not read. See `FILE_BYTES_MAX` in `libs/evidence`. */
+const FILE_BYTES_MAX = 64 << 20
+
+export async function bytesOf(file: Blob): Promise<Uint8Array> {
+  if (file.size > FILE_BYTES_MAX) {
+    throw new RangeError(`the file has ${file.size} bytes, the limit is ${FILE_BYTES_MAX}`)
+  }
+  return new Uint8Array(await file.arrayBuffer())
+}
+
+/** Lets the button `choose-NAME` open a dialog. Returns a function that shows the name of a file and calls `take`. */
+export function fileField(name: string, take: (file: File) => void): (file: File) => void {
+  const input = byId<HTMLInputElement>(`${name}-input`)
+  const accept = (file: File) => {
+    byId(`${name}-name`).replaceChildren(visible(file.name))
+    take(file)
+  }
+  byId(`choose-${name}`).addEventListener('click', () => input.click())
+  input.addEventListener('change', () => {
+    const file = input.files?.[0]
+    // Otherwise the same file could not be chosen again after a change.
+    input.value = ''
+    if (file) accept(file)
+  })
+  return accept
+}
+
+/** Connects the fields for the key. The text or the file counts, whichever came last. Returns the taker of key files. */
+export function keyFields(session: Session): (file: File) => void {
+  const text = byId<HTMLTextAreaElement>('key')
+  // A browser can restore an earlier text, which the user has not given for this file.
+  text.value = ''
+  text.addEventListener('input', () => {
+    byId('key-name').replaceChildren()
+    session.setKeys(Promise.resolve(new TextEncoder().encode(text.value)))
+  })
+  return fileField('key', file => {
+    text.value = ''
+    session.setKeys(bytesOf(file))
+  })
+}
+
+/** Calls `take` for each file that is dropped on the page. The browser would otherwise open the file and run its code. */
+export function onDrop(take: (file: File, isOnKey: boolean) => void): void {
+  addEventListener('dragover', event => event.preventDefault())
+  addEventListener('drop', event => {
+    const files = [...(event.dataTransfer?.files ?? [])]
+    if (files.length === 0 && event.target === byId('key')) return
+    event.preventDefault()
+    const isOnKey = event.target instanceof Node && byId('key-card').contains(event.target)
+    for (const file of files) take(file, isOnKey && files.length === 1)
+  })
+}
+
+/** Whether a file contains verifier keys. The session reports a file that cannot be read. */
+export async function hasKeys(file: File): Promise<boolean> {
+  const report = bytesOf(file).then(bytes => examine(bytes, new Uint8Array()))
+  return report.then(
+    ({ givenKeys }) => givenKeys.length > 0,
+    () => false,
+  )
+}

@@ -1,0 +1,65 @@
+// Shows checked records.
+
+import { type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import type { CheckedRecord, Report, Row } from './report.js'
+
+/** Each record is marked, so that a single printed sheet shows the verdict too. */
+export function recordList({ verdict, records }: Report): HTMLElement {
+  const section = element(
+    'section.records',
+    element('h2', records.length > 1 ? 'Records' : 'Record'),
+  )
+  const [tag, mark] = verdict === 'proven' ? ['good', 'Proven'] : ['open', 'Not proven']
+  for (const [index, record] of records.entries()) {
+    const number = records.length > 1 && element('span.number', `${index + 1}`)
+    const key = record.key === '' ? element('i', 'Key not disclosed') : visible(record.key)
+    const header = element('header', element('h3', number, key), element(`span.tag.${tag}`, mark))
+    section.append(element('article', header, facts(record), content(record)))
+  }
+  return section
+}
+
+function facts(record: CheckedRecord): HTMLElement {
+  const witnesses = record.witnesses.map(([name, time]) =>
+    element('div', visible(name), time !== null && `, ${readableTime(time)}`),
+  )
+  return terms(
+    'about',
+    ['Stored at', readableTime(record.time)],
+    ['Written by', record.actor !== null && visible(record.actor)],
+    ['Revision', record.revision],
+    ['Position', record.seq],
+    ['Transaction', record.transaction],
+    ['Witnessed by', witnesses.length > 0 && element('div', ...witnesses)],
+  )
+}
+
+function content({ content }: CheckedRecord): HTMLElement {
+  if (content === null) {
+    return element('p.note', 'The content was erased or withheld. Only the facts above are signed.')
+  }
+  if (typeof content === 'string') return element('pre', escapedJson(content))
+  if (content.length === 0) return element('p.note', 'The record has no fields.')
+  return element('table', element('tbody', ...content.map(row)))
+}
+
+function row([path, kind, text]: Row): HTMLElement {
+  const steps = path.map(step =>
+    typeof step === 'number'
+      ? element('span.step.item', `${step}`)
+      : element('span.step', named(step)),
+  )
+  const name = element('th', ...steps)
+  name.setAttribute('scope', 'row')
+  const value: Record<typeof kind, () => Child[]> = {
+    text: () => [text === '' ? element('span.kind', 'empty text') : visible(text, true)],
+    literal: () => [element('code.literal', text)],
+    time: () => [element('code.literal', readableTime(text))],
+    bytes: () => [element('span.kind', 'bytes in base64'), ' ', element('code.literal', text)],
+  }
+  return element('tr', name, element('td', ...value[kind]()))
+}
+
+function named(name: string): HTMLElement {
+  return name === '' ? element('span.kind', 'empty name') : visible(name)
+}

@@ -1,0 +1,121 @@
+// The sections that say what the records prove, how they were selected, and to which log they belong.
+
+import {
+  type Child,
+  counted,
+  element,
+  escapedJson,
+  readableTime,
+  terms,
+  visible,
+} from './elements.js'
+import type { CheckedRecord, Log, Remarks, Report } from './report.js'
+
+const point = (lead: string, ...rest: Child[]) => element('li', element('b', lead), ' ', ...rest)
+
+/** What is proven, and what is not. */
+export function claims({ verdict, records }: Report, log: Log): HTMLElement {
+  const isProven = verdict === 'proven'
+  const witnessed = records.filter(record => record.witnesses.length > 0).length
+  const absent = records.filter(record => record.content === null).length
+  const proven = element(
+    'ul',
+    point(
+      'Origin.',
+      'The holder of the signing key has signed a log of the collection ',
+      element('code', visible(log.collection)),
+      ' that contains each record below.',
+    ),
+    point(
+      'Content.',
+      'No character of a record has changed since it was signed. This includes its key, its ' +
+        'revision, its time and the name of its writer.',
+    ),
+    records.length > 1 &&
+      point('Order.', 'A record with a lower position comes earlier in the same log.'),
+    witnessed > 0 &&
+      point(
+        'Witnesses.',
+        `For ${share(witnessed, records)}, a witness in your keys has signed the log too.`,
+      ),
+  )
+  const open = element(
+    'ul',
+    point(
+      'Completeness.',
+      'The log can contain other records, also ones that match the same search.',
+    ),
+    point('The current state.', 'A record can have a later revision, or be erased by now.'),
+    point(
+      'Truth.',
+      'A record shows what was stored, not that it happened. The name of a writer is that of an ' +
+        'account in the database.',
+    ),
+    point(
+      'The time.',
+      'Times come from the clock of the database, which its operator controls.',
+      records.some(record => record.hasStamp) &&
+        ' The file also carries a time stamp of a third party. This page does not check it; the ' +
+          'command “blockdb check” does.',
+    ),
+    witnessed < records.length &&
+      point(
+        'A single history.',
+        'The holder of the signing key can sign a second, different log. ',
+        witnessed === 0
+          ? 'Independent witnesses guard against this, but none in your keys has signed.'
+          : `No witness in your keys has signed for ${share(records.length - witnessed, records)}.`,
+      ),
+    absent > 0 &&
+      point('Missing content.', `The content of ${share(absent, records)} was erased or withheld.`),
+  )
+  return element(
+    'div.claims',
+    element(
+      'section',
+      element('h2', isProven ? 'What is proven' : 'What your key can prove'),
+      proven,
+    ),
+    element('section', element('h2', 'What is not proven'), open),
+  )
+}
+
+function share(count: number, records: CheckedRecord[]): string {
+  if (count === records.length) return count === 1 ? 'the record' : 'each record'
+  return `${count.toLocaleString('en')} of the ${counted(records.length, 'record')}`
+}
+
+/** The description by the maker of the file. */
+export function selection(remarks: Remarks): HTMLElement {
+  const { filter, sort, limit, as_of, all_revisions, made_at } = remarks
+  return element(
+    'section.selection',
+    element('h2', 'How the records were selected ', element('span.tag', 'Not signed')),
+    element('p.note', 'This is a statement of the maker of the file. No check can confirm it.'),
+    terms(
+      'facts',
+      ['Filter', filter === '{}' ? 'None' : element('code', element('bdi', escapedJson(filter)))],
+      ['Revisions', all_revisions ? 'All revisions' : 'The newest revision of each key'],
+      ['State as of', as_of !== null && visible(readableTime(as_of))],
+      ['Sorted by', sort.length > 0 && element('code', visible(sort.join(', ')))],
+      ['Limit', limit !== null && element('span', 'The first ', visible(limit))],
+      ['File made', visible(readableTime(made_at))],
+    ),
+  )
+}
+
+/** The signed checkpoint, for experts who compare it with their own. */
+export function signedLog(log: Log): HTMLElement {
+  return element(
+    'section.log',
+    element('h2', 'The signed log'),
+    element('p.note', 'An expert can compare these values with a checkpoint from another source.'),
+    terms(
+      'facts',
+      ['Name', element('code', visible(log.origin))],
+      ['Entries', log.size],
+      ['Root hash', element('code', log.root)],
+      ['Replaces', log.replaces !== null && visible(log.replaces)],
+    ),
+  )
+}

@@ -1,0 +1,77 @@
+// The state of a page: a file, the user's keys, and the report for both. Nothing is stored or sent.
+
+import { byId, counted, element, visible } from './elements.js'
+import { recordList } from './records.js'
+import type { Report } from './report.js'
+import { claims, selection, signedLog } from './scope.js'
+import { announce, showVerdict } from './verdict.js'
+import { examine } from './verifier.js'
+
+const NOTHING = new Uint8Array()
+
+export class Session {
+  /** The hashes of the pages that BlockDB writes. Only the checker has them: a page cannot vouch for itself. */
+  readonly #knownPages: string[] | undefined
+  #file: Promise<Uint8Array> | undefined
+  #keys: Promise<Uint8Array> = Promise.resolve(NOTHING)
+  /** Counts changes, so that the result of an earlier check is dropped. */
+  #version = 0
+
+  constructor(knownPages?: string[]) {
+    this.#knownPages = knownPages
+  }
+
+  setFile(file: Promise<Uint8Array>): void {
+    this.#file = file
+    void this.#check()
+  }
+
+  setKeys(keys: Promise<Uint8Array>): void {
+    this.#keys = keys
+    void this.#check()
+  }
+
+  async #check(): Promise<void> {
+    const version = ++this.#version
+    // The earlier verdict must not stay visible, whatever happens next.
+    document.body.dataset['state'] = 'checking'
+    byId('report').replaceChildren()
+    if (this.#file) announce('neutral', 'Checking…')
+    try {
+      const report = await examine(await this.#keys, (await this.#file) ?? NOTHING)
+      if (version === this.#version) this.#show(report)
+    } catch (error) {
+      if (version !== this.#version) return
+      const advice = 'Use a current browser, or the command “blockdb check”.'
+      const reason = element('p.reason', 'Reason: ', visible(String(error)))
+      announce('bad', 'Not proven: the check could not run', element('p', advice), reason)
+      document.body.dataset['state'] = 'failed'
+    }
+  }
+
+  #show(report: Report): void {
+    const { keyError, log, remarks, records, pageHash } = report
+    byId('key').setAttribute('aria-invalid', String(keyError !== null))
+    byId('key-error').replaceChildren(
+      ...(keyError === null ? [] : ['This is not a verifier key: ', visible(keyError)]),
+    )
+    if (!this.#file) {
+      document.body.dataset['state'] = 'empty'
+      return
+    }
+    const known = this.#knownPages
+    const isPageForeign = known !== undefined && pageHash !== null && !known.includes(pageHash)
+    showVerdict(report, { isChecker: known !== undefined, isPageForeign })
+    if (known === undefined) {
+      const title = log && [`${counted(records.length, 'record')} from `, visible(log.collection)]
+      byId('title').replaceChildren(...(title ?? ['Evidence file']))
+      document.title = `Evidence: ${byId('title').textContent}`
+    }
+    if (log !== null) {
+      const described = remarks === null ? [] : [selection(remarks)]
+      byId('report').append(claims(report, log), ...described, recordList(report), signedLog(log))
+    }
+    const isDoubtful = isPageForeign && report.verdict === 'proven'
+    document.body.dataset['state'] = isDoubtful ? 'foreign-page' : report.verdict
+  }
+}

@@ -1,0 +1,34 @@
+// Runs the verifier that the page contains as compressed WebAssembly.
+
+import { Decoder } from '../src/decoder.js'
+import { byId } from './elements.js'
+import type { Report } from './report.js'
+
+interface Native {
+  memory: WebAssembly.Memory
+  reserve(length: number): number
+  report(keys: number): number
+}
+
+let module: Promise<WebAssembly.Module> | undefined
+
+async function compile(): Promise<WebAssembly.Module> {
+  const packed = Uint8Array.from(atob(byId('verifier').textContent), it => it.charCodeAt(0))
+  const unpacked = new Blob([packed]).stream().pipeThrough(new DecompressionStream('gzip'))
+  return WebAssembly.compile(await new Response(unpacked).arrayBuffer())
+}
+
+/** Checks `file` with the user's `keys`. Both are the bytes of a file, and can be empty. */
+export async function examine(keys: Uint8Array, file: Uint8Array): Promise<Report> {
+  module ??= compile()
+  // Each check has an instance of its own, so that no file can influence the next check.
+  const instance = await WebAssembly.instantiate(await module)
+  const { memory, reserve, report } = instance.exports as unknown as Native
+  // Both calls can replace `memory.buffer`. They return addresses as signed numbers.
+  const input = reserve(keys.length + file.length) >>> 0
+  const request = new Uint8Array(memory.buffer, input)
+  request.set(keys)
+  request.set(file, keys.length)
+  const output = report(keys.length) >>> 0
+  return JSON.parse(new Decoder(new Uint8Array(memory.buffer, output)).value() as string) as Report
+}
