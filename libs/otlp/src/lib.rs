@@ -1,1 +1,48 @@
-//! Turns the logs and spans of OpenTelemetry into records.
+//! Turns the logs and spans of OpenTelemetry into records. The protocol is [OTLP](https://opentelemetry.io/docs/specs/otlp).
+//!
+//! ```text
+//!   body ─▶ framing ─┬─ JSON ─▶ json ─┐
+//!           (gRPC,   │                ▼
+//!            gzip)   └─────────▶ Protobuf ─▶ Batch ─▶ store ─▶ Stored ─▶ response
+//!                                         (keys and documents)
+//! ```
+//!
+//! A request is converted as a whole before any record is written, so a malformed one stores nothing. Its keys depend only
+//! on its content, so a repeated one stores nothing new. [`trace`] reads the records of one trace back.
+//!
+//! Protobuf is read field by field (`wire.rs`). A generated decoder would build all messages before their number can be
+//! checked, and would refuse the whole request for one deep value or one invalid character.
+//!
+//! ```
+//! use blockdb_otlp::{Batch, Encoding, Signal};
+//!
+//! # let dir = tempfile::tempdir().unwrap();
+//! # let db = blockdb::Db::open(dir.path())?;
+//! let body = br#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "paid"}}]}]}]}"#;
+//! for _ in 0..2 {
+//!     let batch = Batch::read(Signal::Logs, Encoding::Json, body)?;
+//!     blockdb_otlp::prepare(&db, db.database(), "logs")?;
+//!     blockdb_otlp::store(&db.collection("logs"), db.database(), batch)?;
+//! }
+//! assert_eq!(db.collection("logs").count()?, 1);
+//! # Ok::<(), blockdb::Error>(())
+//! ```
+
+mod batch;
+mod fields;
+pub mod framing;
+mod json;
+pub mod limits;
+mod protocol;
+mod records;
+mod storing;
+pub mod trace;
+mod values;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+pub use batch::Batch;
+pub use protocol::{Encoding, Signal};
+pub use storing::{Stored, prepare, store};

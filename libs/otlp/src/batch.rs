@@ -1,0 +1,217 @@
+//! Converts a request to keys and documents.
+//!
+//! A key has three parts: the newest time in the request, a hash of the request, and the position of the record in it. So
+//! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones.
+
+use blockdb::host::supervision::LargeMemory;
+use blockdb::text::hex;
+use blockdb::{Code, Document, Error, Result};
+use sha2::{Digest, Sha256};
+
+use crate::fields::{Fields, Origin};
+use crate::limits::{DOCUMENTS_BYTES_MAX, RECORDS_MAX};
+use crate::records::{INVALID, RecordReader};
+use crate::values::Values;
+use crate::{Encoding, Signal, json, wire};
+
+/// The part of SHA-256 in a key. Only requests with the same nanosecond can collide.
+const HASH_BYTES: usize = 12;
+/// A value of a resource or scope counts as this many further bytes, because it is copied into each record.
+const COPY_BYTES: u64 = 16;
+
+/// The records of one request.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The beginning of all keys.
+    prefix: String,
+    /// Each document with its position in the request.
+    pub(crate) documents: Vec<(u64, Document)>,
+    /// The number of records that are too large for a document.
+    pub(crate) rejected: u64,
+    /// Why the first of them was rejected.
+    pub(crate) rejection: Option<String>,
+    /// A fault of the sender that has cost no record.
+    pub(crate) warning: Option<String>,
+    newest_ns: u64,
+    bytes: u64,
+}
+
+/// The fields that all records of a resource or of a scope get.
+#[derive(Default)]
+struct Inherited {
+    fields: Fields,
+    /// Their cost in each record.
+    bytes: u64,
+}
+
+impl Batch {
+    /// Reads the uncompressed body of an export request. Errors: `invalid_argument` if it is malformed, and `too_large` if it
+    /// exceeds one of the [limits](crate::limits).
+    pub fn read(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Batch> {
+        let mut batch = Batch::default();
+        let converted;
+        let request = match encoding {
+            Encoding::Protobuf => body,
+            Encoding::Json => {
+                converted = json::to_protobuf(signal, body)?;
+                batch.warning = converted.invalid.map(kept_as_invalid);
+                &converted.message
+            }
+        };
+        let count = check_size(request)?;
+        batch.documents.reserve(count as usize);
+        let mut memory = LargeMemory::default();
+        // Logs and traces have the same numbers for their resources, scopes and records.
+        for of_resource in wire::repeated(request, 1) {
+            let of_resource = of_resource?;
+            let resource = Inherited::of(of_resource, Origin::Resource)?;
+            for of_scope in wire::repeated(of_resource, 2) {
+                let of_scope = of_scope?;
+                let scope = Inherited::of(of_scope, Origin::Scope)?;
+                for record in wire::repeated(of_scope, 2) {
+                    batch.add(signal, record?, &resource, &scope)?;
+                    memory.grow_to(batch.bytes)?;
+                }
+            }
+        }
+        if count == 0 && request.is_empty() && body.trim_ascii().len() > "{}".len() {
+            batch.warning = Some("the request has no records; check its path".to_owned());
+        }
+        let hash = Sha256::new().chain_update(signal.collection()).chain_update(request).finalize();
+        batch.prefix = format!("{:016x}-{}-", batch.newest_ns, hex(&hash[..HASH_BYTES]));
+        Ok(batch)
+    }
+
+    /// Whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        self.documents.is_empty()
+    }
+
+    /// The key of the record at `position`, which is below [`RECORDS_MAX`].
+    pub(crate) fn key(&self, position: u64) -> String {
+        format!("{}{position:05}", self.prefix)
+    }
+
+    fn add(
+        &mut self,
+        signal: Signal,
+        record: &[u8],
+        resource: &Inherited,
+        scope: &Inherited,
+    ) -> Result<()> {
+        let position = self.documents.len() as u64 + self.rejected;
+        let mut reader = RecordReader::default();
+        let fields = Fields::inheriting(&resource.fields, &scope.fields);
+        let object = match signal {
+            Signal::Logs => reader.log(record, fields),
+            Signal::Traces => reader.span(record, fields),
+        };
+        let mut bytes = resource.bytes + scope.bytes;
+        match object.and_then(|object| Document::from_value(&object)) {
+            Ok(document) => {
+                bytes = bytes.max(document.len_bytes() as u64);
+                self.documents.push((position, document));
+            }
+            Err(error) if error.code() == Code::TooLarge => {
+                self.rejected += 1;
+                self.rejection.get_or_insert_with(|| error.detail().to_owned());
+            }
+            Err(error) => return Err(error),
+        }
+        self.newest_ns = self.newest_ns.max(reader.ended_ns);
+        if reader.has_invalid_id {
+            self.warning.get_or_insert_with(|| kept_as_invalid("id"));
+        }
+        self.bytes += bytes;
+        check_documents(self.bytes)
+    }
+}
+
+impl Inherited {
+    /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for spans.
+    fn of(parent: &[u8], origin: Origin) -> Result<Inherited> {
+        let (mut inherited, mut values) = (Inherited::default(), Values::default());
+        let is_scope = origin == Origin::Scope;
+        let (mut name, mut version, mut schema_url, mut dropped) = Default::default();
+        for part in wire::fields(parent) {
+            let part = part?;
+            match part.number {
+                1 => {
+                    for field in wire::fields(part.bytes()?) {
+                        let field = field?;
+                        match (is_scope, field.number) {
+                            (true, 1) => name = field.text()?,
+                            (true, 2) => version = field.text()?,
+                            (true, 3) | (false, 1) => {
+                                inherited.fields.attribute(origin, values.pair(field.bytes()?, 0)?);
+                            }
+                            (true, 4) | (false, 2) => dropped = field.varint()? as u32,
+                            _ => {}
+                        }
+                    }
+                }
+                3 => schema_url = part.text()?,
+                _ => continue,
+            }
+            inherited.bytes += part.bytes()?.len() as u64;
+        }
+        let [url_name, dropped_name] = match is_scope {
+            true => ["otel.scope.schema_url", "otel.scope.dropped_attributes_count"],
+            false => ["otel.resource.schema_url", "otel.resource.dropped_attributes_count"],
+        };
+        inherited.fields.own_if_set("otel.scope.name", name);
+        inherited.fields.own_if_set("otel.scope.version", version);
+        inherited.fields.own_if_set(url_name, schema_url);
+        inherited.fields.own_if_set(dropped_name, dropped);
+        inherited.bytes += values.count * COPY_BYTES;
+        Ok(inherited)
+    }
+}
+
+/// Refuses a request that has too many records, or too large resources for them, before anything is built. Returns the
+/// number of records.
+fn check_size(request: &[u8]) -> Result<u64> {
+    let inherited_bytes = |parent: &[u8]| -> Result<u64> {
+        wire::repeated(parent, 1).map(|part| Ok(part?.len() as u64)).sum()
+    };
+    let (mut count, mut bytes) = (0, 0);
+    for of_resource in wire::repeated(request, 1) {
+        let of_resource = of_resource?;
+        let resource_bytes = inherited_bytes(of_resource)?;
+        for of_scope in wire::repeated(of_resource, 2) {
+            let (of_scope, before) = (of_scope?, count);
+            for record in wire::repeated(of_scope, 2) {
+                record?;
+                count += 1;
+                check_records(count)?;
+            }
+            bytes += (count - before) * (resource_bytes + inherited_bytes(of_scope)?);
+        }
+    }
+    check_documents(bytes).map(|()| count)
+}
+
+/// Fails with `too_large` if a request cannot have `count` records.
+pub fn check_records(count: u64) -> Result<()> {
+    let limit = "the number of records in a request";
+    if count <= RECORDS_MAX { Ok(()) } else { Err(too_large(limit, count, RECORDS_MAX)) }
+}
+
+fn check_documents(bytes: u64) -> Result<()> {
+    let limit = "the size of all records in bytes, each with the attributes of its resource,";
+    match bytes <= DOCUMENTS_BYTES_MAX {
+        true => Ok(()),
+        false => Err(too_large(limit, bytes, DOCUMENTS_BYTES_MAX)),
+    }
+}
+
+/// The error for a request that was read only up to `found`.
+pub fn too_large(limit: &str, found: u64, max: u64) -> Error {
+    let detail =
+        format!("{limit} is limited to {max}, found at least {found}; send smaller batches");
+    Error::new(Code::TooLarge, detail)
+}
+
+fn kept_as_invalid(what: &str) -> String {
+    format!("a record has a malformed {what}, which is stored in a field {INVALID}*")
+}

@@ -1,0 +1,57 @@
+//! Takes a message out of its gRPC frame, and decompresses it within a limit.
+
+use std::io::Read;
+
+use blockdb::{Error, Result};
+use flate2::bufread::MultiGzDecoder;
+
+/// A gRPC message begins with a flag for compression and its length (gRPC over HTTP/2, "Requests").
+pub const HEAD_BYTES: usize = 5;
+/// Memory is requested in pieces of this size.
+const PIECE_BYTES: u64 = 256 << 10;
+
+/// The length that the beginning of a gRPC body declares for its message. `None` if the head is incomplete.
+pub fn declared_bytes(body: &[u8]) -> Option<u64> {
+    Some(u32::from_be_bytes(body.get(1..HEAD_BYTES)?.try_into().ok()?).into())
+}
+
+/// Returns the only message of a gRPC body, and whether it is compressed.
+pub fn unframe(body: &[u8]) -> Result<(&[u8], bool)> {
+    match declared_bytes(body) {
+        Some(bytes) if bytes == (body.len() - HEAD_BYTES) as u64 && body[0] <= 1 => {
+            Ok((&body[HEAD_BYTES..], body[0] == 1))
+        }
+        _ => Err(Error::invalid(format!(
+            "the body of {} bytes is not exactly one gRPC message",
+            body.len()
+        ))),
+    }
+}
+
+/// The gRPC body with one uncompressed message.
+pub fn frame(message: &[u8]) -> Vec<u8> {
+    [&[0], &(message.len() as u32).to_be_bytes()[..], message].concat()
+}
+
+/// Decompresses gzip, and fails with `too_large` as soon as the result exceeds `bytes_max`. `take` is called with the size of
+/// each piece, and can refuse it.
+pub fn gunzip(
+    compressed: &[u8],
+    bytes_max: u64,
+    mut take: impl FnMut(u64) -> Result<()>,
+) -> Result<Vec<u8>> {
+    let (mut decoder, mut plain) = (MultiGzDecoder::new(compressed), Vec::new());
+    loop {
+        let read = decoder.by_ref().take(PIECE_BYTES).read_to_end(&mut plain);
+        let read =
+            read.map_err(|error| Error::invalid(format!("the body is not valid gzip: {error}")))?;
+        if read == 0 {
+            return Ok(plain);
+        }
+        if plain.len() as u64 > bytes_max {
+            let limit = "the size of the decompressed body in bytes";
+            return Err(crate::batch::too_large(limit, plain.len() as u64, bytes_max));
+        }
+        take(read as u64)?;
+    }
+}

@@ -1,0 +1,99 @@
+//! The signals and encodings of OTLP, and the bodies of its responses.
+
+use opentelemetry_proto::tonic::collector::logs::v1 as logs;
+use opentelemetry_proto::tonic::collector::trace::v1 as traces;
+use prost::Message;
+use serde_json::json;
+
+use crate::Stored;
+
+/// The kind of records in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// Log records and events.
+    Logs,
+    /// Spans.
+    Traces,
+}
+
+impl Signal {
+    /// The collection for requests that name none.
+    pub fn collection(self) -> &'static str {
+        match self {
+            Signal::Logs => "logs",
+            Signal::Traces => "spans",
+        }
+    }
+}
+
+/// The encoding of a request and of its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// Binary Protobuf.
+    Protobuf,
+    /// The JSON form of Protobuf, with hexadecimal ids.
+    Json,
+}
+
+/// `google.rpc.Status` without its details.
+#[derive(Message)]
+struct Status {
+    #[prost(int32, tag = "1")]
+    code: i32,
+    #[prost(string, tag = "2")]
+    message: String,
+}
+
+impl Encoding {
+    /// The encoding of an HTTP body with this `Content-Type`.
+    pub fn of(content_type: &str) -> Option<Encoding> {
+        let media = content_type.split(';').next()?.trim();
+        let all = [Encoding::Protobuf, Encoding::Json];
+        all.into_iter().find(|encoding| media.eq_ignore_ascii_case(encoding.media()))
+    }
+
+    /// The media type in HTTP.
+    pub fn media(self) -> &'static str {
+        match self {
+            Encoding::Protobuf => "application/x-protobuf",
+            Encoding::Json => "application/json",
+        }
+    }
+
+    /// The body of a successful response. It reports rejected records and warnings as a partial success.
+    pub fn success(self, signal: Signal, stored: &Stored) -> Vec<u8> {
+        let Some(error_message) = stored.message.clone() else {
+            return if self == Encoding::Json { b"{}".to_vec() } else { Vec::new() };
+        };
+        let rejected = stored.rejected as i64;
+        let as_json = |name: &str| {
+            let partial = json!({ name: rejected.to_string(), "errorMessage": error_message });
+            json!({ "partialSuccess": partial }).to_string().into_bytes()
+        };
+        match (self, signal) {
+            (Encoding::Json, Signal::Logs) => as_json("rejectedLogRecords"),
+            (Encoding::Json, Signal::Traces) => as_json("rejectedSpans"),
+            (Encoding::Protobuf, Signal::Logs) => {
+                let partial = logs::ExportLogsPartialSuccess {
+                    rejected_log_records: rejected,
+                    error_message,
+                };
+                logs::ExportLogsServiceResponse { partial_success: Some(partial) }.encode_to_vec()
+            }
+            (Encoding::Protobuf, Signal::Traces) => {
+                let partial =
+                    traces::ExportTracePartialSuccess { rejected_spans: rejected, error_message };
+                traces::ExportTraceServiceResponse { partial_success: Some(partial) }
+                    .encode_to_vec()
+            }
+        }
+    }
+
+    /// The body of an HTTP response that reports a failure. `code` is a status code of gRPC.
+    pub fn failure(self, code: i32, message: &str) -> Vec<u8> {
+        match self {
+            Encoding::Protobuf => Status { code, message: message.to_owned() }.encode_to_vec(),
+            Encoding::Json => json!({ "code": code, "message": message }).to_string().into_bytes(),
+        }
+    }
+}

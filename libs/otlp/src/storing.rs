@@ -1,0 +1,85 @@
+//! Creates the collection for a batch, and stores each of its records once.
+
+use blockdb::database::Database;
+use blockdb::{
+    BulkCause, Code, Collection, CollectionOptions, Db, IndexOptions, InsertMany, OnError, Result,
+};
+
+use crate::Batch;
+use crate::trace::{TRACE_ID, TRACE_INDEX};
+
+/// Records per commit. The batches of SDKs and of the Collector are smaller, so each needs one sync.
+const COMMIT_RECORDS: usize = 10_000;
+
+/// The result of a request. All records that were not rejected are durable.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The number of records that cannot be stored. The client must not send them again.
+    pub rejected: u64,
+    /// Why records were rejected, or a warning.
+    pub message: Option<String>,
+}
+
+/// Creates the collection `name` and its index of trace ids, with the rights of `db`. `engine` is the database of `db`.
+///
+/// Does nothing if the collection has records. So an index that was dropped stays dropped, and one that is missing after a
+/// crash is created with the next request.
+pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
+    match engine.shard.snapshot().by_name(name) {
+        Ok(view) => {
+            let mut indexes = view.descriptor.indexes.iter();
+            let has_index =
+                indexes.any(|index| index.name == TRACE_INDEX || index.fields == [TRACE_ID]);
+            if has_index || view.records > 0 {
+                return Ok(());
+            }
+        }
+        Err(error) if error.code() == Code::CollectionNotFound => {
+            db.create_collection(name, CollectionOptions::new().if_not_exists(true))?;
+        }
+        Err(error) => return Err(error),
+    }
+    let options = IndexOptions { sparse: true, if_not_exists: true, ..IndexOptions::default() };
+    db.collection(name).create_index(TRACE_INDEX, &[TRACE_ID], options).map(drop)
+}
+
+/// Stores the records of `batch` that `collection` does not have yet. After an error some of them can be stored, and the
+/// same request completes them. `engine` is the database of the collection, without checks of rights.
+pub fn store(collection: &Collection, engine: &Database, batch: Batch) -> Result<Stored> {
+    let (mut rejected, mut reason) = (batch.rejected, batch.rejection.clone());
+    if !batch.is_empty() {
+        let items = batch.documents.iter().map(|(at, document)| (batch.key(*at), document.clone()));
+        let options = InsertMany { batch: COMMIT_RECORDS, on_error: OnError::Skip };
+        let result = collection.insert_many_with(items, options, &mut |_, _| {})?;
+        let missing = match result.causes.iter().all(|it| it.cause == BulkCause::IDENTICAL) {
+            true => Vec::new(),
+            false => missing(engine, collection.name(), &batch)?,
+        };
+        if let Some(first) = missing.first() {
+            rejected += missing.len() as u64;
+            // The result lists only the first errors, which can all be about repeated records.
+            let error = result.errors.iter().find(|error| error.index == *first);
+            let unlisted = "they violate the schema, the key field or an index of the collection";
+            reason.get_or_insert_with(|| error.map_or(unlisted, |error| &error.detail).to_owned());
+        }
+    }
+    let name = collection.name();
+    let rejection = reason.map(|reason| {
+        format!("collection {name:?} cannot store {rejected} of the records: {reason}")
+    });
+    Ok(Stored { rejected, message: rejection.or(batch.warning) })
+}
+
+/// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not show this:
+/// `duplicate_key` can mean a repeated record, an erased one, or a value of a unique index.
+fn missing(engine: &Database, name: &str, batch: &Batch) -> Result<Vec<u64>> {
+    let state = engine.shard.snapshot();
+    let view = state.by_name(name)?;
+    let mut missing = Vec::new();
+    for (index, (position, _)) in (0..).zip(&batch.documents) {
+        if view.get(batch.key(*position).as_bytes(), None)?.is_none() {
+            missing.push(index);
+        }
+    }
+    Ok(missing)
+}

@@ -1,0 +1,65 @@
+//! Requests in Protobuf are made with the generated messages of OpenTelemetry, so that the numbers of fields come from there.
+
+mod documents;
+mod refusals;
+mod repeats;
+mod trees;
+
+use blockdb::{Db, Document, Result};
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use prost::Message;
+use tempfile::TempDir;
+
+use crate::{Batch, Encoding, Signal, Stored};
+
+fn any(value: any_value::Value) -> AnyValue {
+    AnyValue { value: Some(value) }
+}
+
+fn text(text: &str) -> AnyValue {
+    any(any_value::Value::StringValue(text.to_owned()))
+}
+
+fn pair(key: &str, value: AnyValue) -> KeyValue {
+    KeyValue { key: key.to_owned(), value: Some(value), ..KeyValue::default() }
+}
+
+fn line(body: &str) -> LogRecord {
+    LogRecord { body: Some(text(body)), ..LogRecord::default() }
+}
+
+/// A request with the attributes of one resource, and its log records.
+fn logs(attributes: Vec<KeyValue>, log_records: Vec<LogRecord>) -> Vec<u8> {
+    let of_resource = ResourceLogs {
+        resource: Some(Resource { attributes, ..Resource::default() }),
+        scope_logs: vec![ScopeLogs { log_records, ..ScopeLogs::default() }],
+        ..ResourceLogs::default()
+    };
+    ExportLogsServiceRequest { resource_logs: vec![of_resource] }.encode_to_vec()
+}
+
+/// A request in JSON with these log records, which are separated by commas.
+fn json_logs(records: &str) -> Vec<u8> {
+    format!(r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#)
+        .into_bytes()
+}
+
+fn only_document(signal: Signal, encoding: Encoding, body: &[u8]) -> Document {
+    let mut batch = Batch::read(signal, encoding, body).unwrap();
+    assert_eq!((batch.documents.len(), batch.rejected), (1, 0));
+    batch.documents.remove(0).1
+}
+
+fn open() -> (Db, TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    (Db::open(dir.path().join("data")).unwrap(), dir)
+}
+
+fn send(db: &Db, signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Stored> {
+    let batch = Batch::read(signal, encoding, body)?;
+    crate::prepare(db, db.database(), signal.collection())?;
+    crate::store(&db.collection(signal.collection()), db.database(), batch)
+}

@@ -1,0 +1,123 @@
+//! Requests that are malformed or too large.
+
+use std::io::Write;
+
+use blockdb::Code;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use opentelemetry_proto::tonic::common::v1::ArrayValue;
+use proptest::prelude::{ProptestConfig, proptest};
+
+use super::*;
+use crate::framing::{frame, gunzip, unframe};
+use crate::limits::{RECORDS_MAX, VALUES_MAX};
+
+fn refusal(encoding: Encoding, body: &[u8]) -> blockdb::Error {
+    Batch::read(Signal::Logs, encoding, body).map(drop).unwrap_err()
+}
+
+#[test]
+fn a_request_that_is_cut_anywhere_is_refused() {
+    let protobuf = logs(vec![pair("a", text("b"))], vec![line("one"), line("two")]);
+    let json = json_logs(r#"{"body": {"stringValue": "one"}}"#);
+    for (encoding, body) in [(Encoding::Protobuf, protobuf), (Encoding::Json, json)] {
+        for end in 1..body.len() {
+            assert_eq!(refusal(encoding, &body[..end]).code(), Code::InvalidArgument, "{end}");
+        }
+    }
+}
+
+#[test]
+fn json_of_the_wrong_shape_is_refused_with_its_position() {
+    for record in [r#"{"body": "text"}"#, r#"{"attributes": {"a": 1}}"#, r#"{"body": []}"#, "7"] {
+        let error = refusal(Encoding::Json, &json_logs(record));
+        assert!(
+            error.detail().contains("expected an") && error.detail().contains("column"),
+            "{error}"
+        );
+    }
+    let spans = Batch::read(Signal::Logs, Encoding::Json, br#"{"resourceSpans": [{}]}"#).unwrap();
+    assert!(spans.warning.unwrap().contains("no records"));
+    assert_eq!(Batch::read(Signal::Logs, Encoding::Json, b"{}").unwrap().warning, None);
+}
+
+#[test]
+fn too_many_records_are_refused() {
+    let count = RECORDS_MAX as usize + 1;
+    let protobuf = logs(Vec::new(), vec![LogRecord::default(); count]);
+    let json = json_logs(&vec!["{}"; count].join(","));
+    for error in [refusal(Encoding::Protobuf, &protobuf), refusal(Encoding::Json, &json)] {
+        assert_eq!(error.code(), Code::TooLarge);
+        assert!(error.detail().contains("number of records"), "{error}");
+    }
+}
+
+#[test]
+fn a_large_resource_is_refused_before_it_is_copied_into_each_record() {
+    let resource = vec![pair("a", text(&"x".repeat(1 << 20)))];
+    let error = refusal(Encoding::Protobuf, &logs(resource, vec![LogRecord::default(); 10_000]));
+    // The size of all records is known, so they were counted and not built.
+    assert!(error.code() == Code::TooLarge && error.detail().contains("at least 10485"), "{error}");
+}
+
+#[test]
+fn a_record_that_is_too_large_is_rejected_alone() {
+    let values = vec![AnyValue::default(); VALUES_MAX as usize];
+    let many = LogRecord {
+        body: Some(any(any_value::Value::ArrayValue(ArrayValue { values }))),
+        ..line("")
+    };
+    let request = logs(Vec::new(), vec![many, line("small"), line(&"x".repeat(16 << 20))]);
+    let (db, _dir) = open();
+    let stored = send(&db, Signal::Logs, Encoding::Protobuf, &request).unwrap();
+    assert_eq!((stored.rejected, db.collection("logs").count().unwrap()), (2, 1));
+    assert!(stored.message.unwrap().contains("number of values"));
+}
+
+#[test]
+fn decompression_ends_at_the_limit() {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(&[0; 1 << 20]).unwrap();
+    let member = encoder.finish().unwrap();
+    assert_eq!(gunzip(&member.repeat(2), 2 << 20, |_| Ok(())).unwrap().len(), 2 << 20);
+    let mut taken = 0;
+    let count = |bytes| {
+        taken += bytes;
+        Ok(())
+    };
+    assert_eq!(gunzip(&member.repeat(1000), 2 << 20, count).unwrap_err().code(), Code::TooLarge);
+    assert_eq!(taken, 2 << 20);
+    let cut = gunzip(&member[..member.len() - 1], 2 << 20, |_| Ok(()));
+    assert_eq!(cut.unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[test]
+fn a_grpc_body_has_exactly_one_message() {
+    let body = frame(b"abc");
+    assert_eq!(unframe(&body).unwrap(), (&b"abc"[..], false));
+    for wrong in [&body[..3], &body[..7], &body.repeat(2), &[2, 0, 0, 0, 0]] {
+        assert!(unframe(wrong).is_err(), "{wrong:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_changed_request_that_the_generated_decoder_accepts_keeps_all_records(at in 0..1000_usize, byte: u8) {
+        let record = LogRecord { attributes: vec![pair("k", text("v"))], time_unix_nano: 5, trace_id: vec![1; 16], ..line("x") };
+        let mut request = logs(vec![pair("a", text("b"))], vec![record; 2]);
+        let at = at % request.len();
+        request[at] = byte;
+        let read = Batch::read(Signal::Logs, Encoding::Protobuf, &request);
+        match (ExportLogsServiceRequest::decode(&request[..]), read) {
+            (Ok(decoded), Ok(batch)) => {
+                let scopes = decoded.resource_logs.iter().flat_map(|it| &it.scope_logs);
+                assert_eq!(batch.documents.len(), scopes.map(|it| it.log_records.len()).sum::<usize>());
+            }
+            // Only proto2 has groups.
+            (Ok(_), Err(error)) => assert!(error.detail().contains("wire type 3"), "{error}"),
+            (Err(_), _) => {}
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Each record of a request is stored once, or counted as rejected.
+
+use blockdb::{CollectionOptions, EraseOptions, IndexOptions, doc};
+
+use super::*;
+
+fn send_logs(db: &Db, request: &[u8]) -> Stored {
+    send(db, Signal::Logs, Encoding::Protobuf, request).unwrap()
+}
+
+fn count(db: &Db) -> u64 {
+    db.collection("logs").describe().unwrap().records
+}
+
+#[test]
+fn equal_lines_are_all_kept_and_concurrent_repeats_add_nothing() {
+    let (db, dir) = open();
+    let request = logs(Vec::new(), vec![line("same"); 200]);
+    std::thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| assert_eq!(send_logs(&db, &request), Stored::default()));
+        }
+    });
+    db.close().unwrap();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 200));
+    send_logs(&db, &logs(Vec::new(), vec![line("same"); 3]));
+    assert_eq!(count(&db), 203);
+}
+
+#[test]
+fn a_repeat_completes_a_half_stored_request_and_adds_no_revision() {
+    let (db, _dir) = open();
+    let collection =
+        db.create_collection("logs", CollectionOptions::new().revisions(true)).unwrap();
+    let request = logs(Vec::new(), vec![line("same"); 10]);
+    let mut half = Batch::read(Signal::Logs, Encoding::Protobuf, &request).unwrap();
+    half.documents.truncate(4);
+    crate::store(&collection, db.database(), half).unwrap();
+    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 10));
+}
+
+#[test]
+fn a_repeat_does_not_bring_back_an_erased_record() {
+    let (db, _dir) = open();
+    let request = logs(Vec::new(), vec![line("secret"), line("other")]);
+    send_logs(&db, &request);
+    let collection = db.collection("logs");
+    let key = collection.scan(..).first().unwrap().unwrap().key;
+    let options = EraseOptions { reason: "request".to_owned(), ..EraseOptions::default() };
+    collection.erase(&[&key], &options).unwrap();
+    assert_eq!((send_logs(&db, &request), collection.count().unwrap()), (Stored::default(), 1));
+}
+
+#[test]
+fn keys_are_in_the_order_of_requests_and_of_their_records() {
+    let (db, _dir) = open();
+    for second in [16, 2] {
+        let record = |n: u64| LogRecord { time_unix_nano: second * 1_000_000_000 + n, ..line("") };
+        send_logs(&db, &logs(Vec::new(), (0..12).map(record).collect()));
+    }
+    let records = db.collection("logs").scan(..).all().unwrap();
+    let times: Vec<_> = records
+        .iter()
+        .map(|it| it.document.get("time_unix_nano").unwrap().unwrap().as_i64())
+        .collect();
+    assert!(times.len() == 24 && times.is_sorted(), "{times:?}");
+}
+
+#[test]
+fn records_that_the_rules_of_a_collection_refuse_are_counted_each_time() {
+    let schema = doc! { "properties": { "body": { "maxLength": 1 }, "site": { "default": "x" } } };
+    let cases = [
+        (CollectionOptions::new().schema(schema.to_object()), false, 1, "maxLength"),
+        (CollectionOptions::new().key_field("body"), false, 3, "key field"),
+        (CollectionOptions::new(), true, 1, "unique index"),
+    ];
+    for (options, unique, rejected, reason) in cases {
+        let (db, _dir) = open();
+        let collection = db.create_collection("logs", options).unwrap();
+        collection
+            .create_index("by_body", &["body"], IndexOptions { unique, ..Default::default() })
+            .unwrap();
+        for _ in 0..2 {
+            let stored =
+                send_logs(&db, &logs(Vec::new(), vec![line("a"), line("a"), line("long")]));
+            assert_eq!((stored.rejected, count(&db)), (rejected, 3 - rejected), "{stored:?}");
+            assert!(stored.message.as_ref().unwrap().contains(reason), "{stored:?}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Finds the records of one trace, and arranges them as a tree.
+
+use std::collections::HashMap;
+
+use blockdb::{Collection, CollectionInfo, Error, Record, Result, Value, doc};
+
+use crate::Signal;
+use crate::records::{SPAN_START, TRACE_ID_BYTES};
+
+/// The field with the id of the trace.
+pub const TRACE_ID: &str = "trace_id";
+/// The name of the index on this field.
+pub const TRACE_INDEX: &str = "by_trace";
+
+/// A record at its position in the tree.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// The span, or a log record.
+    pub record: Record,
+    /// Whether it is a span.
+    pub is_span: bool,
+    /// When it began, in nanoseconds since 1970. `None` if the record does not state it.
+    pub time_ns: Option<i64>,
+    /// The number of spans above it.
+    pub depth: usize,
+    /// Whether it names a span as its parent that is not above it, usually because this span was not stored.
+    pub lacks_parent: bool,
+}
+
+/// Returns a trace id as it is stored. `text` is the id, or a `traceparent` header of W3C Trace Context.
+pub fn parse_id(text: &str) -> Result<String> {
+    let id = match text.trim().split('-').collect::<Vec<_>>()[..] {
+        [_, id, _, _] => id,
+        _ => text.trim(),
+    };
+    match id.len() == 2 * TRACE_ID_BYTES && id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        true => Ok(id.to_ascii_lowercase()),
+        false => {
+            Err(Error::invalid(format!("invalid trace id {text:?}: use its 32 hexadecimal digits")))
+        }
+    }
+}
+
+/// Whether an index of the collection finds the records of a trace.
+pub fn is_indexed(info: &CollectionInfo) -> bool {
+    info.indexes.iter().any(|index| index.fields.first().is_some_and(|field| field == TRACE_ID))
+}
+
+/// Whether the collection is meant for records with trace ids.
+pub fn has_traces(info: &CollectionInfo) -> bool {
+    is_indexed(info) || [Signal::Logs, Signal::Traces].iter().any(|it| it.collection() == info.name)
+}
+
+/// Returns the records of the trace `id` in `collections`. Each span is followed by its spans and log records, in the order of
+/// their times.
+pub fn read(collections: &[Collection], id: &str) -> Result<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for collection in collections {
+        for record in collection.find(doc! { "trace_id": id })?.iter()? {
+            nodes.push(Node::of(record?)?);
+        }
+    }
+    // The sort is stable, so records of the same nanosecond keep the order in which they were sent.
+    nodes.sort_by_key(|node| (node.time_ns.is_none(), node.time_ns));
+    let places = arrange(&mut nodes)?;
+    let mut placed: Vec<(usize, Node)> = places.into_iter().zip(nodes).collect();
+    placed.sort_unstable_by_key(|(place, _)| *place);
+    Ok(placed.into_iter().map(|(_, node)| node).collect())
+}
+
+impl Node {
+    fn of(record: Record) -> Result<Node> {
+        let start = record.document.get(SPAN_START)?;
+        let is_span = start.is_some();
+        let mut time_ns = start.as_ref().and_then(Value::as_i64).filter(|ns| *ns > 0);
+        for name in ["time_unix_nano", "observed_time_unix_nano"] {
+            if time_ns.is_none() {
+                time_ns = record.document.get(name)?.as_ref().and_then(Value::as_i64);
+            }
+        }
+        Ok(Node { record, is_span, time_ns, depth: 0, lacks_parent: false })
+    }
+}
+
+/// Sets the depth of each node, and returns its place in the output. There is no recursion, because senders choose the depth.
+fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
+    let mut spans = HashMap::new();
+    for (at, node) in nodes.iter().enumerate().filter(|(_, node)| node.is_span) {
+        if let Some(id) = node.record.document.text("span_id")? {
+            spans.entry(id).or_insert(at);
+        }
+    }
+    let (mut roots, mut children) = (Vec::new(), vec![Vec::new(); nodes.len()]);
+    let mut names_parent = Vec::with_capacity(nodes.len());
+    for (at, node) in nodes.iter().enumerate() {
+        let parent =
+            node.record.document.text(if node.is_span { "parent_span_id" } else { "span_id" })?;
+        names_parent.push(parent.is_some());
+        match parent.and_then(|id| spans.get(id)) {
+            Some(parent) => children[*parent].push(at),
+            None => roots.push(at),
+        }
+    }
+    // No root leads to spans that are each other's parents. So every span is tried as a root afterwards.
+    let in_cycles: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].is_span).collect();
+    let (mut places, mut next) = (vec![usize::MAX; nodes.len()], 0);
+    let mut stack: Vec<(usize, usize)> =
+        roots.into_iter().chain(in_cycles).rev().map(|at| (at, 0)).collect();
+    while let Some((at, depth)) = stack.pop() {
+        if places[at] == usize::MAX {
+            (places[at], next) = (next, next + 1);
+            nodes[at].depth = depth;
+            nodes[at].lacks_parent = depth == 0 && names_parent[at];
+            stack.extend(children[at].iter().rev().map(|child| (*child, depth + 1)));
+        }
+    }
+    Ok(places)
+}
