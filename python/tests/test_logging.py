@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import re
 import socket
 import subprocess
@@ -272,6 +273,29 @@ assert [os.wait()[1] for _ in range(3)] == [0, 0, 0]
 """
     expected = ["after", *(f"{who} {n}" for who in ("before", "child") for n in range(3))]
     assert sorted(messages_of(folder, program)) == expected
+
+
+@unix
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_fork_waits_for_the_write_in_progress(
+    db: blockdb.Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps, insert_many = [], blockdb.Collection.insert_many
+
+    def slow(*arguments: Any, **options: Any) -> Any:
+        steps.append("begun")
+        time.sleep(0.2)
+        steps.append("ending")
+        return insert_many(*arguments, **options)
+
+    monkeypatch.setattr(blockdb.Collection, "insert_many", slow)
+    db.create_collection("logs")
+    log, _ = logger(db)
+    log.info("line")
+    until(lambda: steps)
+    if (child := os.fork()) == 0:
+        os._exit(len(steps))
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 2
 
 
 @unix

@@ -58,9 +58,10 @@ class Store:
         self.target = target
         self._db: Database | None = None
         self._has_warned = False
-        # A child that is forked in the middle of opening or closing would inherit held locks.
-        self._changing = threading.Lock()
-        self._paused_by: int | None = None
+        # These are held during native calls. A child that is forked in the middle of one can
+        # inherit a held lock, such as that of a value which is initialised at its first use.
+        self._connecting, self._calling = threading.Lock(), threading.Lock()
+        self._paused: dict[int, list[threading.Lock]] = {}
 
     def write(self, lines: list[Keyed], *, is_repeat: bool) -> None:
         """Stores the lines. A line that the collection refuses is stored as text in a notice.
@@ -81,21 +82,21 @@ class Store:
         """Closes the database, unless it belongs to the program. The next write opens it again."""
         db, self._db = self._db, None
         if db is not None and db is not self.target.db:
-            with self._changing:
+            with self._calling:
                 try:
                     db.close()
                 except errors.Error as error:
                     warn(f"cannot close the database: {error}")
 
     def pause(self) -> None:
-        """Delays opening and closing until `resume`."""
-        if self._changing.acquire(timeout=CONNECT_S if self.target.is_server else TIMEOUT_S):
-            self._paused_by = threading.get_ident()
+        """Waits for the current native call, and delays further ones until `resume`."""
+        limits_s = ((self._connecting, CONNECT_S), (self._calling, TIMEOUT_S))
+        held = [lock for lock, limit_s in limits_s if lock.acquire(timeout=limit_s)]
+        self._paused[threading.get_ident()] = held
 
     def resume(self) -> None:
-        if self._paused_by == threading.get_ident():
-            self._paused_by = None
-            self._changing.release()
+        for lock in self._paused.pop(threading.get_ident(), []):
+            lock.release()
 
     def _insert(self, lines: list[Keyed], is_repeat: bool) -> Iterator[tuple[Keyed, str]]:
         """Inserts the lines, and yields the refused ones with the reasons."""
@@ -122,15 +123,16 @@ class Store:
 
     def _insert_many(self, lines: list[Keyed]) -> results.BulkResult:
         if self._db is None:
-            with self._changing:
+            with self._connecting if self.target.is_server else self._calling:
                 self._db = self.target.open()
-        collection = self._db[self.target.collection]
-        try:
-            return collection.insert_many(lines, on_error="skip")
-        except errors.CollectionNotFound:
-            # Only now, so that a token needs no permission to create an existing collection.
-            self._db.create_collection(collection.name, if_not_exists=True)
-            return collection.insert_many(lines, on_error="skip")
+        with self._calling:
+            collection = self._db[self.target.collection]
+            try:
+                return collection.insert_many(lines, on_error="skip")
+            except errors.CollectionNotFound:
+                # Only now, so that a token needs no permission to create an existing collection.
+                self._db.create_collection(collection.name, if_not_exists=True)
+                return collection.insert_many(lines, on_error="skip")
 
 
 def _is_stored(rejected: results.BulkError) -> bool:
