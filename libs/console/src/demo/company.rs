@@ -1,0 +1,106 @@
+//! The people and suppliers of the made-up company, and the form of its records.
+
+use blockdb::{Document, Object, Value, doc};
+
+use super::Entry;
+
+pub const NAME: &str = "Alder & Finch";
+
+/// A user on a device.
+#[derive(Clone, Copy)]
+pub struct Login {
+    pub user: &'static str,
+    pub ip: &'static str,
+    pub country: &'static str,
+    pub device: &'static str,
+}
+
+const fn office(user: &'static str, ip: &'static str) -> Login {
+    Login { user, ip, country: "CH", device: "laptop" }
+}
+
+/// The first three work in accounting.
+pub const STAFF: [Login; 9] = [
+    office("mara.keller", "192.0.2.14"),
+    office("jonas.weber", "192.0.2.15"),
+    office("priya.nair", "192.0.2.16"),
+    office("luca.bianchi", "192.0.2.21"),
+    office("sofia.lind", "192.0.2.22"),
+    office("tomas.novak", "192.0.2.23"),
+    Login { user: "amira.haddad", ip: "198.51.100.7", country: "FR", device: "laptop" },
+    Login { user: "felix.brandt", ip: "198.51.100.42", country: "DE", device: "tablet" },
+    Login { user: "elena.rossi", ip: "198.51.100.88", country: "IT", device: "phone" },
+];
+pub const ACCOUNTANTS: usize = 3;
+
+const FAMILIES: [&str; 6] = ["Birchwood", "Larkspur", "Juniper", "Heron", "Millbrook", "Quillon"];
+const TRADES: [&str; 4] = ["Paper", "Freight", "Timber", "Tools"];
+pub const SUPPLIERS: u64 = (FAMILIES.len() * TRADES.len()) as u64;
+
+/// A supplier by its number, from 0.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Supplier(pub u64);
+
+impl Supplier {
+    pub fn key(self) -> String {
+        format!("S-{}", 101 + self.0)
+    }
+
+    /// The check digits 00 are never valid, so this is not a real account.
+    pub fn iban(self) -> String {
+        format!(
+            "CH00 0000 {:04} {:04} {:04} 0",
+            1100 + self.0 * 37,
+            9000 - self.0 * 211,
+            4242 + self.0
+        )
+    }
+
+    /// A revision of its record.
+    pub fn revision(self, at_us: i64, user: &str, iban: &str, terms_days: i64) -> Entry {
+        let number = self.0 as usize;
+        let (family, trade) = (FAMILIES[number % FAMILIES.len()], TRADES[number / FAMILIES.len()]);
+        let document = doc! {
+            "name": format!("{family} {trade}"),
+            "iban": iban,
+            "email": format!("billing@{family}-{trade}.example").to_lowercase(),
+            "terms_days": terms_days,
+            "changed_by": user,
+        };
+        Entry { at_us, supplier: Some(self.key()), document }
+    }
+}
+
+impl Login {
+    /// An event of this user, with the fields `more`.
+    pub fn event(self, at_us: i64, action: &str, is_ok: bool, more: &[(&str, Value)]) -> Entry {
+        let client = [("ip", self.ip), ("country", self.country), ("device", self.device)];
+        let client: Object = client.into_iter().map(|(name, it)| (name, Value::from(it))).collect();
+        let fields = [
+            ("user", self.user.into()),
+            ("action", action.into()),
+            ("outcome", if is_ok { "ok" } else { "denied" }.into()),
+            ("client", Value::Object(client)),
+        ];
+        let fields: Object = fields.into_iter().chain(more.iter().cloned()).collect();
+        let document = Document::try_from(fields).expect("an event is far below all limits");
+        Entry { at_us, supplier: None, document }
+    }
+
+    /// An event that concerns a supplier.
+    pub fn about(self, at_us: i64, action: &str, supplier: Supplier) -> Entry {
+        self.event(
+            at_us,
+            action,
+            true,
+            &[("object", format!("supplier/{}", supplier.key()).into())],
+        )
+    }
+
+    /// A payment to a supplier.
+    pub fn pays(self, at_us: i64, supplier: Supplier, iban: &str, cents: i64) -> Entry {
+        let object = ("object", format!("supplier/{}", supplier.key()).into());
+        let more = [object, ("amount_cents", cents.into()), ("iban", iban.into())];
+        self.event(at_us, "payment.send", true, &more)
+    }
+}

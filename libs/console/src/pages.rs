@@ -1,0 +1,38 @@
+//! The files of the console. They are built from `console/` and committed, so that `cargo build` needs no Node.
+
+/// The path of the console. The paths of its files begin with it.
+pub const HOME: &str = "/console";
+
+/// The media type of pages.
+pub const HTML: &str = "text/html; charset=utf-8";
+
+/// The Content-Security-Policy of the console. Documents are hostile text, so a page runs only the server's own
+/// script, and connects only to this server.
+pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                          connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// One file of the console.
+#[derive(Clone, Copy, Debug)]
+pub struct Page {
+    /// The path at which a server offers it.
+    pub path: &'static str,
+    /// Its media type.
+    pub media: &'static str,
+    /// Its content.
+    pub text: &'static str,
+}
+
+/// All files.
+pub const PAGES: [Page; 3] = [
+    Page { path: HOME, media: HTML, text: include_str!("../pages/index.html") },
+    Page {
+        path: "/console/console.js",
+        media: "text/javascript; charset=utf-8",
+        text: include_str!("../pages/console.js"),
+    },
+    Page {
+        path: "/console/console.css",
+        media: "text/css; charset=utf-8",
+        text: include_str!("../pages/console.css"),
+    },
+];

@@ -1,0 +1,73 @@
+//! Access to the console of a folder. Every user of a machine can connect to a loopback port, so requests need a token.
+//! Browsers keep addresses in their history, so an address contains only a *ticket*, which is exchanged for the token once.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use blockdb::host::Random;
+use blockdb::proof::hash_leaf;
+use blockdb::text::hex;
+
+/// The token of one run of `blockdb ui`, and the one ticket that is valid.
+pub struct Tickets {
+    random: Arc<dyn Random>,
+    token: String,
+    ticket: Mutex<String>,
+}
+
+impl Tickets {
+    /// Draws the token and the first ticket.
+    pub fn new(random: Arc<dyn Random>) -> Tickets {
+        Tickets { token: draw(&*random), ticket: Mutex::new(draw(&*random)), random }
+    }
+
+    /// The ticket that is valid now.
+    pub fn ticket(&self) -> String {
+        self.ticket.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the token if `given` is the valid ticket, and replaces this ticket by a new one.
+    pub fn exchange(&self, given: &str) -> Option<&str> {
+        let mut ticket = self.ticket.lock().unwrap_or_else(PoisonError::into_inner);
+        is_same(given, &ticket).then(|| {
+            *ticket = draw(&*self.random);
+            self.token.as_str()
+        })
+    }
+
+    /// Whether `given` is the token.
+    pub fn accepts(&self, given: &str) -> bool {
+        is_same(given, &self.token)
+    }
+}
+
+fn draw(random: &dyn Random) -> String {
+    let mut bytes = [0; 32];
+    random.fill_unique(&mut bytes);
+    hex(&bytes)
+}
+
+/// Compares hashes, so that the duration does not show how many characters of a guess are right.
+fn is_same(given: &str, secret: &str) -> bool {
+    hash_leaf(given.as_bytes()) == hash_leaf(secret.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use blockdb::host::Host;
+
+    use super::*;
+
+    #[test]
+    fn a_ticket_works_once_and_is_not_a_token() {
+        let tickets = Tickets::new(Host::real().random);
+        let first = tickets.ticket();
+        assert!(!tickets.accepts(&first) && !tickets.accepts(""));
+        assert_eq!(tickets.exchange(""), None);
+        assert_eq!(tickets.ticket(), first, "a wrong guess must not lock the user out");
+
+        let token = tickets.exchange(&first).unwrap();
+        assert!(tickets.accepts(token));
+        assert_eq!((tickets.exchange(&first), tickets.exchange(token)), (None, None));
+        assert_eq!(tickets.exchange(&tickets.ticket()), Some(token));
+    }
+}

@@ -1,0 +1,173 @@
+//! What protects a collection, and what is missing.
+//!
+//! ```text
+//!   files of the database ──┐
+//!                           ├─▶ Known ──▶ wording ──▶ five facts
+//!   jobs of a server ───────┘
+//! ```
+//!
+//! A database keeps no note of backups, copies and verifications that other processes have made. So such a fact is
+//! `unknown` without a note, and `missing` only if the files show that it has not happened.
+
+mod verifications;
+mod wording;
+
+use blockdb::database::Database;
+use blockdb::proof::{Note, NoteSignature, timestamp};
+use blockdb::shard::state::View;
+use blockdb::{Result, Timestamp};
+use serde::Serialize;
+
+pub use verifications::{Verification, Verifications};
+
+/// The lengths of cosignatures: a time of eight bytes, and a signature with Ed25519 or ML-DSA-44 (C2SP tlog-cosignature).
+const COSIGNATURE_BYTES: [usize; 2] = [8 + 64, 8 + 2420];
+
+/// The facts about one collection.
+#[derive(Debug, Serialize)]
+pub struct Trust {
+    /// Its name.
+    pub collection: String,
+    /// The number of leaves in its log.
+    pub size: u64,
+    /// The folder for `--db` in the commands. `None` if they take the address of the server.
+    pub folder: Option<String>,
+    /// Signed, witnessed, published, verified and backed up, in this order.
+    pub facts: [Fact; 5],
+}
+
+/// How far one kind of protection covers a collection.
+#[derive(Debug, Serialize)]
+pub struct Fact {
+    /// `signed`, `witnessed`, `published`, `verified` or `backed_up`.
+    pub name: &'static str,
+    /// The summary.
+    pub state: Coverage,
+    /// The time, RFC 3339. Signatures have no time, so for them this is when the last signed block was closed.
+    pub at: Option<String>,
+    /// The number of leaves that are covered, if it is known.
+    pub size: Option<u64>,
+    /// Sentences for people.
+    pub detail: String,
+    /// The arguments of the `blockdb` command that helps, without `--db`.
+    pub command: Option<Vec<String>>,
+    /// The lines of a server's configuration that help.
+    pub setting: Option<&'static str>,
+}
+
+/// The summary of a [`Fact`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Coverage {
+    /// All records are covered.
+    Complete,
+    /// Newer records are not covered.
+    Partial,
+    /// No record is covered.
+    Missing,
+    /// The last attempt has found a problem.
+    Failed,
+    /// This process has no note of it.
+    Unknown,
+}
+
+/// A time, and the number of leaves that were covered then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// Microseconds since 1970.
+    pub at_us: i64,
+    /// The number of leaves.
+    pub size: u64,
+}
+
+/// The state of one regular job of a server for one collection.
+#[derive(Clone, Debug)]
+pub struct Job<T> {
+    /// Its last success.
+    pub last: Option<T>,
+    /// Why it fails now.
+    pub failure: Option<String>,
+}
+
+/// The regular jobs of a server. `None` for a job that is not configured.
+#[derive(Clone, Debug, Default)]
+pub struct Jobs {
+    /// Asking witnesses. The database stores their signatures.
+    pub witnessing: Option<Job<()>>,
+    /// Publishing checkpoints.
+    pub publishing: Option<Job<Mark>>,
+    /// Backups, with the commit time up to which the last one is complete, in microseconds since 1970.
+    pub backups: Option<Job<i64>>,
+}
+
+/// Everything that is known about a collection.
+#[derive(Debug, Default)]
+struct Known {
+    name: String,
+    size: u64,
+    /// The time of the newest leaf.
+    changed_us: i64,
+    /// Whether this is a folder without a server.
+    is_folder: bool,
+    /// Whether this is one of several nodes. Each has its own cosignatures.
+    is_node: bool,
+    signed: Option<Mark>,
+    /// The last cosigned checkpoint, and the names of its witnesses.
+    witnessed: Option<(Mark, Vec<String>)>,
+    verification: Option<Verification>,
+    /// A description of a damaged file.
+    damage: Option<String>,
+    jobs: Jobs,
+}
+
+/// Returns the facts about the collection `name`. Closes no block.
+pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
+    let (signed, cosigned) = (database.last_checkpoint(name)?, database.last_cosigned(name)?);
+    let view = database.shard.snapshot().by_name(name)?.clone();
+    let env = &database.shard.env;
+    let mut damages = env.pool.damages().list().into_iter();
+    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(&view.core.dir));
+    let closed = view.core.ledger.position().end_seq;
+    let known = Known {
+        name: name.to_owned(),
+        size: view.end_seq,
+        changed_us: match closed >= view.end_seq {
+            true => closed_at(&view, view.end_seq)?.map_or(i64::MAX, |mark| mark.at_us),
+            false => database.shard.snapshot().last_time_us,
+        },
+        is_folder: env.read_only,
+        is_node: database.shard.is_replica(),
+        signed: signed.map(|note| closed_at(&view, note.signed.size)).transpose()?.flatten(),
+        witnessed: cosigned.map(|it| witnessed(&it.text, it.signed.size)).transpose()?.flatten(),
+        verification: verified.of(view.core.id),
+        damage: damage.map(|damage| damage.what),
+        jobs,
+    };
+    let folder = env.read_only.then(|| env.dir.display().to_string());
+    Ok(Trust { facts: wording::facts(&known), collection: known.name, size: known.size, folder })
+}
+
+/// When the block that ends at `size` was closed.
+fn closed_at(view: &View, size: u64) -> Result<Option<Mark>> {
+    let header = view.core.ledger.header_of_seq(size.saturating_sub(1))?;
+    Ok(header.map(|(header, _)| Mark { at_us: header.timestamp, size }))
+}
+
+/// The time of the newest cosignature in `note`, and the names of the witnesses.
+fn witnessed(note: &str, size: u64) -> Result<Option<(Mark, Vec<String>)>> {
+    let note = Note::parse(note)?;
+    let is_cosignature = |line: &&NoteSignature| {
+        COSIGNATURE_BYTES.contains(&line.signature.len()) && !timestamp::is_timestamp(line)
+    };
+    let lines = || note.signatures().iter().filter(is_cosignature);
+    let times_s = lines().filter_map(|line| line.signature.first_chunk().copied());
+    let Some(at_s) = times_s.map(i64::from_be_bytes).max() else { return Ok(None) };
+    let mut names: Vec<String> = lines().map(|line| line.name.clone()).collect();
+    names.sort();
+    names.dedup();
+    Ok(Some((Mark { at_us: at_s.saturating_mul(1_000_000), size }, names)))
+}
+
+fn time(at_us: i64) -> String {
+    Timestamp::from_micros(at_us).to_string()
+}

@@ -1,0 +1,57 @@
+//! The last complete verification of each collection by this process.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use blockdb::VerifyReport;
+use blockdb::collection::CollectionId;
+use blockdb::database::Database;
+
+use super::Mark;
+
+/// A verification that has read a collection from its beginning to its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verification {
+    /// When it ended, and the leaves that it read.
+    pub mark: Mark,
+    /// Its first fault.
+    pub fault: Option<String>,
+}
+
+/// The verifications since the start of the process.
+#[derive(Debug, Default)]
+pub struct Verifications(Mutex<BTreeMap<CollectionId, Verification>>);
+
+impl Verifications {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CollectionId, Verification>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last verification of a collection.
+    pub fn of(&self, id: CollectionId) -> Option<Verification> {
+        self.lock().get(&id).cloned()
+    }
+
+    /// Notes a pass of the regular verification. Its faults are in the engine's list of damaged files.
+    pub fn note(&self, id: CollectionId, mark: Mark) {
+        self.lock().insert(id, Verification { mark, fault: None });
+    }
+
+    /// Notes the collections of `database` in the report of a run that began with their first blocks.
+    pub fn note_report(&self, database: &Database, report: &VerifyReport) {
+        if report.interrupted.is_some() {
+            return;
+        }
+        let (state, env) = (database.shard.snapshot(), &database.shard.env);
+        let at_us = env.host.clock.wall_us();
+        // A dropped collection can have the name of a live one.
+        for verified in report.collections.iter().filter(|it| it.status == "live") {
+            let Ok(view) = state.by_name(&verified.name) else { continue };
+            let mut faults = report.faults.iter();
+            let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
+            let fault = fault.map(|fault| fault.what.clone());
+            let mark = Mark { at_us, size: verified.leaves };
+            self.lock().insert(view.core.id, Verification { mark, fault });
+        }
+    }
+}

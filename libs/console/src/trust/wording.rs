@@ -1,0 +1,227 @@
+//! Turns what is known about a collection into sentences and advice.
+
+use super::Coverage::{Complete, Failed, Missing, Partial, Unknown};
+use super::{Coverage, Fact, Job, Known, Mark, time};
+
+const WITNESS: &str = "[witness]\nwitnesses = [\"URL KEY\"]";
+const PUBLISH: &str = "[publish]\nplace = \"/mnt/audit\"";
+const BACKUP: &str = "[backup]\nplace = \"/mnt/backup\"";
+
+/// The five facts.
+pub(super) fn facts(known: &Known) -> [Fact; 5] {
+    [signed(known), witnessed(known), published(known), verified(known), backed_up(known)]
+}
+
+impl Fact {
+    fn new(name: &'static str, state: Coverage, detail: impl Into<String>) -> Fact {
+        let detail = detail.into();
+        Fact { name, state, at: None, size: None, detail, command: None, setting: None }
+    }
+
+    /// A fact that is complete or partial, with the sentence for each case.
+    fn up_to(name: &'static str, known: &Known, mark: Mark, all: &str, some: &str) -> Fact {
+        let (state, detail) =
+            if mark.size >= known.size { (Complete, all) } else { (Partial, some) };
+        Fact { at: Some(time(mark.at_us)), size: Some(mark.size), ..Fact::new(name, state, detail) }
+    }
+
+    /// Adds the command that helps, unless nothing is missing.
+    fn run(self, words: &[&str]) -> Fact {
+        let words = || words.iter().map(|word| (*word).to_owned()).collect();
+        Fact { command: (self.state != Complete).then(words), ..self }
+    }
+
+    fn set(self, setting: &'static str) -> Fact {
+        Fact { setting: Some(setting), ..self }
+    }
+
+    /// Reports a failure instead, and keeps the last success.
+    fn unless(self, what: &str, failure: Option<&String>) -> Fact {
+        let Some(why) = failure else { return self };
+        Fact { state: Failed, detail: format!("{what}: {why}"), ..self }
+    }
+}
+
+fn signed(known: &Known) -> Fact {
+    let fact = match known.signed {
+        Some(mark) => Fact::up_to(
+            "signed",
+            known,
+            mark,
+            "A signed checkpoint covers all records.",
+            "The newest records have no signature yet. A running database signs them within about a minute.",
+        ),
+        None => Fact::new(
+            "signed",
+            Missing,
+            "There is no signed checkpoint yet. Without one, no record can be proven.",
+        ),
+    };
+    fact.run(&["checkpoint", &known.name])
+}
+
+fn witnessed(known: &Known) -> Fact {
+    const NAME: &str = "witnessed";
+    let fact = match &known.witnessed {
+        Some((mark, names)) => {
+            let by = format!("Cosigned by {}.", names.join(", "));
+            Fact::up_to(
+                NAME,
+                known,
+                *mark,
+                &by,
+                &format!("{by} Newer records have no cosignature."),
+            )
+        }
+        None if known.jobs.witnessing.is_some() => Fact::new(
+            NAME,
+            Unknown,
+            "Witnesses are configured, and no cosignature has arrived here yet.",
+        ),
+        None if known.is_node => Fact::new(
+            NAME,
+            Unknown,
+            "This node asks no witness, and has no cosignature. Another node can have one.",
+        ),
+        None => Fact::new(
+            NAME,
+            Missing,
+            "The database has no cosignature of a witness. The owner of the signing key could sign a second history.",
+        ),
+    };
+    match &known.jobs.witnessing {
+        // The failure concerns another collection.
+        Some(_) if fact.state == Complete => fact,
+        Some(job) => fact.unless("A witness does not sign", job.failure.as_ref()),
+        None if known.is_folder => {
+            fact.run(&["witness", "ask", &known.name, "--witness", "URL KEY"])
+        }
+        None => fact.set(WITNESS),
+    }
+}
+
+fn published(known: &Known) -> Fact {
+    const NAME: &str = "published";
+    let Some(job) = &known.jobs.publishing else {
+        let detail = match known.is_folder {
+            true => {
+                "A folder keeps no note of published checkpoints. A server can copy them to a place that you cannot change."
+            }
+            false => {
+                "This server publishes no checkpoints. Copies in a place that its operator cannot change reveal a rewritten history."
+            }
+        };
+        return Fact::new(NAME, Unknown, detail).set(PUBLISH);
+    };
+    let fact = match job.last {
+        Some(mark) => Fact::up_to(
+            NAME,
+            known,
+            mark,
+            "The newest checkpoint has a copy outside of the database.",
+            "Newer records follow with the next copy.",
+        ),
+        None => {
+            Fact::new(NAME, Unknown, "This server has published no checkpoint since its start.")
+        }
+    };
+    fact.unless("Publishing fails", job.failure.as_ref())
+}
+
+fn verified(known: &Known) -> Fact {
+    const NAME: &str = "verified";
+    let fact = match &known.verification {
+        Some(verification) => Fact::up_to(
+            NAME,
+            known,
+            verification.mark,
+            "All records were hashed again, and match their stored hashes.",
+            "No fault was found. Newer records were not hashed again yet.",
+        ),
+        None if known.is_folder => Fact::new(
+            NAME,
+            Unknown,
+            "This console has not verified the collection. Start a verification under Operate, or run the command.",
+        ),
+        None => Fact::new(
+            NAME,
+            Unknown,
+            "This server verifies in the background, and has not reached the end of the collection since its start.",
+        ),
+    };
+    let fault = known.verification.as_ref().and_then(|it| it.fault.as_ref());
+    fact.unless("Data is damaged", fault.or(known.damage.as_ref())).run(&["verify", &known.name])
+}
+
+fn backed_up(known: &Known) -> Fact {
+    const NAME: &str = "backed_up";
+    let Some(Job { last, failure }) = &known.jobs.backups else {
+        return match known.is_folder {
+            true => Fact::new(NAME, Unknown, "A folder keeps no note of its backups.")
+                .run(&["backup", "/mnt/backup"]),
+            false => Fact::new(
+                NAME,
+                Unknown,
+                "This server makes no scheduled backups, and keeps no note of other backups.",
+            )
+            .set(BACKUP),
+        };
+    };
+    let fact = match *last {
+        Some(last_us) if last_us >= known.changed_us => Fact {
+            size: Some(known.size),
+            ..Fact::new(NAME, Complete, "The last backup contains all records.")
+        },
+        Some(_) => Fact::new(NAME, Partial, "Newer records follow with the next backup."),
+        None => {
+            Fact::new(NAME, Unknown, "Backups are scheduled, and this server has seen none yet.")
+        }
+    };
+    let fact = Fact { at: last.map(time), ..fact };
+    fact.unless("The last attempt failed", failure.as_ref()).run(&["backup", "--now"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Jobs;
+    use super::*;
+
+    fn states(known: &Known) -> [Coverage; 5] {
+        facts(known).map(|fact| fact.state)
+    }
+
+    #[test]
+    fn only_what_the_files_show_is_called_missing() {
+        let folder = Known { size: 3, is_folder: true, ..Known::default() };
+        assert_eq!(states(&folder), [Missing, Missing, Unknown, Unknown, Unknown]);
+        assert!(facts(&folder).iter().all(|it| it.command.is_some() || it.setting.is_some()));
+        let node = Known { size: 3, is_node: true, ..Known::default() };
+        assert_eq!(states(&node), [Missing, Unknown, Unknown, Unknown, Unknown]);
+    }
+
+    #[test]
+    fn new_records_make_a_fact_partial_and_a_failure_keeps_the_last_success() {
+        let mark = Mark { at_us: 5, size: 3 };
+        let jobs = |failure: Option<String>| Jobs {
+            witnessing: Some(Job { last: None, failure: failure.clone() }),
+            publishing: Some(Job { last: Some(mark), failure: failure.clone() }),
+            backups: Some(Job { last: Some(5), failure }),
+        };
+        let mut known = Known {
+            size: 3,
+            changed_us: 5,
+            signed: Some(mark),
+            witnessed: Some((mark, vec!["w".to_owned()])),
+            verification: Some(super::super::Verification { mark, fault: None }),
+            jobs: jobs(None),
+            ..Known::default()
+        };
+        assert_eq!(states(&known), [Complete; 5]);
+        assert!(facts(&known).iter().all(|it| it.command.is_none() && it.setting.is_none()));
+        (known.size, known.changed_us) = (4, 6);
+        assert_eq!(states(&known), [Partial; 5]);
+        (known.jobs, known.damage) = (jobs(Some("no route".to_owned())), Some("a bit".to_owned()));
+        assert_eq!(states(&known), [Partial, Failed, Failed, Failed, Failed]);
+        assert!(facts(&known).iter().all(|fact| fact.at.is_some()));
+    }
+}
