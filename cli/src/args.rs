@@ -60,6 +60,11 @@ pub struct Cli {
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_default_db: bool,
 
+    /// Whether the command line has `--db`
+    #[arg(skip)]
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
+    pub has_db_argument: bool,
+
     /// The beginning of the commands that messages advise: `blockdb`, and `--db` if this command has it
     #[arg(skip)]
     pub program: String,
@@ -131,7 +136,9 @@ impl Cli {
             }
             _ => "blockdb".to_owned(),
         };
-        Ok(Cli { has_default_db: source == Some(ValueSource::DefaultValue), program, ..cli })
+        let has_default_db = source == Some(ValueSource::DefaultValue);
+        let has_db_argument = source == Some(ValueSource::CommandLine);
+        Ok(Cli { has_default_db, has_db_argument, program, ..cli })
     }
 }
 
@@ -205,10 +212,14 @@ pub enum Command {
     #[command(after_help = "\
 Example:
   blockdb demo
+  blockdb demo --ui
 
 The demo imports sample data, queries it, proves a record, changes a byte in a file, and detects the
-change. It needs no database and removes its temporary files.")]
-    Demo,
+change. It needs no database and removes its temporary files.
+
+With --ui, it shows the console on a month of made-up audit events, with one incident to find.
+To keep this database, name a new folder with --db.")]
+    Demo(crate::commands::tools::demo::Demo),
     /// Create a collection, and the database if it does not exist
     Create(create::Create),
     /// Change the settings of a collection
@@ -241,6 +252,9 @@ change. It needs no database and removes its temporary files.")]
     History(read::History),
     /// Show which fields changed between two revisions or moments
     Diff(diff::Diff),
+    /// Show the spans and logs of an OpenTelemetry trace
+    #[cfg(feature = "server")]
+    Trace(crate::commands::records::trace::Trace),
     /// Show records in key order
     Scan(read::Scan),
     /// Show the records that match a filter
@@ -265,7 +279,10 @@ change. It needs no database and removes its temporary files.")]
     Checkpoint(checkpoint::Checkpoint),
     /// Write a receipt, which proves that a record is in the log
     Prove(prove::Prove),
-    /// Check a receipt offline, with only the verifier key
+    /// Write records and their proofs into one HTML file that checks itself
+    #[cfg(feature = "server")]
+    Evidence(crate::commands::proofs::evidence::Evidence),
+    /// Check a receipt or an evidence file offline, with only the verifier key
     Check(check::Check),
     /// Show a receipt, or split it into files for third-party tools
     Receipt(receipt::Receipt),
@@ -303,6 +320,9 @@ change. It needs no database and removes its temporary files.")]
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
     Serve(crate::commands::servers::serve::Serve),
+    /// Open the console in a browser
+    #[cfg(feature = "server")]
+    Ui(crate::commands::servers::ui::Ui),
     /// Ask a server whether it is ready
     #[cfg(feature = "server")]
     Health(crate::commands::servers::health::Health),

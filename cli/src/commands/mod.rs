@@ -17,7 +17,7 @@ use crate::output::Output;
 /// Runs the chosen command.
 pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
     match &cli.command {
-        Command::Demo => tools::demo::run(output),
+        Command::Demo(args) => args.run(cli, output),
         Command::Create(args) => args.run(cli, output),
         Command::Configure(args) => args.run(cli, output),
         Command::Collections(args) => args.run(cli, output),
@@ -34,6 +34,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Get(args) => args.run(cli, output),
         Command::History(args) => args.run(cli, output),
         Command::Diff(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Trace(args) => args.run(cli, output),
         Command::Scan(args) => args.run(cli, output),
         Command::Find(args) => args.run(cli, output),
         Command::Count(args) => args.run(cli, output),
@@ -46,6 +48,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Txn(args) => args.run(cli, output),
         Command::Checkpoint(args) => args.run(cli, output),
         Command::Prove(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Evidence(args) => args.run(cli, output),
         Command::Check(args) => args.run(output),
         Command::Receipt(args) => args.run(output),
         Command::VerifierKey(args) => args.run(cli, output),
@@ -66,6 +70,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Bench(args) => args.run(cli, output),
         #[cfg(feature = "server")]
         Command::Serve(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Ui(args) => args.run(cli, output),
         #[cfg(feature = "server")]
         Command::Health(args) => args.run(cli, output),
         #[cfg(feature = "server")]

@@ -27,14 +27,14 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
-        "import export insert put txn get scan find count aggregate sql history diff watch",
+        "import export insert put txn get scan find count aggregate sql history diff trace watch",
     ),
     (
         "Proofs",
-        "verify prove check verifier-key receipt checkpoint seal export-tlog witness monitor",
+        "verify prove evidence check verifier-key receipt checkpoint seal export-tlog witness monitor",
     ),
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
-    ("Servers", "serve health cluster dev"),
+    ("Servers", "serve ui health cluster dev"),
     ("Tools", "backup restore repair stats top bench demo completions man"),
 ];
 

@@ -42,6 +42,24 @@ fn a_receipt_has_its_own_media_type_for_clients_that_ask_for_it() {
 }
 
 #[test]
+#[cfg(feature = "console")]
+fn evidence_is_an_attachment_with_the_whole_records_that_find_returns() {
+    let (server, events) = Served::with_events();
+    events.insert_many((0..5).map(|n| (format!("e-{n}"), doc! { "n": n }))).unwrap();
+    let path = "/v1/collections/events/evidence";
+    let file = server.post(path, r#"{"filter": {"n": {"$lt": 4}}, "sort": "-n", "limit": 2}"#);
+    assert_eq!(file.status, 200);
+    assert!(file.header("content-disposition").unwrap().starts_with("attachment"));
+    let keys = VerifierKeys::parse(server.get("/v1/verifier-key").text()).unwrap();
+    let checked = blockdb_evidence::check(&file.body, &keys, CheckOptions::default()).unwrap();
+    let found: Vec<_> = checked.findings.records.iter().map(|it| &it.record.key).collect();
+    assert_eq!(found, ["e-3", "e-2"]);
+    assert!(checked.is_page_known);
+    assert_eq!(server.post(path, r#"{"filter": {"n": 9}}"#).problem(404).0, "not_found");
+    assert!(server.post(path, r#"{"fields": ["n"]}"#).problem(400).1.contains("`fields`"));
+}
+
+#[test]
 fn blocks_and_consistency_proofs_are_returned() {
     let (server, events) = Served::with_events();
     events.insert(doc! {}).unwrap();

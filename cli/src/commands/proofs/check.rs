@@ -1,5 +1,8 @@
-//! `check`: verifies a receipt offline. It uses no database and no network, only the verifier keys configured by the
-//! user.
+//! `check`: verifies a receipt or an evidence file offline. It uses no database and no network, only the verifier keys
+//! configured by the user.
+
+#[cfg(feature = "server")]
+mod evidence;
 
 use std::cmp::Ordering;
 use std::ffi::OsString;
@@ -16,6 +19,7 @@ use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::receipt;
 use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
+use crate::input;
 use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
@@ -23,17 +27,19 @@ use crate::output::{Output, note};
 Example:
   blockdb check e-1.receipt --verifier-key auditor.key --key e-1
   blockdb check e-1.receipt --verifier-key auditor.key --since events.checkpoint
+  blockdb check case-17.html --verifier-key auditor.key
 
 No database and no network are used. Get the verifier key from the operator of the database over a
 channel that you trust. It is one line, or a file with one key per line. --since needs a receipt
 made with prove --since and the same checkpoint. With --state, the last checkpoint of each log is
-stored, and later receipts must be consistent with it, also after a restore.
+stored, and later receipts must be consistent with it, also after a restore. For an evidence file,
+the other options apply to each record, and --since and --state are refused.
 
-Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, no time stamp, or no
-consistency proof for --since or --state), 2 not a receipt, 3 invalid receipt or time stamp, or a
-second history.")]
+Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, no time stamp, no
+consistency proof for --since or --state, or a changed page around valid evidence), 2 not a receipt,
+3 invalid receipt, evidence or time stamp, or a second history.")]
 pub struct Check {
-    /// Receipt file in CBOR or JSON, or - for standard input
+    /// Receipt in CBOR or JSON, evidence file in HTML, or - for standard input
     receipt: PathBuf,
     /// Trusted verifier keys: one key, or a file with one key per line
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
@@ -78,7 +84,12 @@ impl Check {
             ))
             .into());
         }
-        let (bytes, receipt) = receipt::read(&self.receipt)?;
+        let bytes = input::read_full(&self.receipt, "receipt")?;
+        #[cfg(feature = "server")]
+        if blockdb_evidence::is_html(&bytes) {
+            return self.run_on_evidence(&bytes, &trust, output);
+        }
+        let receipt = receipt::parse(&bytes, &self.receipt)?;
         let since = self.since.as_deref().map(read_checkpoint).transpose()?;
         let mut checked = self.check(&bytes, &receipt, since.as_deref(), &trust)?;
         let existed_before = self.existed_before(&receipt)?;
@@ -87,12 +98,7 @@ impl Check {
             checked.since = checked.since.or(progress.map(word));
         }
         if output.is_json() {
-            let mut line = checked.to_json();
-            if let Some((time, _)) = existed_before {
-                line.truncate(line.len() - 1);
-                line += &format!(",\"existed_before\":\"{time}\"}}");
-            }
-            return Ok(output.line(&line)?);
+            return Ok(output.line(&json_line(&checked, existed_before.map(|(time, _)| time)))?);
         }
         let mut claims = self.claims(&checked, known);
         claims.extend(existed_before.map(|(time, authority)| {
@@ -218,6 +224,16 @@ impl Check {
         ));
         claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect()
     }
+}
+
+/// The result for one record in JSON.
+fn json_line(checked: &Checked, existed_before: Option<Timestamp>) -> String {
+    let mut line = checked.to_json();
+    if let Some(time) = existed_before {
+        line.truncate(line.len() - 1);
+        line += &format!(",\"existed_before\":\"{time}\"}}");
+    }
+    line
 }
 
 /// Compares the receipt's checkpoint with the one of the same log in the file `state`, and stores the larger. Only the

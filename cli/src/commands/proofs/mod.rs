@@ -2,6 +2,8 @@
 
 pub mod check;
 pub mod checkpoint;
+#[cfg(feature = "server")]
+pub mod evidence;
 pub mod export_tlog;
 #[cfg(feature = "server")]
 pub mod monitor;

@@ -84,17 +84,22 @@ impl Receipt {
     }
 }
 
-/// Reads a receipt, and returns its bytes and its fields. Nothing in it is verified. An empty, damaged or different file
-/// is an invalid argument, because only a readable receipt can be forged.
+/// Reads a receipt, and returns its bytes and its fields. Nothing in it is verified.
 pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
     let bytes = input::read_full(path, "receipt")?;
-    let error = match proof::Receipt::read(&bytes) {
-        Ok(receipt) => return Ok((bytes, receipt)),
+    parse(&bytes, path).map(|receipt| (bytes, receipt))
+}
+
+/// Parses the content of the file `path`. A damaged or different file is an invalid argument, because only a readable
+/// receipt can be forged.
+pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
+    let error = match proof::Receipt::read(bytes) {
+        Ok(receipt) => return Ok(receipt),
         Err(error) if error.code() != Code::IntegrityViolation => return Err(error),
         Err(error) => error,
     };
     let shown = source_name(path).display();
-    let is_checkpoint = std::str::from_utf8(&bytes).is_ok_and(|text| Note::parse(text).is_ok());
+    let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
     Err(Error::invalid(match is_checkpoint {
         true => {
             format!("{shown} is a checkpoint, not a receipt; create a receipt with blockdb prove")

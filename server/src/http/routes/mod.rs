@@ -3,7 +3,11 @@
 pub mod access;
 mod changes;
 mod collections;
+#[cfg(feature = "console")]
+mod console;
 mod database;
+#[cfg(feature = "console")]
+mod evidence;
 pub mod feed;
 mod import;
 mod keys;
@@ -27,9 +31,13 @@ pub fn all() -> Vec<Route> {
         changes::routes(),
         transactions::routes(),
         proofs::routes(),
+        #[cfg(feature = "console")]
+        evidence::routes(),
         tlog::routes(),
         database::routes(),
         access::routes(),
+        #[cfg(feature = "console")]
+        console::routes(),
     ]
     .into_iter()
     .flatten()

@@ -53,21 +53,22 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
+/// The body of `find`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Query<'a> {
+pub(super) struct Query<'a> {
     #[serde(borrow)]
-    filter: Option<&'a RawValue>,
-    sort: Option<Fields>,
-    fields: Option<Vec<String>>,
-    limit: Option<u64>,
-    cursor: Option<String>,
+    pub filter: Option<&'a RawValue>,
+    pub sort: Option<Fields>,
+    pub fields: Option<Vec<String>>,
+    pub limit: Option<u64>,
+    pub cursor: Option<String>,
     #[serde(default)]
-    explain: bool,
-    as_of: Option<String>,
-    as_of_seq: Option<u64>,
+    pub explain: bool,
+    pub as_of: Option<String>,
+    pub as_of_seq: Option<u64>,
     #[serde(default)]
-    all_revisions: bool,
+    pub all_revisions: bool,
 }
 
 /// A query with its filter in the form of the engine.

@@ -1,0 +1,124 @@
+//! `evidence`: writes records, their receipts and a checker into one HTML file.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::collection::query::FieldPath;
+use blockdb::host::Host;
+use blockdb::{Code, Db, Timestamp};
+use blockdb_evidence::{Selection, collect};
+use blockdb_transfer::files::check_output;
+use blockdb_transfer::similar;
+use clap::Args;
+
+use crate::args::{Cli, Moment};
+use crate::commands::records::find::parse_filter;
+use crate::exit::Outcome;
+use crate::files;
+use crate::output::{Output, note, note_types};
+use crate::period::Period;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb evidence orders --filter '{\"customer\": \"c-4\"}' -o case-17.html
+  blockdb evidence people --filter '{\"$key\": \"ada\"}' --all-revisions -o ada.html
+  blockdb check case-17.html --verifier-key auditor.key
+
+The file contains the whole records that find shows with the same arguments, at most 5,000 and
+20 MiB. It opens offline in a browser, and checks itself with the reader's verifier key. Give that
+key to the reader separately. Records that are not signed yet are signed first, as by prove. The
+file does not prove that no other record matches.")]
+pub struct Evidence {
+    /// Name of the collection
+    name: String,
+    /// Only records that match this JSON object
+    #[arg(long, value_name = "JSON", default_value = "{}", hide_default_value = true)]
+    filter: String,
+    /// Fields to sort by; prefix a field with - for descending order
+    #[arg(long, value_name = "F,-G", allow_hyphen_values = true)]
+    sort: Option<String>,
+    /// At most this many records
+    #[arg(long, value_name = "N")]
+    limit: Option<u64>,
+    /// Search all revisions of each key, not only the newest one
+    #[arg(long)]
+    all_revisions: bool,
+    #[command(flatten)]
+    period: Period,
+    #[command(flatten)]
+    moment: Moment,
+    /// HTML file to write, or - for standard output; an existing file is overwritten
+    #[arg(short, long = "out", value_name = "FILE|-")]
+    out: PathBuf,
+}
+
+impl Evidence {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let path = Some(self.out.as_path()).filter(|out| *out != Path::new("-"));
+        path.map(check_output).transpose()?;
+        let selection = Selection {
+            filter: self.period.narrow_object(parse_filter(&self.filter)?)?,
+            sort: self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default(),
+            limit: self.limit,
+            as_of: self.moment.as_of.clone(),
+            as_of_seq: self.moment.as_of_seq,
+            all_revisions: self.all_revisions,
+        };
+        let make = |db: &Db| self.make(db, &selection, cli);
+        let already = |db: &Db| match make(db) {
+            Err(error) if error.code() == Code::ReadOnly => Ok(None),
+            made => made.map(Some),
+        };
+        let evidence = cli.signed(already, make)?;
+        let Some(path) = path else { return Ok(output.raw(evidence.html.as_bytes())?) };
+        files::write(path, evidence.html.as_bytes())?;
+        if output.is_json() {
+            let (records, fingerprints) = (evidence.records, evidence.fingerprints);
+            let file = path.to_string_lossy();
+            let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints });
+            return Ok(output.object(&summary)?);
+        }
+        let mut rows = vec![
+            vec!["file".to_owned(), path.display().to_string()],
+            vec!["records".to_owned(), evidence.records.to_string()],
+        ];
+        rows.extend(
+            evidence.fingerprints.into_iter().map(|key| vec!["key fingerprint".to_owned(), key]),
+        );
+        output.rows(&[], rows)?;
+        output.flush()?;
+        note(
+            cli.output,
+            "the reader needs the output of `blockdb verifier-key`; send it over another channel",
+        );
+        Ok(())
+    }
+
+    /// Makes the file, with the notes that `find` prints about a filter that may miss records.
+    fn make(
+        &self,
+        db: &Db,
+        selection: &Selection,
+        cli: &Cli,
+    ) -> blockdb::Result<blockdb_evidence::Evidence> {
+        let now = Timestamp::from_micros(Host::real().clock.wall_us());
+        let (made, collection) =
+            (collect(db, &self.name, selection, now), db.collection(&self.name));
+        let is_empty = made.as_ref().is_err_and(|error| error.code() == Code::NotFound);
+        if is_empty {
+            let sentences =
+                similar::unknown_fields_in(&collection, &selection.filter, self.all_revisions)?;
+            sentences.iter().for_each(|sentence| note(cli.output, sentence));
+        }
+        if made.is_ok() || is_empty {
+            note_types(&selection.find(&collection)?, !is_empty, cli.output);
+            if db.is_beside_writer() {
+                note(
+                    cli.output,
+                    "another process has the database open, so only records in closed blocks were searched",
+                );
+            }
+        }
+        made
+    }
+}

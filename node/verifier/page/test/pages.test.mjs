@@ -1,0 +1,190 @@
+// Opens evidence files of the real command and the checker in Chromium.
+
+import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { after, test } from 'node:test'
+import {
+  assertAccessible,
+  attempt,
+  blockdb,
+  choose,
+  close,
+  forged,
+  read,
+  state,
+  withPage,
+  write,
+} from './browser.mjs'
+
+after(close)
+
+const MARKUP = '</script><img src=x onerror=alert(1)>'
+const HOSTILE = `{${JSON.stringify(MARKUP)}: ${JSON.stringify(MARKUP)}, "customer": "c-4", "file": "a\\u202egpj.exe\\u0007", "id": 9007199254740993}`
+
+blockdb('create', 'orders')
+blockdb('insert', 'orders', '--key', 'o-17', '{"customer": "c-4", "items": [{"sku": "s-1"}]}')
+blockdb('insert', 'orders', '--key', 'o-18', '{"customer": "c-5"}')
+blockdb('insert', 'orders', '--key', MARKUP, HOSTILE)
+blockdb('--db', 'other', 'create', 'orders')
+write('other.key', blockdb('--db', 'other', 'verifier-key'))
+
+// The first example of the guide makes the files of all tests.
+const guide = readFileSync(new URL('../../../../docs/audit/evidence.md', import.meta.url), 'utf8')
+for (const [, line, out] of guide.split('```')[1].matchAll(/^\$ blockdb (.*?)(?: > (.*))?$/gm)) {
+  const printed = blockdb(...line.match(/'.*?'|\S+/g).map(word => word.replaceAll("'", '')))
+  if (out) write(out, printed)
+}
+const [html, key] = [read('case-17.html'), read('auditor.key')]
+const status = (file, keys = 'auditor.key') => attempt('check', file, '--verifier-key', keys).status
+
+test("an evidence file is proven only by the reader's own key", () =>
+  withPage('case-17.html', async page => {
+    assert.equal(await state(page), 'needs-key')
+    assert.equal(await page.locator('.good').count(), 0)
+    assert.equal(await page.locator('h1').innerText(), '2 records from orders')
+    const encoded = key.split('\n')[0].split('+').slice(2).join('+')
+    const hash = createHash('sha256').update(Buffer.from(encoded, 'base64').subarray(1))
+    const fingerprint = hash.digest('hex').match(/..../g).join(' ')
+    assert.equal(await page.locator('.fingerprint').innerText(), fingerprint)
+    assert.ok(
+      blockdb('check', 'case-17.html', '--verifier-key', 'auditor.key').includes(fingerprint),
+    )
+    assert.ok(!(await page.content()).includes(encoded))
+    await assertAccessible(page)
+
+    await page.keyboard.press('Tab')
+    await page.keyboard.insertText(key)
+    assert.equal(await state(page), 'proven')
+    await assertAccessible(page)
+
+    // A key file, as Windows PowerShell writes it.
+    write('wide.key', Buffer.from(`\ufeff${key.replaceAll('\n', '\r\n')}`, 'utf16le'))
+    assert.equal(await choose(page, 'key', 'other.key'), 'other-key')
+    assert.equal(await page.locator('article').count(), 0)
+    assert.equal(status('case-17.html', 'other.key'), 3)
+    await assertAccessible(page)
+    assert.equal(await choose(page, 'key', 'wide.key'), 'proven')
+
+    await page.keyboard.press('Tab')
+    await Promise.all([page.waitForEvent('filechooser'), page.keyboard.press('Enter')])
+    assert.equal(await choose(page, 'key', 'case-17.html'), 'needs-key')
+    assert.match(await page.locator('#key-error').innerText(), /^This is not a verifier key/)
+  }))
+
+test('markup and hidden characters stay visible text, and large integers exact', () =>
+  withPage('case-17.html', async page => {
+    await state(page)
+    const record = page.locator('article', { hasText: 'gpj' })
+    assert.ok((await record.locator('h3').textContent()).endsWith(MARKUP))
+    const cells = await record.locator('th, td').allTextContents()
+    assert.equal(cells.filter(text => text === MARKUP).length, 2)
+    assert.ok(cells.includes('aU+202Egpj.exeU+0007') && cells.includes('9007199254740993'))
+    assert.equal(await page.locator('img').count(), 0)
+  }))
+
+test('the page, the checker and the command refuse the same changed files', async () => {
+  const place = html.indexOf('\nreceipt ') + 40
+  const block = html.slice(html.lastIndexOf('<script'), html.lastIndexOf('</body>'))
+  const otherCustomer = line => {
+    const receipt = Buffer.from(line.slice(8), 'base64').toString('latin1').replace('c-4', 'c-9')
+    return `receipt ${Buffer.from(receipt, 'latin1').toString('base64')}`
+  }
+  const files = Object.entries({
+    byte: html.slice(0, place) + (html[place] === 'A' ? 'B' : 'A') + html.slice(place + 1),
+    cut: html.slice(0, place),
+    document: forged(html, lines => lines.with(2, otherCustomer(lines[2]))),
+    duplicate: forged(html, lines => [...lines, lines[2]]),
+    empty: forged(html, lines => lines.slice(0, 2)),
+    second: html.replace('</main>', `</main>${block}`),
+  }).map(([name, content]) => write(`${name}.html`, content))
+  await withPage('checker.html', async checker => {
+    await choose(checker, 'key', 'auditor.key')
+    for (const file of files) {
+      assert.equal(status(file), 3, file)
+      assert.equal(await choose(checker, 'file', file), 'invalid', file)
+      await withPage(file, async page => {
+        assert.equal(await state(page), 'invalid', file)
+        assert.equal(await choose(page, 'key', 'auditor.key'), 'invalid', file)
+        assert.equal(await page.locator('article').count(), 0)
+      })
+    }
+  })
+})
+
+test('the checker takes dropped files, runs none of their code, and reports a changed page', () =>
+  withPage('checker.html', async page => {
+    assert.equal(await state(page), 'empty')
+    await assertAccessible(page)
+    await page.evaluate(
+      texts => {
+        const dataTransfer = new DataTransfer()
+        for (const text of texts) dataTransfer.items.add(new File([text], '<b>name'))
+        dispatchEvent(new DragEvent('drop', { dataTransfer }))
+      },
+      [key, html.replaceAll('\n', '\r\n')],
+    )
+    await page.waitForSelector('body[data-state=proven]')
+    assert.equal(await page.locator('#file-name').innerText(), '<b>name')
+
+    write('page.html', html.replace('<main>', `<main><script>alert(1)</script>${MARKUP}`))
+    assert.equal(await choose(page, 'file', 'page.html'), 'foreign-page')
+    assert.equal(await page.locator('article').count(), 2)
+    await assertAccessible(page)
+    const checked = attempt('check', 'page.html', '--verifier-key', 'auditor.key')
+    assert.equal(checked.status, 1)
+    assert.match(checked.stderr, /not a page that BlockDB writes/)
+  }))
+
+test('the checker judges all receipts of the test vectors as the command does', () =>
+  withPage('checker.html', async page => {
+    const vectors = name =>
+      readFileSync(new URL(`../../../../tests/vectors/${name}`, import.meta.url), 'utf8')
+    const keys = JSON.parse(vectors('keys.json'))
+    const cases = vectors('receipt.jsonl')
+      .trimEnd()
+      .split('\n')
+      .map(line => JSON.parse(line))
+    const bytes = ({ receipt, json }) =>
+      json === undefined ? Buffer.from(receipt, 'base64') : Buffer.from(json)
+    await state(page)
+    const states = await page.evaluate(
+      checkAll,
+      cases.map(it => [keys[it.keys], bytes(it).toString('base64')]),
+    )
+
+    // A vector states the verdict, unless it has options that the checker lacks. The command is run
+    // for those, and for a part of the others, or for all with BLOCKDB_ALL_VECTORS=1.
+    const statuses = { proven: 0, 'needs-witnesses': 1, unreadable: 2, invalid: 3 }
+    for (const [place, vector] of cases.entries()) {
+      const hasOptions = ['since', 'origin', 'key', 'witnesses_min'].some(name => vector[name])
+      if (!hasOptions) assert.equal(states[place] === 'proven', vector.valid, vector.name)
+      if (hasOptions || place % 16 === 0 || process.env.BLOCKDB_ALL_VECTORS) {
+        const found = status(write('vector', bytes(vector)), write('vector.key', keys[vector.keys]))
+        assert.equal(statuses[states[place]], found, `${vector.name}: ${states[place]}`)
+      }
+    }
+    assert.ok(states.filter(it => it === 'proven').length >= 20 && states.length >= 200)
+  }))
+
+/** Runs in the checker: enters each pair of keys and receipt into its fields, and returns the states. */
+async function checkAll(pairs) {
+  const [text, input] = ['key', 'file-input'].map(id => document.getElementById(id))
+  const states = []
+  for (const [keys, receipt] of pairs) {
+    if (text.value !== keys) {
+      text.value = keys
+      text.dispatchEvent(new Event('input'))
+    }
+    const chosen = new DataTransfer()
+    chosen.items.add(new File([Uint8Array.from(atob(receipt), it => it.charCodeAt(0))], 'vector'))
+    input.files = chosen.files
+    input.dispatchEvent(new Event('change'))
+    await new Promise(resolve => {
+      const observer = new MutationObserver(() => resolve(observer.disconnect()))
+      observer.observe(document.body, { attributeFilter: ['data-state'] })
+    })
+    states.push(document.body.dataset.state)
+  }
+  return states
+}

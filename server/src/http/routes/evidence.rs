@@ -1,0 +1,77 @@
+//! The route that returns records with their receipts as one HTML file.
+
+use axum::http::Method;
+use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
+use blockdb::host::Host;
+use blockdb::{Code, Error, Result, Timestamp};
+use blockdb_evidence::{Selection, collect};
+use serde_json::json;
+
+use super::queries::{Fields, Query, filter};
+use crate::app::App;
+use crate::http::answer::{typed, with};
+use crate::http::call::{Call, parse};
+use crate::http::route::{Answer, Route, on};
+use crate::http::schema::{self, closed, flag, named_or_null, or_null, sort};
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    vec![
+        on!(
+            Method::POST,
+            "/evidence",
+            "makeEvidence",
+            "Returns the matching records as an HTML file that checks itself.",
+            make_evidence
+        )
+        .takes(closed(json!({
+            "filter?": named_or_null("Filter"),
+            "sort?": or_null(sort()),
+            "limit?": schema::optional_count(),
+            "as_of?": or_null(schema::time()),
+            "as_of_seq?": schema::optional_count(),
+            "all_revisions?": flag(),
+        })))
+        .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::text())
+        .fails(&[
+            Code::NotFound,
+            Code::PreconditionFailed,
+            Code::Conflict,
+            Code::ReadOnly,
+            Code::Unsupported,
+        ]),
+    ]
+}
+
+/// Reads the body of `find`. Its fields for parts of a result are refused, because the file would contain more.
+fn selection(body: &str) -> Result<Selection> {
+    let query: Query<'_> = parse(body)?;
+    let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
+    for (name, is_given) in
+        [("fields", has_fields), ("cursor", query.cursor.is_some()), ("explain", query.explain)]
+    {
+        if is_given {
+            return Err(Error::invalid(format!(
+                "`{name}` does not apply to evidence, which contains all matching records with all their fields; leave it out"
+            )));
+        }
+    }
+    Ok(Selection {
+        filter: filter(query.filter)?,
+        sort: query.sort.map(Fields::into_list).unwrap_or_default(),
+        limit: query.limit,
+        as_of: query.as_of,
+        as_of_seq: query.as_of_seq,
+        all_revisions: query.all_revisions,
+    })
+}
+
+async fn make_evidence(mut call: Call) -> Answer {
+    let (body, name) = (call.text().await?, call.path("collection"));
+    let selection = call.convert(body.len(), move || selection(&body)).await?;
+    let now = Timestamp::from_micros(Host::real().clock.wall_us());
+    let evidence = call.run(move |app: &App| collect(&app.db, &name, &selection, now)).await?;
+    let response = typed("text/html; charset=utf-8", evidence.html);
+    let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
+    Ok(with(response, CACHE_CONTROL, "no-store"))
+}
