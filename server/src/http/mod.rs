@@ -16,9 +16,14 @@
 mod answer;
 mod call;
 mod codings;
+#[cfg(feature = "console")]
+mod console;
 mod lists;
 mod openapi;
+#[cfg(feature = "otlp")]
+mod otlp;
 mod page;
+mod progress;
 mod route;
 mod routes;
 mod schema;
@@ -58,6 +63,10 @@ pub fn router(app: App) -> Router {
     let mut router = Router::new()
         .route("/openapi.json", get(constant(document, openapi::document(&routes).to_string())))
         .route("/", get(constant(page_type, page::render(&routes))));
+    #[cfg(feature = "console")]
+    {
+        router = router.merge(console::router());
+    }
     for route in routes {
         let filter = MethodFilter::try_from(route.method.clone());
         let filter = filter.expect("routes have methods that the router knows");
@@ -71,13 +80,17 @@ pub fn router(app: App) -> Router {
     };
     let is_text = NotForContentType::const_new(OCTETS);
     let compressed = DefaultPredicate::new().and(Either(is_text, is_bundle));
-    router
+    let router = router
         .fallback(unknown)
         .method_not_allowed_fallback(wrong_method)
         .layer(RequestDecompressionLayer::new().pass_through_unaccepted(true))
         .layer(CompressionLayer::new().compress_when(compressed))
         .layer(axum::middleware::from_fn(routes::tags::finish))
-        .layer(axum::middleware::from_fn(codings::normalize))
+        .layer(axum::middleware::from_fn(codings::normalize));
+    // These routes decompress their bodies themselves, because gRPC has other rules.
+    #[cfg(feature = "otlp")]
+    let router = router.merge(otlp::router(&shared));
+    router
 }
 
 /// Marks binary responses that are worth compressing.

@@ -29,6 +29,7 @@ use crate::jobs::backups;
 use crate::node::cluster::{self, Admin, Cluster};
 use crate::node::groups::Groups;
 use crate::requests::access::Access;
+use crate::requests::console;
 use crate::requests::front::{self, Front, Protocol, refuse};
 use crate::requests::identity::{self, Identity, Meant};
 use crate::running::{Phase, Running, ms};
@@ -46,6 +47,7 @@ fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>
         running.cluster.clone().zip(groups.clone()).map(|(cluster, groups)| Admin(cluster, groups));
     let grpc = grpc::routes(running.app.clone(), &running.grpc_health, admin).into_axum_router();
     let http = http::router(running.app.clone()).merge(health::routes::router(running.clone()));
+    let http = http.merge(health::groups::router(running.app.clone(), groups.clone()));
     let running = running.clone();
     let origins = running.config.load().server.origins.clone();
     let router = Router::new().fallback(move |mut request: Request<Body>| {
@@ -56,9 +58,18 @@ fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>
             true => (grpc.clone(), Protocol::Grpc),
             false => (http.clone(), Protocol::Http),
         };
+        #[cfg(feature = "otlp")]
+        let side = match crate::requests::otlp::signal_at(request.uri().path()) {
+            Some(_) => http.clone(),
+            None => side,
+        };
         let (identity, running, groups) = (identity.clone(), running.clone(), groups.clone());
         let is_head = request.method() == Method::HEAD;
         async move {
+            let redirection = console::redirection(&request);
+            if let Some(response) = redirection.filter(|_| running.app.access.is_required()) {
+                return response;
+            }
             let meant = match identity.check(&request, protocol) {
                 Ok(meant) => meant,
                 Err(refusal) => return refusal,

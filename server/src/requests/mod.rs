@@ -8,11 +8,14 @@ pub mod access;
 pub(crate) mod agreed;
 pub(crate) mod calls;
 pub mod commits;
+pub(crate) mod console;
 pub(crate) mod cursors;
 pub(crate) mod forwarded;
 pub(crate) mod front;
 pub(crate) mod identity;
 pub(crate) mod inserts;
+#[cfg(feature = "otlp")]
+pub(crate) mod otlp;
 pub(crate) mod problem;
 pub(crate) mod sharing;
 pub mod stream;

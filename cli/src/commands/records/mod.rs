@@ -7,6 +7,8 @@ pub mod find;
 pub mod import;
 pub mod read;
 pub mod sql;
+#[cfg(feature = "server")]
+pub mod trace;
 pub mod txn;
 pub mod watch;
 pub mod write;

@@ -105,6 +105,11 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
             return Ok(cluster::by_leader(root, self.protocol, request, &self.answer).await);
         }
         self.check_tokens().await?;
+        #[cfg(feature = "otlp")]
+        if let Some(name) = crate::requests::otlp::destination(&app.access, &request) {
+            let (_, held) = Held::read(self.protocol, request).await?;
+            return self.of_collection(&name, held).await;
+        }
         let (subject, mut held) = Held::read(self.protocol, request).await?;
         Ok(match subject {
             Subject::Root => {

@@ -30,6 +30,7 @@ use logins::Logins;
 use web_token::WebTokens;
 
 use crate::config::AuthSettings;
+use crate::requests::console;
 use crate::requests::forwarded::{Forwardable, Forwarded};
 use crate::transport::connections::From;
 
@@ -86,7 +87,7 @@ enum Door {
 impl Door {
     fn of(path: &str) -> Door {
         let is_health = ["/health/live", "/health/ready"].contains(&path);
-        if is_health || path.starts_with("/grpc.health.v1.Health/") {
+        if is_health || console::is_page(path) || path.starts_with("/grpc.health.v1.Health/") {
             return Door::Open;
         }
         let is_at = |one: &&Administration| {
@@ -262,6 +263,12 @@ impl Access {
     pub fn knows(&self, headers: &HeaderMap) -> bool {
         let is_valid = |token: &str| self.authenticate(token).is_ok();
         !self.is_required() || token_of(headers).is_ok_and(|token| token.is_some_and(is_valid))
+    }
+
+    /// The tenant of the token of a request, if the server uses tokens and knows this one. Records nothing.
+    pub fn tenant_of(&self, headers: &HeaderMap) -> Option<Arc<access::Tenant>> {
+        let token = token_of(headers).ok().flatten().filter(|_| self.is_required())?;
+        self.authenticate(token).ok()?.tenant.clone()
     }
 
     /// Whether the sender of an admitted request is known, or the server does not authenticate.

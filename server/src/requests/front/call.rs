@@ -120,6 +120,10 @@ impl Call {
             true => (path.strip_prefix(SERVICE).and_then(Endpoint::of_grpc), Protocol::Grpc),
             false => (Endpoint::of_http(method, path), Protocol::Http),
         };
+        #[cfg(feature = "otlp")]
+        if crate::requests::otlp::signal_at(path).flatten().is_some() {
+            return Call { kind: Kind::Write, protocol };
+        }
         Call { kind: endpoint.map_or(Kind::Other, |endpoint| endpoint.kind), protocol }
     }
 }

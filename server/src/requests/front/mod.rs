@@ -96,6 +96,8 @@ impl Handler for Front {
         let deadline = deadline::of(&call, request.headers()).map(|within| begun + within);
         let attended = Attended::default();
         request.extensions_mut().insert(attended.0.clone());
+        #[cfg(feature = "otlp")]
+        let export = crate::requests::otlp::Export::of(&request);
         let (request, reading) = Reading::of(request);
         let answered = self.carry_out(request, &call).instrument(span.clone());
         let answered = async {
@@ -116,6 +118,10 @@ impl Handler for Front {
                 refuse(call.protocol, &Error::new(Code::Timeout, TOO_LATE))
             }),
         };
+        #[cfg(feature = "otlp")]
+        if let Some(export) = export {
+            response = export.finish(response).await;
+        }
         // Complete the headers.
         let outcome = Outcome::of(call.protocol, &response);
         let headers = response.headers_mut();

@@ -1,0 +1,154 @@
+//! `trace`: prints the spans and log records of one OpenTelemetry trace as a tree.
+
+use blockdb::{Code, Collection, Db, Error, Object, Result, Timestamp, Value};
+use blockdb_otlp::trace::{self, Node, TRACE_ID, TRACE_INDEX};
+use clap::Args;
+
+use crate::args::{Cli, parsed, quoted};
+use crate::exit::Outcome;
+use crate::output::{Output, note, printable};
+
+/// Deeper spans are not indented further, so that the size of the output grows only with their number.
+const INDENTS_MAX: usize = 32;
+/// Longer names and messages are cut.
+const TEXT_CHARS_MAX: usize = 200;
+/// A collection with fewer records is read in a moment without an index.
+const UNINDEXED_RECORDS_MAX: u64 = 10_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb trace 4bf92f3577b34da6a3ce929d0e0e4736
+  blockdb trace 4bf92f3577b34da6a3ce929d0e0e4736 --output json
+
+A server stores the logs and spans that OpenTelemetry exporters send to it. This command shows each
+span with its spans and log records below it. With --output json, it prints the whole records in the
+same order. It searches logs, spans, and all other collections that have an index on trace_id.")]
+pub struct Trace {
+    /// Id of the trace, or a traceparent header
+    #[arg(value_name = "TRACE_ID", value_parser = parsed(trace::parse_id))]
+    id: String,
+    /// Search only this collection; can be repeated
+    #[arg(long, value_name = "NAME")]
+    collection: Vec<String>,
+}
+
+impl Trace {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let collections = self.collections(&cli.open_to_read()?, cli, output)?;
+        let nodes = trace::read(&collections, &self.id)?;
+        if nodes.is_empty() {
+            let names: Vec<&str> = collections.iter().map(Collection::name).collect();
+            let place = match names.is_empty() {
+                true => "because no collection has logs or spans".to_owned(),
+                false => format!("in {}", names.join(", ")),
+            };
+            let detail = format!(
+                "there is no trace {} {place}; --collection names another collection",
+                self.id
+            );
+            return Err(Error::new(Code::NotFound, detail).into());
+        }
+        if output.is_json() {
+            return output.records(nodes.into_iter().map(|node| Ok(node.record))).map(drop);
+        }
+        let first_ns = nodes.iter().filter_map(|node| node.time_ns).min();
+        let spans = nodes.iter().filter(|node| node.is_span).count();
+        let begin = first_ns.map(|ns| format!(" at {}", Timestamp::from_micros(ns / 1000)));
+        let counts = [counted(spans, "span"), counted(nodes.len() - spans, "log record")];
+        output.line(&format!(
+            "trace {}{}: {}",
+            self.id,
+            begin.unwrap_or_default(),
+            counts.join(", ")
+        ))?;
+        output.line(&format!("{:>10}  {:>10}", "start", "duration"))?;
+        for node in &nodes {
+            output.line(&printable(&line(node, first_ns.unwrap_or_default())?))?;
+        }
+        Ok(())
+    }
+
+    /// The collections to search. Prints a note for each large one without an index.
+    fn collections(&self, db: &Db, cli: &Cli, output: &Output) -> Result<Vec<Collection>> {
+        let mut infos = match self.collection.is_empty() {
+            true => db.collections("")?.into_iter().filter(trace::has_traces).collect(),
+            false => self
+                .collection
+                .iter()
+                .map(|name| db.collection(name).describe())
+                .collect::<Result<Vec<_>>>()?,
+        };
+        infos.sort_by(|a, b| a.name.cmp(&b.name));
+        infos.dedup_by(|a, b| a.name == b.name);
+        for info in
+            infos.iter().filter(|it| it.records > UNINDEXED_RECORDS_MAX && !trace::is_indexed(it))
+        {
+            let (name, program) = (quoted(&info.name), &cli.program);
+            let command =
+                format!("{program} index create {name} {TRACE_INDEX} {TRACE_ID} --sparse");
+            note(
+                output.format(),
+                &format!("all records of {name} are read; `{command}` avoids this"),
+            );
+        }
+        Ok(infos.iter().map(|info| db.collection(&info.name)).collect())
+    }
+}
+
+/// The line of a span or a log record. Its start is relative to `first_ns`.
+fn line(node: &Node, first_ns: i64) -> Result<String> {
+    let fields = node.record.document.try_to_object()?;
+    let mut words = Vec::new();
+    if node.is_span {
+        words.push(shown(&fields, "name")?.unwrap_or_else(|| "(no name)".to_owned()));
+        words.extend(shown(&fields, "service.name")?.map(|service| format!("[{service}]")));
+        if fields.get("status").and_then(Value::as_str) == Some("error") {
+            words.push("ERROR".to_owned());
+            words.extend(shown(&fields, "status_message")?);
+        }
+    } else {
+        words.push("-".to_owned());
+        for name in ["severity", "event_name", "body"] {
+            words.extend(shown(&fields, name)?);
+        }
+        if words.len() == 1 {
+            words.push(format!("{} {}", node.record.collection, node.record.key));
+        }
+    }
+    if node.lacks_parent {
+        words.push("(the span above it is missing)".to_owned());
+    }
+    let start = node.time_ns.map(|ns| duration(ns.saturating_sub(first_ns))).unwrap_or_default();
+    let took = fields.get("duration_ns").and_then(Value::as_i64).filter(|_| node.is_span);
+    let (took, indent) =
+        (took.map(duration).unwrap_or_default(), "  ".repeat(node.depth.min(INDENTS_MAX)));
+    Ok(format!("{start:>10}  {took:>10}  {indent}{}", words.join(" ")))
+}
+
+/// The beginning of a field as text.
+fn shown(fields: &Object, name: &str) -> Result<Option<String>> {
+    let mut text = match fields.get(name) {
+        None => return Ok(None),
+        Some(Value::String(text)) => text.clone(),
+        Some(other) => {
+            let json = serde_json::to_string(other);
+            json.map_err(|error| Error::new(Code::Internal, error.to_string()))?
+        }
+    };
+    if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    Ok(Some(text))
+}
+
+fn duration(ns: i64) -> String {
+    match ns < 1_000_000_000 {
+        true => format!("{:.3} ms", ns as f64 / 1e6),
+        false => format!("{:.3} s", ns as f64 / 1e9),
+    }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

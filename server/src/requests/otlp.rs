@@ -1,0 +1,202 @@
+//! Recognises the requests of OpenTelemetry exporters, chooses their collection, and converts refusals to the form of OTLP.
+//!
+//! An exporter drops its records after every status that OTLP does not list as retryable. Any part of the server can refuse a
+//! request, so [`Export::finish`] converts the final response (OTLP specification, "Failures" and "Throttling").
+
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use blockdb::access::Tenant;
+use blockdb::api::remote::status::{error_of, is_of_server, status_of};
+use blockdb::{Code, Error};
+use blockdb_otlp::{Encoding, Signal};
+use tonic::Status;
+use tonic_types::StatusExt;
+
+use crate::requests::access::Access;
+use crate::requests::front::{Call, Protocol};
+use crate::requests::problem::PROBLEM;
+
+/// The header that names the collection for the records.
+pub const COLLECTION: &str = "blockdb-collection";
+/// The paths of HTTP and gRPC with their signals. Metrics have none, because they are refused.
+pub const PATHS: [(&str, Option<Signal>); 6] = [
+    ("/v1/logs", Some(Signal::Logs)),
+    ("/v1/traces", Some(Signal::Traces)),
+    ("/v1/metrics", None),
+    ("/opentelemetry.proto.collector.logs.v1.LogsService/Export", Some(Signal::Logs)),
+    ("/opentelemetry.proto.collector.trace.v1.TraceService/Export", Some(Signal::Traces)),
+    ("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", None),
+];
+
+/// The beginning of the error of a body that did not arrive completely, for example because a node is stopping.
+const BROKEN_OFF: &str = "the body ended early";
+/// The time after which an exporter should try again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A longer problem document is not converted.
+const PROBLEM_BYTES_MAX: usize = 1 << 20;
+
+/// A request of an exporter.
+#[derive(Clone, Copy, Debug)]
+pub struct Export {
+    /// The kind of its records. `None` for metrics.
+    pub signal: Option<Signal>,
+    /// Its protocol.
+    pub protocol: Protocol,
+    /// The encoding of its body. `None` if OTLP does not know its `Content-Type`.
+    pub encoding: Option<Encoding>,
+}
+
+impl Export {
+    /// Returns `None` if the path of `request` does not belong to OTLP.
+    pub fn of(request: &Request<Body>) -> Option<Export> {
+        let path = request.uri().path();
+        let signal = signal_at(path)?;
+        let protocol = Call::of(request.method(), path, request.headers()).protocol;
+        let media = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let encoding = match (protocol, media) {
+            (Protocol::Grpc, Some("application/grpc" | "application/grpc+proto")) => {
+                Some(Encoding::Protobuf)
+            }
+            (_, media) => media.and_then(Encoding::of),
+        };
+        Some(Export { signal, protocol, encoding })
+    }
+
+    /// Converts `response` if it is a refusal. A response that the leader of a cluster has converted stays the same.
+    pub async fn finish(self, mut response: Response<Body>) -> Response<Body> {
+        match self.protocol {
+            Protocol::Http => finish_http(self.encoding.unwrap_or(Encoding::Json), response).await,
+            Protocol::Grpc => {
+                if let Some(status) =
+                    Status::from_header_map(response.headers()).filter(is_of_server)
+                {
+                    let converted =
+                        grpc_status(&for_exporter(error_of(&status))).into_http::<Body>();
+                    response.headers_mut().extend(converted.into_parts().0.headers);
+                }
+                response
+            }
+        }
+    }
+}
+
+/// The entry of [`PATHS`] for `path`, which can end with a slash.
+pub fn signal_at(path: &str) -> Option<Option<Signal>> {
+    let path = path.trim_end_matches('/');
+    PATHS.into_iter().find(|(known, _)| *known == path).map(|(_, signal)| signal)
+}
+
+/// The collection for a request that is not admitted yet. `None` if it has no logs or spans.
+pub fn destination(access: &Access, request: &Request<Body>) -> Option<String> {
+    let signal = signal_at(request.uri().path())??;
+    Some(collection_of(signal, request.headers(), access.tenant_of(request.headers()).as_deref()))
+}
+
+/// The collection for a request: the one in its header, or the usual one for `signal` with the prefix of the tenant.
+pub fn collection_of(signal: Signal, headers: &HeaderMap, tenant: Option<&Tenant>) -> String {
+    match headers.get(COLLECTION) {
+        Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
+        None => {
+            let prefix = tenant.and_then(|tenant| tenant.on.prefix()).unwrap_or_default();
+            format!("{prefix}{}", signal.collection())
+        }
+    }
+}
+
+/// Makes an error retryable if the same request can succeed later, and words advice for exporters.
+fn for_exporter(error: Error) -> Error {
+    match error.code() {
+        Code::RateLimited | Code::Timeout => error,
+        // After a failure of the disk the process ends, and its next start recovers.
+        code if code.retryable()
+            || code == Code::StorageFailed
+            || error.detail().starts_with(BROKEN_OFF) =>
+        {
+            Error::new(Code::Unavailable, error.detail())
+        }
+        Code::Unauthenticated if !error.detail().contains("OTEL_") => error.note(
+            "exporters read the token from OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20TOKEN",
+        ),
+        _ => error,
+    }
+}
+
+fn grpc_status(error: &Error) -> Status {
+    let usual = status_of(error);
+    let mut details = usual.get_error_details();
+    if error.retryable() {
+        details.set_retry_info(Some(RETRY_DELAY));
+    }
+    // Exporters would repeat a request after these two codes. Without `RetryInfo`, they do not after their replacements.
+    let code = match usual.code() {
+        tonic::Code::OutOfRange => tonic::Code::ResourceExhausted,
+        tonic::Code::DataLoss => tonic::Code::Internal,
+        code => code,
+    };
+    Status::with_error_details(code, usual.message(), details)
+}
+
+/// Replaces a problem document by a `google.rpc.Status`.
+async fn finish_http(encoding: Encoding, response: Response<Body>) -> Response<Body> {
+    if response.headers().get(CONTENT_TYPE).is_none_or(|media| media != PROBLEM) {
+        return response;
+    }
+    let (mut parts, body) = response.into_parts();
+    let problem = to_bytes(body, PROBLEM_BYTES_MAX).await.ok().and_then(|bytes| {
+        let problem: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+        Some(Error::new(Code::parse(problem["code"].as_str()?)?, problem["detail"].as_str()?))
+    });
+    // The response to HEAD has no body.
+    let error = for_exporter(problem.unwrap_or_else(|| Error::invalid(parts.status.to_string())));
+    if error.retryable() {
+        parts.status = match error.code() {
+            Code::RateLimited => StatusCode::TOO_MANY_REQUESTS,
+            Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        parts.headers.insert(RETRY_AFTER, RETRY_DELAY.as_secs().into());
+    }
+    parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media()));
+    parts.headers.remove(CONTENT_LENGTH);
+    let body = encoding.failure(grpc_status(&error).code().into(), error.detail());
+    Response::from_parts(parts, body.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::requests::front::refuse;
+
+    /// Whether an exporter repeats a request after this response, by the tables of the specification.
+    fn is_repeated(protocol: Protocol, response: &Response<Body>) -> bool {
+        use tonic::Code::*;
+        let Protocol::Grpc = protocol else {
+            return [429, 502, 503, 504].contains(&response.status().as_u16());
+        };
+        let status = Status::from_header_map(response.headers()).unwrap();
+        match status.code() {
+            ResourceExhausted => status.get_details_retry_info().is_some(),
+            code => [Cancelled, DeadlineExceeded, Aborted, OutOfRange, Unavailable, DataLoss]
+                .contains(&code),
+        }
+    }
+
+    #[tokio::test]
+    async fn exporters_repeat_a_request_exactly_after_passing_trouble() {
+        for protocol in [Protocol::Http, Protocol::Grpc] {
+            let export =
+                Export { signal: Some(Signal::Logs), protocol, encoding: Some(Encoding::Protobuf) };
+            for code in Code::ALL.iter().copied() {
+                let is_passing =
+                    code.retryable() || code.http_status() == 0 || code == Code::StorageFailed;
+                let of_leader = export.finish(refuse(protocol, &Error::new(code, "why"))).await;
+                assert_eq!(is_repeated(protocol, &of_leader), is_passing, "{protocol:?} {code}");
+                let forwarded = export.finish(of_leader).await;
+                assert_eq!(is_repeated(protocol, &forwarded), is_passing, "{protocol:?} {code}");
+            }
+        }
+    }
+}
