@@ -1,8 +1,8 @@
 //! The state that all requests share, and their access to the database. `requests/calls.rs` runs their calls.
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use axum::http::Extensions;
@@ -18,6 +18,7 @@ use blockdb::{
 };
 
 use crate::config::{AuthSettings, Limits};
+use crate::jobs::attesting::Attesting;
 use crate::jobs::backups::Backups;
 use crate::node::cluster::Contact;
 use crate::requests::access::{Access, Caller, FeedPlace};
@@ -59,6 +60,11 @@ pub struct ServerState {
     pub contact: Option<Contact>,
     /// Scheduled backups.
     pub backups: Arc<Backups>,
+    /// How outsiders attest the logs of `engine`, if a server does this.
+    attesting: OnceLock<Weak<Attesting>>,
+    /// The last complete verification of each collection on this node.
+    #[cfg(feature = "console")]
+    pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
     pub panics: Arc<AtomicU64>,
     /// The permits to run calls.
@@ -104,6 +110,9 @@ impl App {
             inserts: Inserts::default(),
             contact,
             backups: Arc::default(),
+            attesting: OnceLock::new(),
+            #[cfg(feature = "console")]
+            verifications: Arc::default(),
             panics: Arc::default(),
             shares: Arc::new(ArcSwap::from_pointee(Shares::new(limits))),
             hub: None,
@@ -113,7 +122,7 @@ impl App {
 
     /// Serves another group of the same node, with the same users and limits.
     pub(crate) fn of_group(&self, db: Db, contact: Contact) -> Self {
-        let state = self.state_for(&db, contact);
+        let state = self.state_for(&db, Some(contact));
         App::with_state(db, state)
     }
 
@@ -123,19 +132,39 @@ impl App {
         let state = ServerState {
             hub: Some(hub.clone()),
             commits: Commits::of_other_nodes(),
-            ..self.state_for(&db, contact)
+            ..self.state_for(&db, Some(contact))
         };
         Ok(App::with_state(db, state))
     }
 
-    fn state_for(&self, db: &Db, contact: Contact) -> ServerState {
+    /// Serves a folder that was opened read-only, with the same limits.
+    #[cfg(feature = "console")]
+    pub(crate) fn of_snapshot(&self, db: Db) -> Self {
+        let state = self.state_for(&db, None);
+        App::with_state(db, state)
+    }
+
+    /// Names the jobs that attest the logs of this group. Only the first call has an effect.
+    pub(crate) fn set_attesting(&self, attesting: &Arc<Attesting>) {
+        self.attesting.get_or_init(|| Arc::downgrade(attesting));
+    }
+
+    /// The jobs that attest the logs of this group, if a server runs them.
+    pub fn attesting(&self) -> Option<Arc<Attesting>> {
+        self.attesting.get()?.upgrade()
+    }
+
+    fn state_for(&self, db: &Db, contact: Option<Contact>) -> ServerState {
         ServerState {
             engine: db.database().clone(),
             access: self.access.clone(),
             commits: Commits::new(db.database().shard.env.clone()),
             inserts: Inserts::default(),
-            contact: Some(contact),
+            contact,
             backups: self.backups.clone(),
+            attesting: OnceLock::new(),
+            #[cfg(feature = "console")]
+            verifications: self.verifications.clone(),
             panics: self.panics.clone(),
             shares: self.shares.clone(),
             hub: None,

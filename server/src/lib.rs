@@ -41,6 +41,8 @@ pub use health::readiness::check_ready;
 pub use process::serve::Server;
 #[cfg(windows)]
 pub use process::signals::begin_service;
+#[cfg(feature = "console")]
+pub use process::viewer::view;
 pub use process::{NodeFolder, run, run_node};
 #[cfg(feature = "authority")]
 pub use transport::tls::authority;

@@ -64,6 +64,7 @@ impl Running {
         app.backups.configure(&config.backup, app.engine.shard.env.host.clock.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
         let attesting = Attesting::new(app.db.clone(), config.clone());
+        app.set_attesting(&attesting);
         let replicas = Replicas::default();
         Running {
             metrics: Metrics::new(

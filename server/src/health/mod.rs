@@ -3,6 +3,7 @@
 //! `monitor` runs the checks and raises alerts, `metrics` collects the figures, and `routes` serves both. `readiness`
 //! is a client that asks another server whether it is ready.
 
+pub mod groups;
 pub mod metrics;
 pub mod monitor;
 pub mod readiness;

@@ -27,12 +27,17 @@ td { padding: .2rem 1rem .2rem 0; vertical-align: top }
 <h1>BlockDB</h1>
 <p>An append-only document database that can prove its records. This page and the OpenAPI document
 at <a href="/openapi.json">/openapi.json</a> are generated from the same table of routes.</p>
-<h2>Routes</h2>
 "#;
 
 /// Builds the page.
 pub fn render(routes: &[Route]) -> String {
     let mut page = HEAD.to_owned();
+    if cfg!(feature = "console") {
+        page.push_str(
+            "<p>To look at the records, <a href=\"/console\">open the console</a>.</p>\n",
+        );
+    }
+    page.push_str("<h2>Routes</h2>\n");
     for route in routes {
         let (method, path) = (&route.method, template(&route.path));
         part(&mut page, format_args!("<details id=\"{}\"><summary><b>{method}</b>", route.name));

@@ -18,7 +18,7 @@ use crate::app::App;
 use crate::requests::stream::Pieces;
 
 /// Lines are collected up to this size before they are sent.
-const PIECE_BYTES: usize = 32 << 10;
+pub const PIECE_BYTES: usize = 32 << 10;
 /// A JSON text of this size is streamed. A shorter one is complete before the response begins, so that the client gets a
 /// problem document if an item cannot be read.
 pub const TEXT_BYTES_MAX: usize = 4 << 20;
@@ -77,7 +77,7 @@ where
 }
 
 /// A body that breaks off if a piece cannot be produced.
-fn body(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
+pub fn body(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
     let broken_off = |error: Error| {
         match error.code() {
             // The client reads nothing. That is not a fault of the server.

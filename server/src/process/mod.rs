@@ -4,6 +4,8 @@
 pub(crate) mod guests;
 pub mod serve;
 pub(crate) mod signals;
+#[cfg(feature = "console")]
+pub(crate) mod viewer;
 pub mod witness;
 
 use std::path::PathBuf;

@@ -42,7 +42,13 @@ const VARIANTS: [Variant; 4] = [
         name: "blockdb",
         is_program: true,
         features: &["default", "otel", "parquet", "server"],
-        dependencies: &["blockdb_audit", "blockdb_console", "blockdb_evidence", "blockdb_server", "blockdb_storage"],
+        dependencies: &[
+            "blockdb_audit",
+            "blockdb_console",
+            "blockdb_evidence",
+            "blockdb_server",
+            "blockdb_storage",
+        ],
     },
     // Packages for phones have only the feature `client`. The part `sql` checks the engine with only this feature.
     Variant {

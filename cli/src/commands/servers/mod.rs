@@ -5,3 +5,4 @@ pub mod dev;
 pub mod groups;
 pub mod health;
 pub mod serve;
+pub mod ui;

@@ -10,9 +10,11 @@ use blockdb::{
     Options, Result, VerifyOptions, VerifyReport, doc,
 };
 use blockdb_transfer::steps::documents_in;
+use clap::Args;
 use indicatif::HumanCount;
 use serde_json::json;
 
+use crate::args::Cli;
 use crate::commands::proofs::verify;
 use crate::exit::Outcome;
 use crate::files;
@@ -24,8 +26,36 @@ const SAMPLE: &[u8] = include_bytes!("../../../data/packages-sample.jsonl.gz");
 const NAME: &str = "packages";
 const KEY: &str = "bash";
 
-/// Runs the demonstration.
-pub fn run(output: &mut Output) -> Outcome {
+#[derive(Args, Debug)]
+pub struct Demo {
+    /// Show the console in a browser instead
+    #[arg(long)]
+    ui: bool,
+    /// With --ui: only print the address, and start no browser
+    #[arg(long, requires = "ui")]
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
+    no_open: bool,
+}
+
+impl Demo {
+    #[cfg_attr(not(feature = "server"), allow(unused_variables))]
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if !self.ui {
+            return tour(output);
+        }
+        #[cfg(feature = "server")]
+        return crate::commands::servers::ui::demo(cli, !self.no_open, output);
+        #[cfg(not(feature = "server"))]
+        {
+            let detail =
+                "this program was built without the feature `server`, which has the console";
+            Err(Error::new(Code::Unsupported, detail).into())
+        }
+    }
+}
+
+/// Runs the demonstration in the terminal.
+fn tour(output: &mut Output) -> Outcome {
     let folder = tempfile::Builder::new()
         .prefix("blockdb-demo-")
         .tempdir()

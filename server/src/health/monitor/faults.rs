@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use blockdb::collection::CollectionId;
 use blockdb::database::Database;
 use blockdb::disk::damage::Damage;
 use blockdb::{Db, Fault};
@@ -20,6 +21,8 @@ pub struct Passes {
     pub begun: Vec<(String, PathBuf)>,
     /// The folders of the collections that were read to their end.
     pub ended: Vec<PathBuf>,
+    /// The same collections, and the number of leaves that their passes have covered.
+    pub covered: Vec<(CollectionId, u64)>,
 }
 
 /// The open faults of a server.

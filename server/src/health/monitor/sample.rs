@@ -114,6 +114,14 @@ impl Sampler {
             Ok(sample) => {
                 running.metrics.sample(&sample, self.oldest.as_ref());
                 self.faults.add(&sample.faults, &sample.passes, &running.databases());
+                #[cfg(feature = "console")]
+                for &(id, size) in &sample.passes.covered {
+                    let at_us = running.database().shard.env.host.clock.wall_us();
+                    running
+                        .app
+                        .verifications
+                        .note(id, blockdb_console::trust::Mark { at_us, size });
+                }
                 self.last = sample;
                 None
             }
@@ -297,6 +305,10 @@ fn verify_part(
     *of_collection.operations.pass.lock() = Pass { since_ms: pass.begun_ms, ..Pass::default() };
     if !is_stuck {
         passes.ended.push(of_collection.dir.clone());
+        // The pass has reported a header that cannot be read.
+        if let Ok(Some((last, _))) = of_collection.ledger.header(pass.end_block - 1) {
+            passes.covered.push((id, last.first_seq + last.count + 1));
+        }
     }
     Ok(part)
 }

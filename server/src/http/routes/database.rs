@@ -12,8 +12,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::answer::{TEXT, told, typed};
+use crate::http::answer::{NDJSON, TEXT, told, typed};
 use crate::http::call::{Call, parse};
+use crate::http::progress::{self, Progress};
 use crate::http::route::{Answer, Route};
 use crate::http::schema::{closed, named, optional_count, text};
 
@@ -32,7 +33,8 @@ pub fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
             .takes(verify_options(false))
             .or_nothing()
-            .gives(200, "The verified data, and its faults.", named("VerifyReport")),
+            .gives(200, "The verified data, and its faults.", named("VerifyReport"))
+            .or_lines(),
         Route::new(
             Method::POST,
             "/v1/backup",
@@ -117,7 +119,8 @@ impl Drop for StopWhenDropped {
 pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
     let body = call.text().await?;
     let stop = StopWhenDropped(Arc::default());
-    let stopped = stop.0.clone();
+    let progress = Arc::new(Progress::default());
+    let (stopped, shown) = (stop.0.clone(), progress.clone());
     let verify = move |app: &App| {
         // Checking thousands of keys takes longer than other requests may wait.
         let asked: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
@@ -135,7 +138,20 @@ pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
             stop: Some(stopped),
             ..options
         };
-        app.db.verify(&options, &|_, _| {})
+        let report = app.db.verify(&options, &|done, total| progress.set(done, total))?;
+        // With the caller's own keys or claims, a fault need not be one of the database.
+        #[cfg(feature = "console")]
+        if body.is_empty() || body.trim() == "{}" {
+            app.verifications.note_report(&app.engine, &report);
+        }
+        Ok(report)
     };
-    call.answer(verify).await
+    if !call.accepts(NDJSON) {
+        return call.answer(verify).await;
+    }
+    let work = async move {
+        let _stop = stop;
+        call.run(verify).await
+    };
+    progress::lines(shown, work).await
 }

@@ -39,7 +39,8 @@ pub fn routes() -> Vec<Route> {
         )
         .takes(super::database::verify_options(true))
         .or_nothing()
-        .gives(200, "The verified data, and its faults.", named("VerifyReport")),
+        .gives(200, "The verified data, and its faults.", named("VerifyReport"))
+        .or_lines(),
     ]
 }
 

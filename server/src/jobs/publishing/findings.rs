@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use blockdb::collection::CollectionId;
 use blockdb::{Code, Error, Timestamp};
 use tokio::time::Instant;
 
@@ -16,6 +17,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub struct Findings {
     /// When the last copy was stored, in microseconds since 1970; 0 if there was none since the start.
     last_us: i64,
+    /// The size and the time of the last copy of each collection.
+    copies: BTreeMap<CollectionId, (u64, i64)>,
     /// The address of the place; `None` if nothing is published.
     place: Option<String>,
     /// Since when a checkpoint waits for its copy.
@@ -57,6 +60,16 @@ impl Standing<Findings> {
     pub fn note_stored(&self, now_us: i64) {
         self.count_success();
         self.findings().last_us = now_us;
+    }
+
+    /// Notes the size of the checkpoint of a collection that was copied.
+    pub fn note_copy(&self, id: CollectionId, size: u64, now_us: i64) {
+        self.findings().copies.insert(id, (size, now_us));
+    }
+
+    /// The size and the time of the last copy of a collection, if this server has stored one.
+    pub fn copy_of(&self, id: CollectionId) -> Option<(u64, i64)> {
+        self.findings().copies.get(&id).copied()
     }
 
     /// Notes a failure.

@@ -115,6 +115,7 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
                 sent.insert(id, signed);
                 let clock = &group.db.database().shard.env.host.clock;
                 group.published.note_stored(clock.wall_us());
+                group.published.note_copy(id, signed.size, clock.wall_us());
             }
             // It is being signed.
             Ok(false) => {}

@@ -27,9 +27,9 @@ use super::origin;
 use super::reading::{self, Wish};
 use super::{Cluster, Leader};
 use crate::node::groups::{self, Again, Groups};
-use crate::requests::agreed;
 use crate::requests::forwarded::Forwarded;
 use crate::requests::front::{Endpoint, Outcome, Protocol, refuse};
+use crate::requests::{agreed, console};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
 const HELD_BYTES_MAX: u64 = 1 << 20;
@@ -99,7 +99,8 @@ fn is_own(path: &str) -> bool {
         "/blockdb.cluster.v1.Cluster/Status",
         "/blockdb.cluster.v1.Cluster/Drain",
     ];
-    path == "/" || own.iter().any(|prefix| path.starts_with(prefix)) || is_of_node(path)
+    let is_page = path == "/" || console::is_page(path);
+    is_page || own.iter().any(|prefix| path.starts_with(prefix)) || is_of_node(path)
 }
 
 /// Whether a path belongs to an operation on the files or the machine of one node.

@@ -162,6 +162,7 @@ impl Life {
         let (groups, group) = (&self.groups, self.group);
         let app = groups.app.of_group(db.clone(), cluster.contact().clone());
         let attesting = Attesting::new(db.clone(), groups.config.clone());
+        app.set_attesting(&attesting);
         let replica =
             Arc::new(Replica { cluster: cluster.clone(), app, attesting: attesting.clone() });
         let change = |change: &dyn Fn(&mut ByGroup)| {

@@ -1,0 +1,136 @@
+//! `ui`: opens the console in a browser. For a folder, this process serves it.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use blockdb::{Code, Db, Error, Options, Result};
+use blockdb_console::pages::HOME;
+use clap::Args;
+use tempfile::TempPath;
+
+use crate::args::Cli;
+use crate::exit::Outcome;
+use crate::output::{Format, Output, note};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb --db ./data ui
+  blockdb --db https://db.example.com ui
+
+For a folder, the console runs until Ctrl-C. It changes nothing, and shows the new records of a
+program that writes meanwhile. Only this machine can connect. The printed address works once, and
+the next one is printed when it was used. A server offers its own console at /console.")]
+pub struct Ui {
+    /// Only print the address, and start no browser
+    #[arg(long)]
+    no_open: bool,
+}
+
+impl Ui {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let Some(urls) = cli.url() else {
+            cli.folder()?;
+            return Ok(serve(cli.open_files()?, !self.no_open, output)?);
+        };
+        // Each node of a cluster has the console.
+        let url = urls.split(',').next().unwrap_or(urls).trim().trim_end_matches('/');
+        if !url.starts_with("http://") && !url.starts_with("https://") {
+            let detail =
+                format!("{url} is not the address of a server; begin it with http:// or https://");
+            return Err(Error::invalid(detail).into());
+        }
+        let address = format!("{url}{HOME}");
+        output.line(&address)?;
+        if !self.no_open {
+            browse(address.as_ref(), output.format());
+        }
+        Ok(())
+    }
+}
+
+/// `demo --ui`: fills a new database, and serves its console. The database is kept only if the command line names its
+/// folder, because `BLOCKDB_DB` names the user's own database.
+pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
+    let failed = |error| Error::storage("make a temporary folder", Path::new("demo"), error);
+    let temporary = tempfile::Builder::new().prefix("blockdb-demo-").tempdir().map_err(failed)?;
+    let dir = match cli.has_db_argument {
+        true => cli.folder()?.to_owned(),
+        false => temporary.path().join("data"),
+    };
+    if cli.has_db_argument && cli.has_database() {
+        let (shown, program) = (dir.display(), &cli.program);
+        let detail = format!(
+            "{shown} already has a database; name a new folder, leave --db out, or look at this one with `{program} ui`"
+        );
+        return Err(Error::new(Code::PreconditionFailed, detail).into());
+    }
+    let count = blockdb_console::demo::create(&dir)?;
+    note(
+        output.format(),
+        &format!(
+            "{count} made-up records describe a month in a small company. On one night, money went to a wrong account. \
+             Can you find out how?"
+        ),
+    );
+    Ok(serve(Options::new().create(false).read_only(true).open(&dir)?, opens, output)?)
+}
+
+/// Serves the console for `db` until Ctrl-C.
+fn serve(db: Db, opens: bool, output: &mut Output) -> Result<()> {
+    let (format, mut page) = (output.format(), None);
+    let ready = |address: &str| {
+        let printed = output.line(address).and_then(|()| output.flush());
+        printed.map_err(|error| Error::storage("write", Path::new("standard output"), error))?;
+        note(format, "the console is at this address until Ctrl-C");
+        if opens && has_browser() {
+            browse(page.insert(page_for(address)?), format);
+        }
+        Ok(())
+    };
+    let next = move |address: &str| note(format, &format!("for another tab, open {address}"));
+    blockdb_server::view(db, ready, next)
+}
+
+/// Writes a private file that leads a browser to `address`. Other users can read the arguments of a process, so the ticket
+/// must not be one.
+fn page_for(address: &str) -> Result<TempPath> {
+    let write = || {
+        let mut file = tempfile::Builder::new().prefix("blockdb-ui-").suffix(".html").tempfile()?;
+        write!(
+            file,
+            "<!doctype html><title>BlockDB</title><meta http-equiv=\"refresh\" content=\"0;url={address}\">\
+             <a href=\"{address}\">Open the console</a>"
+        )?;
+        Ok(file.into_temp_path())
+    };
+    write().map_err(|error| Error::storage("write a file in", &std::env::temp_dir(), error))
+}
+
+/// Without a desktop, `xdg-open` would start a text browser in this terminal.
+fn has_browser() -> bool {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    cfg!(any(windows, target_os = "macos")) || is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
+}
+
+/// Lets the user's browser open a file or an address, if there is a browser.
+fn browse(target: &Path, format: Format) {
+    if !has_browser() {
+        return;
+    }
+    let program = match () {
+        () if cfg!(windows) => "explorer",
+        () if cfg!(target_os = "macos") => "open",
+        () => "xdg-open",
+    };
+    let mut command = Command::new(program);
+    command.arg(target).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    // Ctrl-C must not end the browser.
+    #[cfg(unix)]
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    // The program can run as long as the browser, so it is not awaited.
+    if let Err(error) = command.spawn() {
+        note(format, &format!("cannot start {program}: {error}; open the address in a browser"));
+    }
+}

@@ -1,0 +1,53 @@
+//! Serves `/health/groups`: the groups of a cluster with their leaders and replicas, as `blockdb cluster groups` shows them.
+
+use std::sync::Arc;
+
+use axum::http::Extensions;
+use axum::http::header::CACHE_CONTROL;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use blockdb::access::{Needs, Permission};
+use blockdb::{Code, Error};
+use blockdb_proto::cluster::GroupStatus;
+use serde_json::{Value, json};
+
+use crate::app::App;
+use crate::node::groups::Groups;
+use crate::requests::problem::Problem;
+
+/// The route. `groups` is `None` on a server that is not a node of a cluster.
+pub fn router(app: App, groups: Option<Arc<Groups>>) -> Router {
+    let answer = move |extensions: Extensions| list(app, groups, extensions);
+    Router::new().route("/health/groups", get(answer))
+}
+
+async fn list(
+    app: App,
+    groups: Option<Arc<Groups>>,
+    extensions: Extensions,
+) -> Result<Response, Problem> {
+    let app = app.of(&extensions)?;
+    if let Some(caller) = app.caller.clone() {
+        let needs = Needs::One(Permission::Operate);
+        app.administer(move |_| caller.guard.check("cluster_groups", needs, None)).await?;
+    }
+    let missing = || Error::new(Code::NotFound, "this server is not a node of a cluster");
+    let status = groups.ok_or_else(missing)?.status(None).await?;
+    let groups: Vec<Value> = status.groups.iter().map(group_to_json).collect();
+    let body = json!({ "groups": groups, "problems": status.problems });
+    Ok(([(CACHE_CONTROL, "no-store")], Json(body)).into_response())
+}
+
+fn group_to_json(group: &GroupStatus) -> Value {
+    json!({
+        "group": group.group,
+        "leader": (group.leader > 0).then_some(group.leader),
+        "voters": group.voters,
+        "joining": group.joining,
+        "leaving": group.leaving,
+        "is_complete": group.is_complete,
+        "collections": group.collections,
+        "bytes": group.bytes,
+    })
+}

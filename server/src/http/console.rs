@@ -1,0 +1,36 @@
+//! Serves the files of the console. They contain no data, so they need no token, and each node answers itself.
+
+use axum::Router;
+use axum::http::HeaderValue;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+};
+use axum::routing::get;
+use blockdb::proof::hash_leaf;
+use blockdb::text::hex;
+use blockdb_console::pages::{HTML, PAGES, POLICY, Page};
+
+/// The checker must work as a single file, so it contains its own policy. Only a header can forbid frames.
+const CHECKER_POLICY: &str = "frame-ancestors 'none'";
+
+/// The routes of the files.
+pub fn router() -> Router {
+    let text = blockdb_evidence::checker_page();
+    let checker = Page { path: "/console/checker.html", media: HTML, text };
+    let pages = PAGES.into_iter().map(|page| (page, POLICY)).chain([(checker, CHECKER_POLICY)]);
+    pages.fold(Router::new(), |router, (page, policy)| {
+        let tag = format!("\"{}\"", hex(&hash_leaf(page.text.as_bytes())[..16]));
+        let headers = [
+            (CONTENT_TYPE, HeaderValue::from_static(page.media)),
+            (CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy)),
+            (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+            (X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),
+            (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
+            // After an upgrade, a browser must not combine old and new files.
+            (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+            (ETAG, HeaderValue::try_from(tag).expect("hexadecimal digits in quotes")),
+        ];
+        router.route(page.path, get(move || std::future::ready((headers, page.text))))
+    })
+}

@@ -1,0 +1,136 @@
+//! The route that returns the matches of a filter as a file. The file is that of `blockdb export`.
+
+use std::io::{self, BufWriter, Write};
+
+use axum::http::Method;
+use axum::http::header::CONTENT_DISPOSITION;
+use blockdb::{Code, Error, LogBound, Result};
+use blockdb_transfer::steps::Export;
+use blockdb_transfer::{ExportOptions, FileFormat, When};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::sync::oneshot;
+
+use crate::app::App;
+use crate::http::answer::{NDJSON, typed, with};
+use crate::http::call::{Call, parse};
+use crate::http::route::{Answer, Route, on};
+use crate::http::routes::queries::filter;
+use crate::http::schema::{self, closed, fields, flag, named_or_null, or_null, text};
+use crate::http::stream::{self, PIECE_BYTES};
+use crate::requests::stream::Pieces;
+
+const CSV: &str = "text/csv; charset=utf-8";
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let format = json!({ "type": "string", "enum": ["jsonl", "csv"] });
+    vec![
+        on!(
+            Method::POST,
+            "/export",
+            "exportRecords",
+            "Returns matching records as a file.",
+            export
+        )
+        .query("format", format, "JSON lines (the default), or a table for spreadsheets.")
+        .takes(closed(json!({
+            "filter?": named_or_null("Filter"),
+            "fields?": or_null(fields()),
+            "as_of?": or_null(schema::time()),
+            "as_of_seq?": schema::optional_count(),
+            "all_revisions?": flag(),
+        })))
+        .gives_as(200, "All matches, the oldest first.", NDJSON, text())
+        .gives_as(200, "", CSV, text())
+        .fails(&[Code::PreconditionFailed]),
+    ]
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Selection<'a> {
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+    fields: Option<Vec<String>>,
+    as_of: Option<String>,
+    as_of_seq: Option<u64>,
+    #[serde(default)]
+    all_revisions: bool,
+}
+
+fn options_of(body: &str, format: FileFormat) -> Result<ExportOptions> {
+    let Selection { filter: raw, fields, as_of, as_of_seq, all_revisions } = parse(body)?;
+    let (filter, fields) = (filter(raw)?, fields.unwrap_or_default());
+    if format != FileFormat::Csv && !fields.is_empty() {
+        return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
+    }
+    let moment = LogBound::moment(as_of.as_deref(), as_of_seq)?;
+    let moment = Some(moment).filter(|moment| *moment != LogBound::Open);
+    let options = ExportOptions { format, filter, fields, ..ExportOptions::default() };
+    Ok(match all_revisions {
+        true => {
+            let until = moment.map(|moment| When::parse(&moment.to_string())).transpose()?;
+            ExportOptions { until, ..options }
+        }
+        false => ExportOptions { newest: moment.is_none(), as_of: moment, ..options },
+    })
+}
+
+async fn export(mut call: Call) -> Answer {
+    let (format, media, ending) = match call.query("format").as_deref() {
+        None | Some("jsonl") => (FileFormat::Jsonl, NDJSON, "jsonl"),
+        Some("csv") => (FileFormat::Csv, CSV, "csv"),
+        Some(other) => {
+            return Err(
+                Error::invalid(format!("unknown format {other:?}; use jsonl or csv")).into()
+            );
+        }
+    };
+    let body = call.text().await?;
+    let options = call.convert(body.len(), move || options_of(&body, format)).await?;
+    let name = call.path("collection");
+    // The header is sent only if the collection exists, and such a name needs no escaping.
+    let disposition = format!("attachment; filename=\"{name}.{ending}\"");
+    let (begun, has_begun) = oneshot::channel();
+    let produce = move |app: &App, pieces: &Pieces<Bytes>| {
+        let mut out = BufWriter::with_capacity(PIECE_BYTES, Sender { pieces, begun: Some(begun) });
+        let written = Export::new(&app.db.collection(&name), &options).and_then(|mut export| {
+            export.write(&mut out)?;
+            export.finish()?;
+            out.flush().map_err(|error| Error::new(Code::Unavailable, error.to_string()))
+        });
+        // An error before the first piece becomes a problem document. A later one breaks the response off.
+        match out.into_parts().0.begun {
+            Some(begun) => begun.send(written).or(Ok(())),
+            None => written,
+        }
+    };
+    let pieces = call.app.stream(produce).await?;
+    has_begun.await.map_err(|_| call.app.ended_early())??;
+    Ok(with(typed(media, stream::body(pieces)), CONTENT_DISPOSITION, &disposition))
+}
+
+/// Sends each write as a piece of the response.
+struct Sender<'a> {
+    pieces: &'a Pieces<Bytes>,
+    /// Lets the response begin. `None` after the first piece.
+    begun: Option<oneshot::Sender<Result<()>>>,
+}
+
+impl Write for Sender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(begun) = self.begun.take() {
+            // If the client has disconnected, `put` reports it.
+            let _ = begun.send(Ok(()));
+        }
+        self.pieces.put(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

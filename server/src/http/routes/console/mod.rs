@@ -1,0 +1,12 @@
+//! Public routes that the console needs in addition to the others.
+
+mod caller;
+mod export;
+mod trust;
+
+use crate::http::route::Route;
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    [caller::routes(), export::routes(), trust::routes()].into_iter().flatten().collect()
+}

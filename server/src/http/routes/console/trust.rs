@@ -1,0 +1,101 @@
+//! Routes that describe how a collection is protected, and where a record is in its tree.
+
+use axum::http::Method;
+use blockdb::access::{Needs, Permission};
+use blockdb::{Code, Error, Result};
+use blockdb_console::inclusion;
+use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::app::App;
+use crate::http::call::Call;
+use crate::http::route::{Answer, Route, on};
+use crate::http::schema::{
+    count, flag, list, object, optional_count, optional_text, or_null, text, time,
+};
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let one_of = |words: &[&str]| json!({ "type": "string", "enum": words });
+    let fact = object(json!({
+        "name": one_of(&["signed", "witnessed", "published", "verified", "backed_up"]),
+        "state": one_of(&["complete", "partial", "missing", "failed", "unknown"]),
+        "at": or_null(time()),
+        "size": optional_count(),
+        "detail": text(),
+        "command": or_null(list(text())),
+        "setting": optional_text(),
+    }));
+    let facts = object(json!({
+        "collection": text(), "size": count(), "folder": optional_text(), "facts": list(fact),
+    }));
+    let step = object(json!({
+        "side": one_of(&["left", "right"]),
+        "hash": text(), "first": count(), "end": count(), "parent": text(),
+    }));
+    let path = object(json!({
+        "seq": count(), "origin": text(), "size": count(), "signed": flag(),
+        "leaf_hash": text(), "root": text(), "path": list(step),
+    }));
+    let mut inclusion = on!(
+        Method::GET,
+        "/inclusion",
+        "getInclusion",
+        "Returns the hashes between a leaf and the root. Seals no block.",
+        include
+    )
+    .query("seq", count(), "The sequence number of the leaf.")
+    .gives(200, "The path, from the leaf upwards.", path)
+    .fails(&[Code::NotFound, Code::IntegrityViolation]);
+    inclusion.params[0].required = true;
+    vec![
+        on!(
+            Method::GET,
+            "/trust",
+            "getTrust",
+            "Returns how far a collection is signed, witnessed, published, verified and backed up.",
+            describe
+        )
+        .gives(200, "Five facts, each with advice if something is missing.", facts),
+        inclusion,
+    ]
+}
+
+async fn include(call: Call) -> Answer {
+    let missing = || Error::invalid("the parameter seq is missing");
+    let (name, seq) = (call.path("collection"), call.number("seq")?.ok_or_else(missing)?);
+    call.answer(move |app| inclusion::of(app.reach("prove", &name)?, &name, seq)).await
+}
+
+async fn describe(call: Call) -> Answer {
+    let name = call.path("collection");
+    call.answer(move |app| trust_of(app, &name)).await
+}
+
+fn trust_of(app: &App, name: &str) -> Result<Trust> {
+    app.check("trust", Needs::Sight, name, None)?;
+    let id = app.engine.shard.snapshot().by_name(name)?.core.id;
+    // Failures name places and the collections of others.
+    let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
+    let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
+    let shown = |failure: Option<String>| {
+        failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
+    };
+    let backups = app.backups.state();
+    let backups = backups.map(|state| Job { last: state.last_us, failure: shown(state.failure) });
+    let mut jobs = Jobs { backups, ..Jobs::default() };
+    if let Some(attesting) = app.attesting() {
+        let (witnesses, published) = (attesting.witnesses.load(), &attesting.published);
+        let now = Instant::now();
+        jobs.witnessing = (!witnesses.is_empty()).then(|| Job {
+            last: None,
+            failure: shown(witnesses.iter().find_map(|witness| witness.complaint(now))),
+        });
+        jobs.publishing = published.is_used().then(|| Job {
+            last: published.copy_of(id).map(|(size, at_us)| Mark { at_us, size }),
+            failure: shown(published.complaint(now)),
+        });
+    }
+    trust::of(&app.engine, name, jobs, &app.verifications)
+}

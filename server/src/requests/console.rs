@@ -1,0 +1,26 @@
+//! Recognises the requests that lead a browser to the console.
+
+use axum::body::Body;
+use axum::http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, LOCATION};
+use axum::http::{Method, Request, Response, StatusCode};
+use axum::response::IntoResponse;
+
+const HOME: &str = "/console";
+
+/// Whether `path` belongs to the files of the console.
+pub fn is_page(path: &str) -> bool {
+    let rest = path.strip_prefix(HOME).filter(|_| cfg!(feature = "console"));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Sends a browser that opens `/` without a token to the console, which asks for one.
+pub fn redirection(request: &Request<Body>) -> Option<Response<Body>> {
+    let headers = request.headers();
+    let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let is_browser = cfg!(feature = "console")
+        && (request.method(), request.uri().path()) == (&Method::GET, "/")
+        && accepted.is_some_and(|media| media.contains("text/html"))
+        && !headers.contains_key(AUTHORIZATION);
+    let headers = [(LOCATION, HOME), (CACHE_CONTROL, "no-store")];
+    is_browser.then(|| (StatusCode::SEE_OTHER, headers).into_response())
+}
