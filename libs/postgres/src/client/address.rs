@@ -1,0 +1,295 @@
+//! Where a database is and how to log in: the parameters of an address, completed by environment
+//! variables and defaults. See <https://www.postgresql.org/docs/current/libpq-connect.html>.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use blockdb::{Code, Error, Result};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use zeroize::Zeroizing;
+
+use super::syntax::{self, malformed};
+
+/// The supported parameters, with their environment variables.
+const SUPPORTED: &[(&str, &str)] = &[
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("port", "PGPORT"),
+    ("dbname", "PGDATABASE"),
+    ("user", "PGUSER"),
+    ("password", "PGPASSWORD"),
+    ("passfile", "PGPASSFILE"),
+    ("connect_timeout", "PGCONNECT_TIMEOUT"),
+    ("application_name", "PGAPPNAME"),
+    ("options", "PGOPTIONS"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslkey", "PGSSLKEY"),
+    ("channel_binding", "PGCHANNELBINDING"),
+];
+
+/// Other parameters of libpq, with their variables and the values that this client meets anyway.
+/// To ignore another value could connect to another server, or with less protection.
+const UNSUPPORTED: &[(&str, &str, &[&str])] = &[
+    ("client_encoding", "", &["UTF8", "utf8", "UTF-8", "utf-8"]),
+    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"]),
+    ("keepalives", "", &["1"]),
+    ("keepalives_count", "", &[]),
+    ("keepalives_idle", "", &[]),
+    ("keepalives_interval", "", &[]),
+    ("load_balance_hosts", "PGLOADBALANCEHOSTS", &["disable"]),
+    ("replication", "", &[]),
+    ("require_auth", "PGREQUIREAUTH", &[]),
+    ("requirepeer", "PGREQUIREPEER", &[]),
+    ("requiressl", "PGREQUIRESSL", &["0"]),
+    ("service", "PGSERVICE", &[]),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", &["TLSv1.3"]),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+    ("sslcertmode", "PGSSLCERTMODE", &["allow"]),
+    ("sslcompression", "", &["0"]),
+    ("sslcrl", "PGSSLCRL", &[]),
+    ("sslcrldir", "PGSSLCRLDIR", &[]),
+    ("sslnegotiation", "PGSSLNEGOTIATION", &["postgres"]),
+    ("sslpassword", "", &[]),
+    ("sslsni", "PGSSLSNI", &["1"]),
+    ("target_session_attrs", "PGTARGETSESSIONATTRS", &["any"]),
+    ("tcp_user_timeout", "", &[]),
+];
+
+/// The folders in which builds of PostgreSQL create their socket.
+pub(super) const SOCKET_FOLDERS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+/// libpq has no limit. A service has to report a server that does not answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+/// The parameter `sslmode`, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// The parameter `channel_binding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Binding {
+    Disable,
+    Prefer,
+    Require,
+}
+
+/// The address of a database. It is displayed as a URI without password and options.
+#[derive(Clone)]
+pub struct Address {
+    /// A name, an IP address, or the folder of a Unix socket.
+    pub(super) host: String,
+    pub(super) host_ip: Option<IpAddr>,
+    pub(super) port: u16,
+    database: String,
+    user: String,
+    pub(super) password: Option<Zeroizing<String>>,
+    pub(super) password_file: Option<PathBuf>,
+    pub(super) connect_timeout: Option<Duration>,
+    pub(super) application: String,
+    pub(super) options: Option<String>,
+    pub(super) ssl_mode: SslMode,
+    pub(super) binding: Binding,
+    pub(super) root_file: Option<PathBuf>,
+    pub(super) revocation_file: Option<PathBuf>,
+    pub(super) certificate_file: Option<PathBuf>,
+    pub(super) key_file: Option<PathBuf>,
+}
+
+impl Address {
+    /// Reads `postgres://user:password@host:port/database?name=value` or `name=value name=value`.
+    /// The variables `PGHOST`, `PGPASSWORD` and so on supply what is missing. Files with passwords
+    /// and certificates are read for each connection, so that they can be replaced.
+    ///
+    /// Returns `invalid_argument` for a malformed address, and `unsupported` for a parameter of
+    /// libpq that this client lacks.
+    pub fn parse(text: &str) -> Result<Address> {
+        Address::parse_with(text, |name| std::env::var(name).ok())
+    }
+
+    /// The same with other environment variables than those of the process.
+    pub fn parse_with(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Address> {
+        let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let values = values(text, &variable)?;
+        let get = |name: &str| values.get(name).map(|it| it.as_str()).filter(|it| !it.is_empty());
+
+        // The server.
+        if ["host", "hostaddr", "port"].into_iter().filter_map(get).any(|it| it.contains(',')) {
+            let detail = "the address of PostgreSQL names several hosts; name only the primary";
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+        let port = get("port").unwrap_or("5432").trim().parse().ok().filter(|port| *port > 0);
+        let port = port.ok_or_else(|| malformed("the port is not a number from 1 to 65535"))?;
+        let host_ip = get("hostaddr").map(str::parse).transpose();
+        let host_ip = host_ip.map_err(|_| malformed("hostaddr is not an IP address"))?;
+        let host = get("host").or(get("hostaddr")).unwrap_or_else(|| default_host(port));
+        let seconds = get("connect_timeout").map(str::parse::<i32>).transpose();
+        let connect_timeout = match seconds {
+            Ok(None) => Some(CONNECT_TIMEOUT),
+            Ok(Some(..=0)) => None,
+            Ok(Some(seconds)) => Some(Duration::from_secs(seconds.unsigned_abs().into())),
+            Err(_) => return Err(malformed("connect_timeout is not a whole number of seconds")),
+        };
+
+        // The user and the user's files.
+        let account = || ["USER", "LOGNAME", "USERNAME"].into_iter().find_map(&variable);
+        let user = get("user").map(str::to_owned).or_else(account);
+        let user = user.ok_or_else(|| malformed("it names no user"))?;
+        let (home, folder, passwords) = match cfg!(windows) {
+            true => (variable("APPDATA"), "postgresql", "postgresql/pgpass.conf"),
+            false => (variable("HOME"), ".postgresql", ".pgpass"),
+        };
+        let in_home = |name: &str| home.as_ref().map(|home| Path::new(home).join(name));
+        let file = |parameter: &str, name: &str| {
+            get(parameter).map(PathBuf::from).or_else(|| in_home(&format!("{folder}/{name}")))
+        };
+
+        Ok(Address {
+            host: host.to_owned(),
+            host_ip,
+            port,
+            database: get("dbname").unwrap_or(&user).to_owned(),
+            user,
+            password: get("password").map(|it| Zeroizing::new(it.to_owned())),
+            password_file: get("passfile").map(PathBuf::from).or_else(|| in_home(passwords)),
+            connect_timeout,
+            application: get("application_name").unwrap_or("blockdb").to_owned(),
+            options: get("options").map(str::to_owned),
+            ssl_mode: ssl_mode(get("sslmode"), get("sslrootcert") == Some("system"))?,
+            binding: match get("channel_binding") {
+                Some("disable") => Binding::Disable,
+                Some("prefer") | None => Binding::Prefer,
+                Some("require") => Binding::Require,
+                Some(_) => return Err(one_of("channel_binding", "disable, prefer or require")),
+            },
+            root_file: file("sslrootcert", "root.crt"),
+            revocation_file: file("sslcrl", "root.crl"),
+            certificate_file: file("sslcert", "postgresql.crt"),
+            key_file: file("sslkey", "postgresql.key"),
+        })
+    }
+
+    /// The name of the database.
+    pub fn database(&self) -> &str {
+        &self.database
+    }
+
+    /// The name of the role that logs in.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// The path of the Unix socket, unless the address uses TCP.
+    pub(super) fn socket(&self) -> Option<PathBuf> {
+        let is_folder = self.host.starts_with('/') && self.host_ip.is_none();
+        is_folder.then(|| socket_in(&self.host, self.port))
+    }
+}
+
+/// The parameters of the address, and of the environment where the address lacks them.
+fn values(
+    text: &str,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> Result<BTreeMap<String, Zeroizing<String>>> {
+    let mut values = BTreeMap::new();
+    let mut follows_password = false;
+    for (name, value) in syntax::parameters(text)? {
+        let mut known = SUPPORTED.iter().map(|it| it.0).chain(UNSUPPORTED.iter().map(|it| it.0));
+        if !known.any(|known| known == name) {
+            let names: Vec<&str> = SUPPORTED.iter().map(|it| it.0).collect();
+            // Such a name can be the rest of a password with a space or an ampersand.
+            let name = if follows_password { "after the password" } else { &format!("{name:?}") };
+            return Err(Error::invalid(format!(
+                "the address of PostgreSQL has an unknown parameter {name}; use only {}",
+                names.join(", ")
+            )));
+        }
+        let is_in_credentials = text.contains("://") && !text.contains("password=");
+        follows_password = name == "password" && !is_in_credentials;
+        values.insert(name, value);
+    }
+    for (name, variable_name, met) in UNSUPPORTED {
+        let (value, source) = match values.get(*name) {
+            Some(value) => (Some(value.to_string()), format!("the parameter {name}")),
+            None if variable_name.is_empty() => continue,
+            None => (variable(variable_name), format!("the variable {variable_name}")),
+        };
+        if value.is_some_and(|value| !value.is_empty() && !met.contains(&value.as_str())) {
+            let detail = format!("{source} of PostgreSQL is not supported; remove it");
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+    }
+    for (name, variable_name) in SUPPORTED {
+        if let Some(value) = variable(variable_name) {
+            values.entry((*name).to_owned()).or_insert(Zeroizing::new(value));
+        }
+    }
+    Ok(values)
+}
+
+fn ssl_mode(word: Option<&str>, trusts_system: bool) -> Result<SslMode> {
+    Ok(match word {
+        Some("verify-full") => SslMode::VerifyFull,
+        None if trusts_system => SslMode::VerifyFull,
+        // Public authorities certify every host, so only the name identifies the server.
+        _ if trusts_system => {
+            return Err(one_of("with sslrootcert=system, sslmode", "verify-full"));
+        }
+        Some("disable") => SslMode::Disable,
+        Some("allow") => SslMode::Allow,
+        Some("prefer") | None => SslMode::Prefer,
+        Some("require") => SslMode::Require,
+        Some("verify-ca") => SslMode::VerifyCa,
+        Some(_) => {
+            let words = "disable, allow, prefer, require, verify-ca or verify-full";
+            return Err(one_of("sslmode", words));
+        }
+    })
+}
+
+fn one_of(parameter: &str, words: &str) -> Error {
+    Error::invalid(format!("in the address of PostgreSQL, {parameter} must be {words}"))
+}
+
+fn default_host(port: u16) -> &'static str {
+    if cfg!(windows) {
+        return "localhost";
+    }
+    // Every user can create a socket in /tmp. Use it only where the other folder does not exist.
+    let [packaged, temporary] = SOCKET_FOLDERS;
+    let is_temporary = !Path::new(packaged).exists() && socket_in(temporary, port).exists();
+    if is_temporary { temporary } else { packaged }
+}
+
+fn socket_in(folder: &str, port: u16) -> PathBuf {
+    Path::new(folder).join(format!(".s.PGSQL.{port}"))
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let escape = |text| utf8_percent_encode(text, ESCAPED);
+        write!(f, "postgres://{}@", escape(&self.user))?;
+        match self.host.parse() {
+            Ok(IpAddr::V6(_)) => write!(f, "[{}]", self.host)?,
+            _ => write!(f, "{}", escape(&self.host))?,
+        }
+        write!(f, ":{}/{}", self.port, escape(&self.database))
+    }
+}
+
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

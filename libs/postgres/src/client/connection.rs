@@ -1,0 +1,237 @@
+//! A session: queries with results as text, and the two-way copy that carries replication.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use blockdb::{Code, Error, Result};
+use bytes::Bytes;
+use postgres_protocol::message::frontend;
+
+use super::Address;
+use super::login::log_in;
+use super::refusal::Refusal;
+use super::wire::{Wire, lost, unexpected};
+
+/// Settings of a session, with the first version of PostgreSQL that has them. They replace those
+/// of the server, the database and the role.
+const SETTINGS: &[(&str, u32)] = &[
+    ("statement_timeout = 0", 0),
+    ("lock_timeout = 0", 0),
+    ("idle_in_transaction_session_timeout = 0", 90_600),
+    ("idle_session_timeout = 0", 140_000),
+    ("transaction_timeout = 0", 170_000),
+    // The text of values.
+    ("DateStyle = 'ISO, YMD'", 0),
+    ("TimeZone = 'UTC'", 0),
+    ("IntervalStyle = 'iso_8601'", 0),
+    ("extra_float_digits = 3", 0),
+    ("bytea_output = 'hex'", 0),
+    ("lc_monetary = 'C'", 0),
+    ("quote_all_identifiers = off", 0),
+    // The meaning of queries. A policy that would hide rows becomes an error.
+    ("standard_conforming_strings = on", 0),
+    ("search_path = ''", 0),
+    ("row_security = off", 90_500),
+];
+
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// SQL only.
+    Sql,
+    /// SQL and the commands of logical replication. The role needs the right `REPLICATION`.
+    Replication,
+}
+
+/// A session with PostgreSQL. Its `search_path` is empty, so queries name the schema of a table.
+pub struct Connection {
+    /// `None` after a failure that leaves the session in an unknown state.
+    wire: Option<Wire>,
+    version: u32,
+    sqlstate: Option<String>,
+}
+
+impl Connection {
+    /// Connects and logs in.
+    pub fn connect(address: &Address, mode: Mode) -> Result<Connection> {
+        let wire = Some(log_in(address, mode)?);
+        let mut connection = Connection { wire, version: 0, sqlstate: None };
+        connection.results(address.connect_timeout, |_| Ok(()))?;
+        let known = SETTINGS.iter().filter(|(_, since)| *since <= connection.version);
+        let settings: String = known.map(|(setting, _)| format!("SET {setting};")).collect();
+        connection.begin(&settings)?;
+        connection.results(address.connect_timeout, |_| Ok(()))?;
+        Ok(connection)
+    }
+
+    /// The server's version as in `server_version_num`: 150004 for 15.4.
+    pub fn server_version(&self) -> u32 {
+        self.version
+    }
+
+    /// PostgreSQL's code for the error of the last query or stream, such as `42P01`.
+    pub fn last_sqlstate(&self) -> Option<&str> {
+        self.sqlstate.as_deref()
+    }
+
+    /// Runs one or more statements, and returns the rows of all. `None` is NULL.
+    pub fn query(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| unexpected(b'D'));
+        let mut rows = Vec::new();
+        self.query_each(sql, |row| {
+            rows.push(row.iter().map(|it| it.map(text).transpose()).collect::<Result<_>>()?);
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Calls `each` for every row as it arrives. If `each` fails, the connection is closed, because
+    /// the remaining rows can take hours. After an error of a statement, it stays open.
+    pub fn query_each(
+        &mut self,
+        sql: &str,
+        each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+    ) -> Result<()> {
+        self.begin(sql)?;
+        self.results(None, each)
+    }
+
+    /// Runs `START_REPLICATION`. Afterwards only [`Self::receive`] and [`Self::send`] can be used.
+    pub fn start_copy_both(&mut self, command: &str) -> Result<()> {
+        self.begin(command)?;
+        match self.next(None)? {
+            Some((b'W', _)) => Ok(()),
+            Some((b'E', body)) => {
+                let error = self.refused(&body);
+                if self.wire.is_some() {
+                    self.results(None, |_| Ok(()))?;
+                }
+                Err(error)
+            }
+            other => Err(self.close(unexpected(other.map_or(0, |(tag, _)| tag)))),
+        }
+    }
+
+    /// The next message of the stream, or `None` if the server sends nothing for `timeout`. With a
+    /// timeout of zero, the call does not wait. An error closes the connection.
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<Bytes>> {
+        let error = match self.next(Some(timeout))? {
+            None => return Ok(None),
+            Some((b'd', payload)) => return Ok(Some(payload)),
+            Some((b'E', body)) => self.refused(&body),
+            Some((b'c' | b'C', _)) => {
+                Error::new(Code::Unavailable, "PostgreSQL has ended the stream to shut down")
+            }
+            Some((tag, _)) => unexpected(tag),
+        };
+        Err(self.close(error))
+    }
+
+    /// Sends a message into the stream.
+    pub fn send(&mut self, payload: &[u8]) -> Result<()> {
+        let sent =
+            self.wire()?.send(|out| frontend::CopyData::new(payload).map(|it| it.write(out)));
+        sent.map_err(|error| self.close(error))
+    }
+
+    fn begin(&mut self, sql: &str) -> Result<()> {
+        self.sqlstate = None;
+        let sent = self.wire()?.send(|out| frontend::query(sql, out));
+        sent.map_err(|error| self.close(error))
+    }
+
+    /// Reads messages until the server is ready for the next query.
+    fn results(
+        &mut self,
+        timeout: Option<Duration>,
+        mut each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+    ) -> Result<()> {
+        let mut outcome = Ok(());
+        while self.wire.is_some() {
+            let handled = match self.next(timeout)? {
+                Some((b'D', body)) => match columns(&body) {
+                    Some(row) => each(&row),
+                    None => Err(unexpected(b'D')),
+                },
+                Some((b'E', body)) => {
+                    outcome = Err(self.refused(&body));
+                    Ok(())
+                }
+                Some((b'Z', _)) => break,
+                // Names of columns, the end of a statement, an empty one, and the key to cancel.
+                Some((b'T' | b'C' | b'I' | b'K', _)) => Ok(()),
+                Some((tag, _)) => Err(unexpected(tag)),
+                None => Err(lost(ErrorKind::TimedOut.into())),
+            };
+            handled.map_err(|error| self.close(error))?;
+        }
+        outcome
+    }
+
+    /// The next message, other than those that the server can send at any time.
+    fn next(&mut self, timeout: Option<Duration>) -> Result<Option<(u8, Bytes)>> {
+        loop {
+            match self.wire()?.receive(timeout).map_err(|error| self.close(error))? {
+                Some((b'S', body)) => {
+                    if let Some(text) = body.strip_prefix(b"server_version\0") {
+                        self.version = version(&String::from_utf8_lossy(text));
+                    }
+                }
+                Some((b'N' | b'A', _)) => {}
+                message => return Ok(message),
+            }
+        }
+    }
+
+    fn refused(&mut self, body: &[u8]) -> Error {
+        let refusal = Refusal::read(body);
+        let error = refusal.error();
+        self.sqlstate = Some(refusal.sqlstate);
+        if refusal.is_fatal { self.close(error) } else { error }
+    }
+
+    fn close(&mut self, cause: Error) -> Error {
+        self.wire = None;
+        cause
+    }
+
+    fn wire(&mut self) -> Result<&mut Wire> {
+        let closed = || Error::new(Code::Unavailable, "the connection to PostgreSQL is closed");
+        self.wire.as_mut().ok_or_else(closed)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(wire) = &mut self.wire {
+            // If this fails, the session still ends. The server only logs a line more.
+            let _ = wire.send(|out| {
+                frontend::terminate(out);
+                Ok(())
+            });
+        }
+    }
+}
+
+/// The values of a `DataRow`. Each has a length, which is -1 for NULL.
+fn columns(body: &[u8]) -> Option<Vec<Option<&[u8]>>> {
+    let (count, mut rest) = body.split_first_chunk()?;
+    let count = usize::from(u16::from_be_bytes(*count));
+    let mut row = Vec::with_capacity(count);
+    for _ in 0..count {
+        let length = i32::from_be_bytes(rest.split_off(..4)?.try_into().ok()?);
+        row.push(match usize::try_from(length) {
+            Ok(length) => Some(rest.split_off(..length)?),
+            Err(_) => None,
+        });
+    }
+    rest.is_empty().then_some(row)
+}
+
+/// Reads `15.4 (Debian 15.4-1)`, `18beta1` or `9.6.24`.
+fn version(text: &str) -> u32 {
+    let digits = text.split(|it: char| !it.is_ascii_digit() && it != '.').next().unwrap_or("");
+    let mut parts = digits.split('.').map(|part| part.parse::<u8>().map_or(0, u32::from));
+    let [major, minor, patch] = [(); 3].map(|()| parts.next().unwrap_or(0));
+    major * 10_000 + if major < 10 { minor * 100 + patch } else { minor }
+}

@@ -1,0 +1,42 @@
+//! A blocking client for PostgreSQL: simple queries, and the stream of logical replication.
+//!
+//! An [`Address`] has the meaning that it has for `psql`. A [`Connection`] sets all options that
+//! change how values are printed, so that a value has the same text in a query and in the stream.
+//!
+//! An outage has the code `unavailable`, and the caller can connect again. Errors that need a
+//! person, such as a wrong password or certificate, have codes that are not retryable.
+//!
+//! The protocol: <https://www.postgresql.org/docs/current/protocol.html>.
+
+mod address;
+mod certificate;
+mod chain;
+mod connection;
+mod login;
+mod password;
+mod refusal;
+mod syntax;
+mod tls;
+mod wire;
+
+pub use address::Address;
+pub use connection::{Connection, Mode};
+
+/// Quotes the name of a table, a column or another object.
+///
+/// ```
+/// assert_eq!(blockdb_postgres::client::identifier(r#"a"b"#), r#""a""b""#);
+/// ```
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Quotes a text for SQL and for replication commands. Backslashes have no special meaning, because
+/// a [`Connection`] sets `standard_conforming_strings`.
+///
+/// ```
+/// assert_eq!(blockdb_postgres::client::literal("it's"), "'it''s'");
+/// ```
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

@@ -1,0 +1,225 @@
+//! TLS with the files and modes of libpq: <https://www.postgresql.org/docs/current/libpq-ssl.html>.
+#![allow(clippy::disallowed_methods, reason = "files of the operator's, not of a database")]
+
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use blockdb::{Code, Error, Result};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore,
+    SignatureScheme, StreamOwned,
+};
+
+use super::address::{Address, SslMode};
+use super::certificate::Certificate;
+use super::chain::{Trust, covers, is_signed};
+use super::wire::{Socket, lost};
+
+/// Starts TLS after the server has agreed to it.
+pub(super) fn handshake(mut stream: TcpStream, address: &Address) -> Result<Socket> {
+    let failed = |error| Error::invalid(format!("TLS to {address} cannot start: {error}"));
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = Verifier {
+        roots: roots(address)?,
+        host: (address.ssl_mode == SslMode::VerifyFull).then(|| address.host.clone()),
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let identity = identity(address, &provider)?;
+    let builder = ClientConfig::builder_with_provider(provider);
+    let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let config = match identity {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    };
+    let name = match ServerName::try_from(address.host.clone()) {
+        Ok(name) => name,
+        Err(_) => stream.peer_addr().map_err(lost)?.ip().into(),
+    };
+    let mut connection = ClientConnection::new(Arc::new(config), name).map_err(failed)?;
+    while connection.is_handshaking() {
+        connection.complete_io(&mut stream).map_err(lost)?;
+    }
+    Ok(Socket::Tls(Box::new(StreamOwned::new(connection, stream))))
+}
+
+/// The error for a failure of TLS that a new connection would have too.
+pub(super) fn refusal(error: &rustls::Error) -> Option<Error> {
+    let detail = match error {
+        rustls::Error::General(why) => format!("the certificate of PostgreSQL is refused: {why}"),
+        rustls::Error::InvalidCertificate(_) => format!("TLS with PostgreSQL has failed: {error}"),
+        rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_) => format!(
+            "PostgreSQL refuses TLS ({error}); check that it trusts the certificate in sslcert, \
+             offers TLS 1.2 or 1.3, and has a key of RSA, P-256, P-384 or Ed25519"
+        ),
+        _ => return None,
+    };
+    Some(Error::new(Code::Unauthenticated, detail))
+}
+
+fn existing(path: &Option<PathBuf>) -> Option<&Path> {
+    // A file that may exist is read, so that the error is reported.
+    path.as_deref().filter(|path| path.try_exists().unwrap_or(true))
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let why = match all {
+        Ok(all) if !all.is_empty() => return Ok(all),
+        Ok(_) => "it has none in the format PEM".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Error::invalid(format!("cannot read certificates from {}: {why}", path.display())))
+}
+
+/// The trusted certificates. If their file exists, the server is verified in every mode.
+fn roots(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>> {
+    if address.root_file.as_deref() == Some(Path::new("system")) {
+        return Ok(Some(rustls_native_certs::load_native_certs().certs));
+    }
+    let Some(path) = existing(&address.root_file) else {
+        if address.ssl_mode < SslMode::VerifyCa {
+            return Ok(None);
+        }
+        let path = address.root_file.as_deref().unwrap_or(Path::new("root.crt")).display();
+        return Err(Error::invalid(format!(
+            "the root certificate {path} does not exist; set sslrootcert to the file with the root \
+             certificate of the server's authority, or to \"system\" for a public authority"
+        )));
+    };
+    if let Some(list) = existing(&address.revocation_file) {
+        let list = list.display();
+        let detail = format!("the revocation list {list} is not supported; run without this file");
+        return Err(Error::new(Code::Unsupported, detail));
+    }
+    certificates(path).map(Some)
+}
+
+/// The client's certificate and key, if the file of the certificate exists.
+fn identity(address: &Address, provider: &CryptoProvider) -> Result<Option<CertifiedKey>> {
+    let Some(path) = existing(&address.certificate_file) else { return Ok(None) };
+    let chain = certificates(path)?;
+    let Some(key_path) = existing(&address.key_file) else {
+        let path = path.display();
+        return Err(Error::invalid(format!(
+            "{path} has no key; set sslkey to the file of its key"
+        )));
+    };
+    let file = key_path.display();
+    #[cfg(unix)]
+    if let Ok(found) = std::fs::metadata(key_path) {
+        use std::os::unix::fs::MetadataExt;
+        // Root can share a key with a group.
+        if found.mode() & if found.uid() == 0 { 0o037 } else { 0o077 } != 0 {
+            let detail =
+                format!("other users have access to the key {file}; run: chmod 600 {file}");
+            return Err(Error::invalid(detail));
+        }
+    }
+    let unusable = |why: &dyn std::fmt::Display| {
+        Error::invalid(format!(
+            "the key {file} cannot be used: {why}. It must be PEM without a passphrase, as \
+             `openssl pkey -in {file}` prints it"
+        ))
+    };
+    let key = PrivateKeyDer::from_pem_file(key_path).map_err(|error| unusable(&error))?;
+    let key = provider.key_provider.load_private_key(key).map_err(|error| unusable(&error))?;
+    if let (Some(public), Some(certificate)) = (key.public_key(), Certificate::read(&chain[0]))
+        && *public != *certificate.key
+    {
+        return Err(Error::invalid(format!("{file} is not the key of {}", path.display())));
+    }
+    Ok(Some(CertifiedKey::new(chain, key)))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts every certificate.
+    roots: Option<Vec<CertificateDer<'static>>>,
+    /// The name that the certificate must have.
+    host: Option<String>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+fn read<'a>(certificate: &'a CertificateDer) -> Result<Certificate<'a>, rustls::Error> {
+    Certificate::read(certificate).ok_or(CertificateError::BadEncoding.into())
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        encoded: &CertificateDer,
+        intermediates: &[CertificateDer],
+        name: &ServerName,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        let leaf = read(encoded)?;
+        let trust = Trust {
+            roots: roots.iter().filter_map(|it| Certificate::read(it)).collect(),
+            intermediates: intermediates.iter().filter_map(|it| Certificate::read(it)).collect(),
+            algorithms: self.algorithms.all,
+            now_seconds: now.as_secs(),
+        };
+        let chain = trust.chain(&leaf).map_err(rustls::Error::General)?;
+
+        // webpki checks the constraints of names. They apply only to alternative names there.
+        if let [_, between @ .., root] = &chain[..]
+            && chain[1..].iter().any(|it| it.constrains_names)
+        {
+            let (parsed, mut store) =
+                (ParsedCertificate::try_from(encoded)?, RootCertStore::empty());
+            store.add(root.encoded.into())?;
+            let between: Vec<CertificateDer> = between.iter().map(|it| it.encoded.into()).collect();
+            let all = self.algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(&parsed, &store, &between, now, all)?;
+            verify_server_name(&parsed, name)?;
+        }
+        if let Some(host) = &self.host {
+            let names = leaf.names(host);
+            if !names.iter().any(|name| covers(name, host)) {
+                return Err(rustls::Error::General(format!(
+                    "it is for {names:?}, not for {host:?}; use one of its names as the host"
+                )));
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let named = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = named.flat_map(|(_, algorithms)| *algorithms);
+        match is_signed(&read(certificate)?, algorithms, message, signed.signature()) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let key = read(certificate)?.key.into();
+        rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,88 @@
+//! The conversion for each group of types.
+
+use blockdb::{Error, Result, Timestamp, Value};
+
+use super::{array, json};
+
+/// How the values of a type are converted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// `boolean`.
+    Bool,
+    /// Integers of up to 64 bits.
+    Integer,
+    /// `real` and `double precision`.
+    Float,
+    /// `money`. PostgreSQL stores a number of the smallest units.
+    Money {
+        /// The digits after the point in the currency of the database.
+        decimals: u8,
+    },
+    /// `timestamp with time zone`.
+    Moment,
+    /// `bytea`.
+    Binary,
+    /// `json` and `jsonb`.
+    Json,
+    /// An array with any number of dimensions.
+    Array {
+        /// The kind of the elements.
+        element: Box<Kind>,
+        /// The character between elements.
+        delimiter: u8,
+    },
+    /// All other types, including `numeric`.
+    Text,
+}
+
+impl Kind {
+    /// The value whose text is `text`. Fails only for a text that PostgreSQL does not print for this
+    /// type. The error does not quote it, because it can be confidential.
+    pub fn value(&self, text: &[u8]) -> Result<Value> {
+        let value = std::str::from_utf8(text).ok().and_then(|text| self.read(text));
+        value.ok_or_else(|| {
+            let length = text.len();
+            Error::invalid(format!("PostgreSQL has sent {length} bytes that are no {self:?} value"))
+        })
+    }
+
+    pub(super) fn read(&self, text: &str) -> Option<Value> {
+        let unchanged = || Value::String(text.to_owned());
+        Some(match self {
+            Kind::Text => unchanged(),
+            Kind::Integer => Value::Int(text.parse().ok()?),
+            Kind::Bool if text == "t" || text == "f" => Value::Bool(text == "t"),
+            Kind::Bool => return None,
+            Kind::Float => match text.parse::<f64>().ok()? {
+                float if float.is_finite() => Value::Float(float),
+                _ => unchanged(),
+            },
+            Kind::Money { decimals } => Value::String(amount(text, usize::from(*decimals))?),
+            Kind::Moment => Timestamp::parse_loosely(text).map_or_else(unchanged, Value::Timestamp),
+            Kind::Binary => Value::Binary(bytes(text)?),
+            Kind::Json => json::read(text).unwrap_or_else(unchanged),
+            Kind::Array { .. } if text.starts_with('[') => unchanged(),
+            Kind::Array { element, delimiter } => array::read(text, element, *delimiter)?,
+        })
+    }
+}
+
+/// Converts `-$1,234.56`. In the locale C, the point is always before the last two digits.
+fn amount(text: &str, decimals: usize) -> Option<String> {
+    let (sign, digits) = text.split_once('$')?;
+    let units: u64 = digits.replace([',', '.'], "").parse().ok()?;
+    let digits = format!("{units:0width$}", width = decimals + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - decimals);
+    Some(format!("{sign}{whole}{}{fraction}", if decimals == 0 { "" } else { "." }))
+}
+
+/// Converts `\x00ff`.
+fn bytes(text: &str) -> Option<Vec<u8>> {
+    let (pairs, []) = text.strip_prefix("\\x")?.as_bytes().as_chunks() else { return None };
+    let digit = |digit: u8| char::from(digit).to_digit(16);
+    let mut bytes = Vec::with_capacity(pairs.len());
+    for [high, low] in pairs {
+        bytes.push(((digit(*high)? << 4) | digit(*low)?) as u8);
+    }
+    Some(bytes)
+}

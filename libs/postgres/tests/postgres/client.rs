@@ -1,0 +1,297 @@
+//! The client against a real server. Logins are compared with those of `psql`.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests use real files")]
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::Duration;
+
+use blockdb::{Code, Error, Result};
+use blockdb_postgres::client::{Address, Connection, Mode, identifier, literal};
+
+use crate::server::Server;
+
+fn parse(text: &str) -> Result<Address> {
+    Address::parse_with(text, |name| (name == "USER").then(|| "ada".to_owned()))
+}
+
+fn connect(text: &str, mode: Mode) -> Result<Connection> {
+    Connection::connect(&parse(text)?, mode)
+}
+
+fn one(connection: &mut Connection, sql: &str) -> String {
+    connection.query(sql).unwrap().remove(0).remove(0).unwrap()
+}
+
+/// Logs in with both clients, and returns whether the connection has TLS. Both have their home in
+/// the server's folder, which `~` in `parameters` means.
+fn log_in(server: &Server, parameters: &str) -> Result<bool> {
+    const SQL: &str = "SELECT ssl FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()";
+    let home = server.folder().to_str().unwrap();
+    let (port, parameters) = (server.port(), parameters.replace('~', home));
+    let text = format!("host=127.0.0.1 port={port} dbname=postgres user=postgres {parameters}");
+    let address = Address::parse_with(&text, |name| (name == "HOME").then(|| home.to_owned()))?;
+    let ours = Connection::connect(&address, Mode::Sql).map(|mut it| one(&mut it, SQL) == "t");
+    let psql = server.command("psql").args(["-XAtwc", SQL, &text]).output().unwrap();
+    let theirs = psql.status.success().then(|| psql.stdout == b"t\n");
+    let said = String::from_utf8_lossy(&psql.stderr);
+    assert_eq!(ours.as_ref().ok(), theirs.as_ref(), "{parameters}\nours: {ours:?}\npsql: {said}");
+    ours
+}
+
+#[track_caller]
+fn refused(server: &Server, parameters: &str, cause: &str) {
+    let error = log_in(server, parameters).unwrap_err();
+    assert!(!error.retryable() && error.detail().contains(cause), "{error}");
+}
+
+fn set_mode(server: &Server, name: &str, mode: u32) {
+    fs::set_permissions(server.folder().join(name), fs::Permissions::from_mode(mode)).unwrap();
+}
+
+#[test]
+fn both_forms_of_an_address_and_the_environment_name_a_database() {
+    for (text, shown) in [
+        ("postgres://bo:s%40cret@db:6000/shop?sslmode=require", "bo@db:6000/shop"),
+        ("postgresql://[::1]:6000", "ada@[::1]:6000/ada"),
+        ("postgres://bo:a?b:c#@db/a%20b?port=1", "bo@db:1/a%20b"),
+        ("postgres:///shop?host=/run/pg&user=bo@x", "bo%40x@%2Frun%2Fpg:5432/shop"),
+        (r"host = db dbname='a \'b' password='s cret' user=b\ o", "b%20o@db:5432/a%20%27b"),
+    ] {
+        let address = parse(text).unwrap();
+        assert_eq!(
+            format!("{address} {address:?}"),
+            format!("postgres://{shown} postgres://{shown}")
+        );
+    }
+    let variables = [("PGHOST", "db"), ("PGUSER", "bo"), ("PGDATABASE", "other")];
+    let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+    let address = Address::parse_with("dbname=shop", variable).unwrap();
+    assert_eq!((address.user(), address.database()), ("bo", "shop"));
+    let error = Address::parse_with("user=a", |name| (name == "PGSERVICE").then(|| "a".to_owned()));
+    assert!(error.unwrap_err().detail().contains("PGSERVICE"));
+}
+
+#[test]
+fn a_refused_address_names_its_fault_and_never_the_password() {
+    for (text, cause) in [
+        ("postgres://bo:hunter@hunter@db/shop", "%40"),
+        ("postgres://bo:12/hunter@db/shop", "%2F"),
+        ("postgres://bo:12/a?hunter=a@db/shop", "%2F"),
+        ("postgres://bo:hunter%zz@db", "hexadecimal"),
+        ("postgres://bo:hunter/shop", "port"),
+        ("postgres://db?password=hunter@hunter", "%40"),
+        ("postgres://db?password=a&hunter=b", "after the password"),
+        ("postgres://bo:hunter@db?sslmod=require", "\"sslmod\""),
+        ("postgres://bo:hunter@db?sslmode=on", "verify-full"),
+        ("postgres://bo:hunter@db?sslcrl=a", "sslcrl"),
+        ("postgres://bo:hunter@a,b/shop", "several hosts"),
+        ("postgres://bo:hunter@a:1,b:2/shop", "several hosts"),
+        ("postgres://db?sslrootcert=system&sslmode=require", "verify-full"),
+        ("mysql://bo:hunter@db?a=b", "postgres://"),
+        ("password=a hunter", "single quotes"),
+        ("password='hunter", "not closed"),
+        ("user= password=hunter", "no value"),
+    ] {
+        let error = format!("{:?}", parse(text).unwrap_err());
+        assert!(error.contains(cause) && !error.contains("hunter"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn passwords_work_as_in_psql() {
+    let Some(mut server) = Server::start() else { return };
+    server.psql(
+        r"CREATE USER scram PASSWORD 'é:\x'; CREATE USER plain PASSWORD 'p';
+          SET password_encryption = md5; CREATE USER old PASSWORD 'o';",
+    );
+    server.authenticate(&["host all plain 127.0.0.1/32 password", "host all all 127.0.0.1/32 md5"]);
+    server.restart();
+    for login in [r"user=scram password=é:\\x", "user=plain password=p", "user=old password=o"] {
+        assert!(!log_in(&server, login).unwrap());
+        refused(&server, &format!("{login}x"), "password authentication failed");
+        refused(&server, &format!("{login} channel_binding=require"), "channel_binding");
+    }
+    assert!(!log_in(&server, "host=~ sslmode=require").unwrap());
+    refused(&server, "sslmode=require", "does not offer TLS");
+    refused(&server, "host=~ dbname=missing", "does not exist");
+    refused(&server, "user=scram", "PGPASSWORD");
+
+    let lines = "#*:*:*:*:no\n*:1:*:scram:no\n127.0.0.1:*:postgres:scram:é\\:\\\\x\r\n*:*:*:*:o";
+    fs::write(server.folder().join(".pgpass"), lines).unwrap();
+    set_mode(&server, ".pgpass", 0o640);
+    refused(&server, "user=scram", "chmod 600");
+    set_mode(&server, ".pgpass", 0o600);
+    log_in(&server, "user=scram").unwrap();
+    log_in(&server, "user=old").unwrap();
+    refused(&server, "user=old passfile=~/missing", "missing");
+}
+
+/// Creates certificates. Without extensions, OpenSSL 3.0 writes version 1, as for PostgreSQL's manual.
+const CERTIFICATES: &str = r#"set -e
+key() { openssl ecparam -name prime256v1 -genkey -noout -out $1.key; chmod 600 $1.key; }
+own() { [ -f $1.key ] || key $1; openssl req -new -x509 -key $1.key -subj /CN=$2 -out $1.crt; }
+issue() {
+  key $1; printf "$4" > $1.ext
+  openssl req -new -key $1.key -subj /CN=$2 | openssl x509 -req -CA $3.crt -CAkey $3.key \
+    -CAcreateserial -days ${5:-9} ${4:+-extfile $1.ext} -out $1.crt
+  [ $3 = root ] || cat $3.crt >> $1.crt
+}
+CA='basicConstraints=critical,CA:true\n'
+own root root; own false root; openssl genrsa -out own.key 2048; own own db.test
+issue middle middle root "$CA"; issue manual db.test middle; issue client postgres root
+issue named db.test root 'subjectAltName=DNS:*.db.test,IP:127.0.0.1'
+issue expired db.test root '' -1; issue lapsed lapsed root "$CA" -1; issue late db.test lapsed
+issue forged db.test named; issue purpose db.test root 'extendedKeyUsage=clientAuth'
+issue strange db.test root '1.2.3.4=critical,ASN1:NULL'
+issue last last root 'basicConstraints=CA:true,pathlen:0'; issue extra extra last "$CA"
+issue long db.test extra; issue narrow narrow root "${CA}nameConstraints=permitted;DNS:db.test"
+issue inside a narrow 'subjectAltName=DNS:db.test'; issue outside a narrow 'subjectAltName=DNS:x.test'
+"#;
+
+fn serve(server: &mut Server, name: &str) {
+    for (from, to) in [(name, "server"), ("root", "root")] {
+        for kind in ["crt", "key"] {
+            let content = fs::read(server.folder().join(format!("{from}.{kind}"))).unwrap();
+            server.write(&format!("{to}.{kind}"), content);
+        }
+    }
+    server.restart();
+}
+
+#[test]
+fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
+    let Some(mut server) = Server::start() else { return };
+    let made = Command::new("sh").args(["-c", CERTIFICATES]).current_dir(server.folder()).output();
+    assert!(made.as_ref().unwrap().status.success(), "{made:?}");
+    server.psql("CREATE USER ada PASSWORD 'a'; CREATE USER plain");
+    server.configure(&["ssl = on", "ssl_ca_file = 'root.crt'"]);
+    server.authenticate(&[
+        "hostssl all ada 127.0.0.1/32 scram-sha-256",
+        "hostnossl all plain 127.0.0.1/32 trust",
+        "hostssl all postgres 127.0.0.1/32 cert",
+    ]);
+    let ada = |rest: &str| format!("user=ada password=a hostaddr=127.0.0.1 host=db.test {rest}");
+    let full = |rest: &str| ada(&format!("sslmode=verify-full sslrootcert=~/root.crt {rest}"));
+
+    // The modes, with a certificate that is its own root.
+    serve(&mut server, "own");
+    for mode in ["", "sslmode=allow", "sslmode=require", "channel_binding=require"] {
+        assert!(log_in(&server, &ada(mode)).unwrap());
+    }
+    assert!(log_in(&server, &full("sslrootcert=~/own.crt")).unwrap());
+    assert!(!log_in(&server, "user=plain").unwrap());
+    refused(&server, &ada("sslmode=disable"), "pg_hba.conf");
+    refused(&server, &ada("password=b"), "password authentication failed");
+    refused(&server, &ada("sslmode=verify-ca"), "root.crt does not exist");
+    refused(&server, &full("sslmode=require"), "no trusted root");
+
+    // A chain as in the manual, and the client's certificate.
+    serve(&mut server, "manual");
+    assert!(log_in(&server, &full("")).unwrap());
+    assert!(log_in(&server, &full("sslmode=verify-ca host=x.test")).unwrap());
+    refused(&server, &full("host=x.test"), "not for \"x.test\"");
+    for root in ["false", "middle", "manual"] {
+        let outcome = log_in(&server, &full(&format!("sslrootcert=~/{root}.crt")));
+        assert!(outcome.unwrap_err().detail().contains("no trusted root"));
+    }
+    let client = "sslmode=require sslcert=~/client.crt sslkey=~/client.key";
+    assert!(log_in(&server, client).unwrap());
+    refused(&server, "sslmode=require", "certificate");
+    refused(&server, &format!("{client} sslkey=~/root.key"), "is not the key");
+    refused(&server, "sslmode=require sslcert=~/own.crt sslkey=~/own.key", "refuses TLS");
+    set_mode(&server, "client.key", 0o644);
+    refused(&server, client, "chmod 600");
+
+    // Alternative names replace the common name. From here on, the server has only TLS 1.2.
+    server.configure(&["ssl_max_protocol_version = 'TLSv1.2'"]);
+    serve(&mut server, "named");
+    for host in ["A.db.test", "127.0.0.1"] {
+        assert!(log_in(&server, &full(&format!("host={host}"))).unwrap());
+    }
+    for host in ["db.test", "a.b.db.test", "127.0.0.2"] {
+        refused(&server, &full(&format!("host={host}")), "not for");
+    }
+    for (name, cause) in [
+        ("expired", "it has expired"),
+        ("late", "issuer has expired"),
+        ("forged", "not allowed"),
+        ("long", "not allowed"),
+        ("purpose", "excludes servers"),
+        ("strange", "critical"),
+        ("outside", "NameConstraint"),
+    ] {
+        serve(&mut server, name);
+        refused(&server, &full("sslmode=verify-ca"), cause);
+    }
+    serve(&mut server, "inside");
+    fs::create_dir(server.folder().join(".postgresql")).unwrap();
+    fs::copy(server.folder().join("root.crt"), server.folder().join(".postgresql/root.crt"))
+        .unwrap();
+    assert!(log_in(&server, &ada("sslmode=verify-full")).unwrap());
+}
+
+#[test]
+fn a_session_survives_errors_of_statements_and_reports_outages_as_retryable() {
+    let Some(mut server) = Server::start() else { return };
+    let mut connection = connect(&server.url(), Mode::Sql).unwrap();
+    assert_eq!(connection.server_version().to_string(), server.psql("SHOW server_version_num"));
+    let odd = "a'\"\\; --";
+    let rows =
+        connection.query(&format!("SELECT {} AS {}, NULL, ''", literal(odd), identifier(odd)));
+    assert_eq!(rows.unwrap(), [[Some(odd.to_owned()), None, Some(String::new())]]);
+    assert!(!connection.query("SELECT * FROM missing").unwrap_err().retryable());
+    assert_eq!(connection.last_sqlstate(), Some("42P01"));
+    assert_eq!(one(&mut connection, "SELECT repeat('a', 3000000)").len(), 3_000_000);
+    assert_eq!(connection.last_sqlstate(), None);
+
+    // A reader that stops does not wait for the remaining rows.
+    let endless = "SELECT generate_series(1, 1000000000000)";
+    let stopped = connection.query_each(endless, |_| Err(Error::invalid("enough")));
+    assert_eq!(stopped.unwrap_err().detail(), "enough");
+    assert!(connection.query("SELECT 1").is_err());
+
+    let outage = |error: Option<Error>| assert_eq!(error.unwrap().code(), Code::Unavailable);
+    let mut connection = connect(&server.url(), Mode::Sql).unwrap();
+    outage(connection.query("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(9)").err());
+    server.psql("CREATE USER limited CONNECTION LIMIT 0");
+    outage(connect(&server.url_of("limited", "postgres"), Mode::Sql).err());
+    let mut connection = connect(&server.url(), Mode::Sql).unwrap();
+    server.psql("CREATE TABLE kept AS SELECT 7");
+    server.kill();
+    outage(connection.query("SELECT 1").err());
+    server.restart();
+    assert_eq!(server.psql("TABLE kept"), "7");
+
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://{}?connect_timeout=1", silent.local_addr().unwrap());
+    outage(connect(&url, Mode::Sql).err());
+}
+
+#[test]
+fn a_stream_carries_messages_both_ways_until_the_server_ends() {
+    const START: &str =
+        "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '1', publication_names 'p')";
+    let Some(mut server) = Server::start() else { return };
+    server.psql("CREATE TABLE t (a text); CREATE PUBLICATION p FOR TABLE t");
+    let mut stream = connect(&server.url(), Mode::Replication).unwrap();
+    assert!(!stream.start_copy_both(START).unwrap_err().retryable());
+    assert_eq!(stream.last_sqlstate(), Some("42704"));
+    stream.query("CREATE_REPLICATION_SLOT s LOGICAL pgoutput").unwrap();
+    stream.start_copy_both(START).unwrap();
+    let mut second = connect(&server.url(), Mode::Replication).unwrap();
+    assert!(second.start_copy_both(START).unwrap_err().retryable());
+
+    server.psql("INSERT INTO t VALUES (repeat('a', 1000000))");
+    let next = |stream: &mut Connection| stream.receive(Duration::from_secs(60));
+    while next(&mut stream).unwrap().unwrap().len() < 1_000_000 {}
+    while stream.receive(Duration::from_millis(100)).unwrap().is_some() {}
+    while stream.receive(Duration::ZERO).unwrap().is_some() {}
+    // A status with zero positions, which asks for an answer.
+    stream.send(&[&b"r"[..], &[0; 32], &[1]].concat()).unwrap();
+    while next(&mut stream).unwrap().unwrap()[0] != b'k' {}
+    server.kill();
+    let error = std::iter::repeat_with(|| next(&mut stream)).find_map(Result::err).unwrap();
+    assert_eq!(error.code(), Code::Unavailable);
+}

@@ -1,0 +1,6 @@
+//! Tests against a real PostgreSQL.
+#![cfg(unix)]
+
+mod client;
+mod server;
+mod values;

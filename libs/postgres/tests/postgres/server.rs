@@ -1,0 +1,303 @@
+//! A private PostgreSQL for one test, with `wal_level = logical`, on a free loopback port.
+//!
+//! The file needs only `tempfile`, so that other crates can include it with `#[path]`. The superuser
+//! is `postgres`, and it needs no password until a test calls [`Server::authenticate`].
+#![cfg(unix)]
+#![allow(dead_code, reason = "each test program uses a part of this file")]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a real server for tests")]
+
+use std::io::Write;
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use tempfile::TempDir;
+
+/// PostgreSQL refuses to run as root. Linux systems have this user and group, without rights.
+const UNPRIVILEGED: u32 = 65534;
+/// Becomes the server, and ends it if the test dies: standard input then closes without a line.
+const WATCHED: &str = r#"exec 3<&0; (read -r line <&3 || kill -QUIT $$) & exec "$@" 3<&-"#;
+/// Without `fsync`, commits still survive the death of all processes of the server.
+const SETTINGS: &str = "wal_level = logical\nlisten_addresses = '127.0.0.1'\nfsync = off\n\
+    shared_buffers = 32MB\nmax_connections = 40\ndynamic_shared_memory_type = mmap\n";
+
+/// A running or stopped server. Dropping it ends the server and deletes its files.
+pub struct Server {
+    programs: PathBuf,
+    folder: TempDir,
+    port: u16,
+    process: Option<Child>,
+}
+
+impl Server {
+    /// Starts a server. Without PostgreSQL, prints that the test is skipped and returns `None`.
+    pub fn start() -> Option<Server> {
+        Server::start_with(&[])
+    }
+
+    /// The same with more lines for `postgresql.conf`, such as `"wal_level = replica"`.
+    pub fn start_with(settings: &[&str]) -> Option<Server> {
+        let Some(programs) = programs() else {
+            let test = thread::current().name().unwrap_or("a test").to_owned();
+            // Unlike `eprintln!`, this is also shown for a test that passes.
+            writeln!(std::io::stderr(), "skipped: {test} needs PostgreSQL").unwrap();
+            return None;
+        };
+        let mut server = Server { programs, folder: private_folder(), port: 0, process: None };
+        let template = template(&server.programs);
+        run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
+        let sockets = format!("unix_socket_directories = '{}'", server.folder().display());
+        server.configure(&[SETTINGS, &sockets]);
+        server.configure(settings);
+        // Another test can take the port before the server binds it.
+        for _ in 0..5 {
+            server.port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+            if server.launch() {
+                return Some(server);
+            }
+        }
+        panic!("PostgreSQL did not start:\n{}", server.log());
+    }
+
+    /// The TCP port on 127.0.0.1. It stays the same after a restart.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// The address of the database `postgres` for the superuser.
+    pub fn url(&self) -> String {
+        self.url_of("postgres", "postgres")
+    }
+
+    /// The address of `database` for `user`, which can also be `name:password`.
+    pub fn url_of(&self, user: &str, database: &str) -> String {
+        format!("postgres://{user}@127.0.0.1:{}/{database}", self.port)
+    }
+
+    /// The folder of the Unix socket. Tests can put their own files there.
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// The data folder.
+    pub fn data(&self) -> PathBuf {
+        self.folder().join("data")
+    }
+
+    /// All that the server has logged.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.folder().join("log")).unwrap()).into_owned()
+    }
+
+    /// Runs statements as the superuser, and panics if one fails. Returns a line for each row, with
+    /// `|` between the columns. Each statement is a transaction, unless it follows `BEGIN`.
+    pub fn psql(&self, sql: &str) -> String {
+        self.try_psql(sql).unwrap_or_else(|error| panic!("{sql}\n{error}"))
+    }
+
+    /// The same, but returns the message of a statement that fails.
+    pub fn try_psql(&self, sql: &str) -> Result<String, String> {
+        let mut script = tempfile::NamedTempFile::new_in(self.folder()).unwrap();
+        script.write_all(sql.as_bytes()).unwrap();
+        let mut psql = self.command("psql");
+        output(psql.args(["-XqAtw", "-v", "ON_ERROR_STOP=1", "-f"]).arg(script.path()))
+    }
+
+    /// Runs `pgbench` to its end, and returns its report.
+    pub fn pgbench(&self, arguments: &[&str]) -> String {
+        run(self.command("pgbench").args(arguments))
+    }
+
+    /// A program of PostgreSQL that connects to this server as the superuser.
+    pub fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().env("HOME", self.folder()).env("PGHOST", self.folder());
+        command.env("PGPORT", self.port.to_string()).env("PGCLIENTENCODING", "UTF8");
+        command.env("PGUSER", "postgres").env("PGDATABASE", "postgres");
+        command
+    }
+
+    /// Adds lines to `postgresql.conf`. They apply after [`Server::restart`].
+    pub fn configure(&self, settings: &[&str]) {
+        let path = self.data().join("postgresql.conf");
+        let mut file = fs::OpenOptions::new().append(true).open(path).unwrap();
+        writeln!(file, "{}", settings.join("\n")).unwrap();
+    }
+
+    /// Replaces the rules of `pg_hba.conf` for TCP. They apply after [`Server::restart`].
+    pub fn authenticate(&self, rules: &[&str]) {
+        self.write("pg_hba.conf", format!("local all all trust\n{}\n", rules.join("\n")));
+    }
+
+    /// Writes a file into the data folder that only the server can read.
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.data().join(name);
+        fs::write(&path, content).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        hand_over(&path);
+    }
+
+    /// Kills all processes of the server, as a crash does.
+    pub fn kill(&mut self) {
+        let Some(id) = self.process.as_ref().map(Child::id) else { return };
+        // A stopped server starts no process, and the ids of its processes stay reserved.
+        signal("-STOP", &[id]);
+        signal("-KILL", &children(id));
+        self.end("-KILL");
+    }
+
+    /// Shuts the server down in order, as `pg_ctl stop` does.
+    pub fn stop(&mut self) {
+        self.end("-INT");
+    }
+
+    /// Stops the server if it runs, starts it, and waits until it accepts connections.
+    pub fn restart(&mut self) {
+        self.stop();
+        // Killed processes hold the shared memory for a moment.
+        let started = (0..50).any(|_| self.launch());
+        assert!(started, "PostgreSQL did not start again:\n{}", self.log());
+    }
+
+    /// Returns whether the server became ready.
+    fn launch(&mut self) -> bool {
+        let log = self.folder().join("log");
+        let log = fs::OpenOptions::new().create(true).append(true).open(log).unwrap();
+        let mut command = as_owner("sh");
+        command.args(["-c", WATCHED, "sh"]).arg(self.programs.join("postgres"));
+        command.arg("-D").arg(self.data()).args(["-p", &self.port.to_string()]);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
+        let state = self.data().join("postmaster.pid");
+        let process = self.process.insert(command.spawn().unwrap());
+        let (id, begun) = (process.id().to_string(), Instant::now());
+        while begun.elapsed() < Duration::from_secs(120) {
+            thread::sleep(Duration::from_millis(10));
+            // `try_wait` leaves standard input open.
+            if process.try_wait().unwrap().is_some() {
+                release(process);
+                self.process = None;
+                return false;
+            }
+            let state = fs::read_to_string(&state).unwrap_or_default();
+            let lines: Vec<&str> = state.lines().map(str::trim).collect();
+            if lines.first() == Some(&id.as_str()) && lines.get(7) == Some(&"ready") {
+                return true;
+            }
+        }
+        panic!("PostgreSQL is not ready after two minutes:\n{}", self.log());
+    }
+
+    fn end(&mut self, name: &str) {
+        let Some(mut process) = self.process.take() else { return };
+        signal(name, &[process.id()]);
+        let begun = Instant::now();
+        while process.try_wait().unwrap().is_none() {
+            // An orderly shutdown waits for replication clients, which may never answer.
+            if begun.elapsed() > Duration::from_secs(30) {
+                signal("-QUIT", &[process.id()]);
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+        release(&mut process);
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.end("-QUIT");
+    }
+}
+
+/// Ends the shell that watches the test, without a signal to the server.
+fn release(process: &mut Child) {
+    // The write fails only if the shell has already ended.
+    let _ = process.stdin.take().map(|mut input| input.write_all(b"\n"));
+}
+
+fn signal(name: &str, ids: &[u32]) {
+    let mut kill = Command::new("sh");
+    kill.args(["-c", r#"kill "$@""#, "sh", name]).args(ids.iter().map(u32::to_string));
+    kill.stderr(Stdio::null()).status().unwrap();
+}
+
+/// Empty without `/proc`. The processes then end when they notice that their parent has died.
+fn children(parent: u32) -> Vec<u32> {
+    let child = |entry: fs::DirEntry| {
+        let id = entry.file_name().to_str()?.parse().ok()?;
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(id)
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
+}
+
+/// The folder of PostgreSQL's programs.
+fn programs() -> Option<PathBuf> {
+    if let Some(folder) = env::var_os("BLOCKDB_POSTGRES_BIN") {
+        return Some(folder.into());
+    }
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut debian: Vec<PathBuf> = versions.map(|entry| entry.path().join("bin")).collect();
+    debian.sort();
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut folders = env::split_paths(&path).chain(debian.into_iter().rev());
+    folders.find(|folder| ["postgres", "initdb", "psql"].iter().all(|it| folder.join(it).exists()))
+}
+
+/// A new data folder, which all tests of this user and this version of PostgreSQL copy.
+fn template(programs: &Path) -> PathBuf {
+    static CREATING: Mutex<()> = Mutex::new(());
+    let _creating = CREATING.lock();
+    let built = fs::metadata(programs.join("postgres")).unwrap();
+    let name = format!("blockdb-postgres-{}-{}-{}", user(), built.len(), built.mtime());
+    let template = env::temp_dir().join(name);
+    if !template.exists() {
+        let folder = private_folder();
+        let data = folder.path().join("data");
+        let options = ["-Upostgres", "-Atrust", "-EUTF8", "--locale=C", "-N", "--wal-segsize=1"];
+        run(as_owner(programs.join("initdb")).args(options).arg(&data));
+        // Another test program may have been faster.
+        assert!(fs::rename(data, &template).is_ok() || template.exists());
+    }
+    template
+}
+
+fn user() -> u32 {
+    tempfile::tempfile().unwrap().metadata().unwrap().uid()
+}
+
+fn private_folder() -> TempDir {
+    let folder = tempfile::Builder::new().prefix("postgres").tempdir().unwrap();
+    hand_over(folder.path());
+    folder
+}
+
+fn hand_over(path: &Path) {
+    if user() == 0 {
+        chown(path, Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
+    }
+}
+
+/// A command that runs as the owner of the server's files.
+fn as_owner(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.current_dir("/").env_clear().env("PATH", "/usr/bin:/bin").env("LC_ALL", "C");
+    if user() == 0 {
+        command.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
+    }
+    command
+}
+
+fn output(command: &mut Command) -> Result<String, String> {
+    let ran = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
+    if ran.status.success() { Ok(text(&ran.stdout)) } else { Err(text(&ran.stderr)) }
+}
+
+fn run(command: &mut Command) -> String {
+    output(command).unwrap_or_else(|error| panic!("{command:?}\n{error}"))
+}
