@@ -1,1 +1,110 @@
-export function Investigate() { return <div class="page"><h1>Investigate</h1></div> }
+// The view Investigate: ask a question about a collection, and narrow it by clicking.
+
+import './investigate.css'
+import './record/record.css'
+import type { JSX } from 'preact'
+import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
+import { mayInvestigate, useSession } from '../api/session'
+import { navigate, useAddress } from '../ui/address'
+import { Command, Empty, Failure, Notice } from '../ui/parts'
+import { Text } from '../ui/Text'
+import { FieldList } from './FieldList'
+import { Histogram } from './histogram/Histogram'
+import { conditionsOf, filterText, withCondition } from './question/conditions'
+import { defaultColumns, fieldsOf } from './question/fields'
+import { CollectionChoice, QuestionBar } from './question/QuestionBar'
+import { type Ask, linkTo, parseFilter, type Question, readQuestion } from './question/question'
+import { Results } from './Results'
+import { RecordPanel } from './record/RecordPanel'
+import { Source } from './Source'
+import { useAnswer, useDetail } from './useAnswer'
+import type { Narrow } from './Value'
+
+export function Investigate(): JSX.Element {
+  const { access } = useSession()
+  const { parameters } = useAddress()
+  const names = access.collections.map(it => it.name).filter(name => mayInvestigate(access, name))
+  const question = readQuestion(parameters)
+  const first = names.find(name => !name.startsWith('_')) ?? names[0]
+  const collection = question.collection || first
+  useLayoutEffect(() => {
+    if (!question.collection && first)
+      navigate(linkTo({ ...question, collection }), { replace: true })
+  }, [parameters, first])
+
+  if (collection && names.includes(collection)) {
+    return <Investigation key={collection} names={names} question={{ ...question, collection }} />
+  }
+  return (
+    <div class="page">
+      <h1 class="unseen">Investigate</h1>
+      <div class="card">
+        {collection ? (
+          <Empty title="This collection is not available">
+            <p>
+              “<Text text={collection} lengthMax={200} />” does not exist, or your token may not
+              read it.
+            </p>
+            {first && <CollectionChoice names={names} current="" />}
+          </Empty>
+        ) : (
+          <Empty title="There are no collections yet">
+            <p>Import a file, and its records appear here.</p>
+            <Command text="blockdb import events events.jsonl" />
+          </Empty>
+        )}
+      </div>
+    </div>
+  )
+}
+
+function Investigation({ names, question }: { names: string[]; question: Question }): JSX.Element {
+  const session = useSession()
+  const source = useMemo(() => new Source(session, question.collection), [session])
+  const { load, inquiry, isBusy, liveError } = useAnswer(source, question)
+  const mayRead = source.may('read')
+  const count = useDetail(
+    inquiry,
+    mayRead ? (it, signal) => source.count(it.selection, signal) : undefined,
+  )
+
+  // The last records that were found name the fields, also while a question loads or finds nothing.
+  const sample = useRef(load.value?.page.records ?? [])
+  if (load.value?.page.records.length) sample.current = load.value.page.records
+  const fields = useMemo(() => fieldsOf(sample.current), [sample.current])
+  const columns =
+    question.columns.length > 0 ? question.columns : defaultColumns(fields, sample.current)
+
+  const ask: Ask = changes => navigate(linkTo({ ...question, ...changes }))
+  const narrow: Narrow = condition => {
+    // A malformed filter from an address has no conditions to keep.
+    const kept = load.error && !load.value ? [] : conditionsOf(parseFilter(question.filter))
+    ask({ filter: filterText(withCondition(kept, condition)), record: '', tab: '' })
+  }
+
+  return (
+    <div class={`investigate ${question.record ? 'with-record' : ''}`}>
+      <h1 class="unseen">Investigate</h1>
+      <div class="inquiry">
+        <QuestionBar inquiry={inquiry} names={names} ask={ask} reload={load.reload} />
+        {liveError && <Failure error={liveError} />}
+        {!mayRead && (
+          <Notice>
+            Your token may follow this collection, so you see each stored revision, newest first.
+            Counts, sorting, history and files need the permission <code>read</code>.
+          </Notice>
+        )}
+        {mayRead && !load.error && !(load.isCancelled && !load.value) && (
+          <Histogram inquiry={inquiry} fields={fields} ask={ask} />
+        )}
+        <div class="findings">
+          <Results {...{ inquiry, load, count, isBusy, columns, ask, narrow }} />
+          {fields.length > 0 && <FieldList {...{ inquiry, count, fields, columns, ask, narrow }} />}
+        </div>
+      </div>
+      {question.record && (
+        <RecordPanel source={source} question={question} ask={ask} narrow={narrow} />
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,100 @@
+// Explains an empty result, because a wrong name or type must not look like "it never happened".
+
+import type { JSX } from 'preact'
+import type { JsonObject } from '../api/json'
+import { Empty, Failure, Notice } from '../ui/parts'
+import { Text } from '../ui/Text'
+import { fieldsIn } from './question/conditions'
+import { fieldsOf, labelOf } from './question/fields'
+import type { Source } from './Source'
+import { type Answer, type Inquiry, useDetail } from './useAnswer'
+
+/** The server's notes about types examine as many of the newest records. */
+const EXAMINED_MAX = 10_000
+
+/** Whether two names differ only in case, in separators, in their parents, or in about one letter. */
+function isSimilar(typed: string, known: string): boolean {
+  const letters = (name: string) => name.toLowerCase().replace(/[^\p{L}\p{N}]/gu, '')
+  const [short = '', long = ''] = [letters(typed), letters(known)].sort(
+    (a, b) => a.length - b.length,
+  )
+  if (short.length > 1 && long.includes(short)) return true
+  const shared = [...long].filter(letter => short.includes(letter)).length
+  return long.length - short.length <= 1 && long.length > 2 && shared >= long.length - 1
+}
+
+async function explain(source: Source, { collection, selection }: Answer, signal: AbortSignal) {
+  const newest = { $seq: { $gte: collection.size - EXAMINED_MAX } }
+  const recent = (filter: JsonObject) => ({
+    filter: { $and: [newest, filter] },
+    all_revisions: true,
+  })
+  const sample = await source.page(
+    { filter: {}, as_of_seq: collection.size - 1 },
+    ['-$seq'],
+    undefined,
+    signal,
+  )
+  const known = fieldsOf(sample.records).map(field => field.path)
+  const notes: string[] = []
+
+  for (const field of new Set(fieldsIn(selection.filter))) {
+    if (known.some(path => `${labelOf(path)}.`.startsWith(`${labelOf(field)}.`))) continue
+    let subject = 'None of the newest records has'
+    if (source.may('read')) {
+      const { records } = await source.find(
+        { ...recent({ [field]: { $exists: true } }), limit: 1 },
+        signal,
+      )
+      if (records.length > 0) continue
+      if (collection.size <= EXAMINED_MAX) subject = 'No record has'
+    }
+    const similar = known.filter(path => isSimilar(field, path)).slice(0, 3)
+    const advice =
+      similar.length > 0
+        ? `Did you mean ${similar.map(it => `“${it}”`).join(' or ')}?`
+        : 'Check its spelling.'
+    notes.push(`${subject} the field “${field}”. ${advice}`)
+  }
+  if (!source.may('read')) return notes
+
+  const body = { ...recent(selection.filter), limit: 1, explain: true }
+  const explained = await source.find<{ records_found: number; plan: { notes?: string[] } }>(
+    body,
+    signal,
+  )
+  if (explained.records_found > 0 && !selection.all_revisions && !selection.as_of) {
+    notes.push(
+      'An old revision or an ended record matches. Choose “Include old revisions” in the time menu.',
+    )
+  }
+  return [...notes, ...(explained.plan.notes ?? [])]
+}
+
+export function NoMatch({ inquiry, answer }: { inquiry: Inquiry; answer: Answer }): JSX.Element {
+  const isEmpty = answer.collection.records === 0
+  const notes = useDetail(
+    inquiry,
+    isEmpty ? undefined : (it, signal) => explain(inquiry.source, it, signal),
+  )
+  if (isEmpty) {
+    return (
+      <Empty title="This collection has no records yet">
+        <p>With Live, new records appear as they are stored.</p>
+      </Empty>
+    )
+  }
+  return (
+    <Empty title="No records match">
+      {notes.error && <Failure error={notes.error} retry={notes.reload} />}
+      {notes.value?.length === 0 && <p>Remove a condition, or choose a longer time range.</p>}
+      {notes.value?.map(note => (
+        <Notice key={note} tone="warn">
+          <p class="sentence">
+            <Text text={note} lengthMax={600} />
+          </p>
+        </Notice>
+      ))}
+    </Empty>
+  )
+}

@@ -1,0 +1,86 @@
+// The card with the number of records over time.
+
+import type { JSX } from 'preact'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { counted } from '../../ui/format'
+import { Loaded } from '../../ui/parts'
+import { visible } from '../../ui/Text'
+import { type Field, labelOf } from '../question/fields'
+import { type Ask, parseMoment } from '../question/question'
+import { type Inquiry, useDetail } from '../useAnswer'
+import { type Bar, loadBars } from './bars'
+import { Chart, describe, type Mark, merged } from './Chart'
+
+export function Histogram({
+  inquiry,
+  fields,
+  ask,
+}: {
+  inquiry: Inquiry
+  fields: Field[]
+  ask: Ask
+}): JSX.Element {
+  const { source, question } = inquiry
+  const load = useDetail(inquiry, (answer, signal) => loadBars(source, question, answer, signal))
+  const [mark, setMark] = useState<Mark>()
+  const card = useRef<HTMLElement>(null)
+  useLayoutEffect(() => setMark(undefined), [inquiry.subject])
+  const times = new Set([...fields.filter(it => it.isTime).map(it => it.path), question.time])
+  times.delete('')
+
+  function select({ start, end }: Bar): void {
+    // The first and the last bar can reach beyond the range, but count only records within it.
+    const [from, to] = [question.from, question.to].map(it => Date.parse(it && parseMoment(it)))
+    const moment = (time: number) => new Date(time).toISOString().replace('.000', '')
+    // The chart is replaced, so the keyboard continues from its card.
+    card.current?.focus({ preventScroll: true })
+    ask({
+      from: start < Number(from) ? question.from : moment(start),
+      to: end > Number(to) ? question.to : moment(end),
+      live: '',
+    })
+  }
+
+  const { bars = [], period, untimed = 0 } = load.value ?? {}
+  return (
+    <section ref={card} class="card histogram" aria-label="Histogram" tabIndex={-1}>
+      <div class="row histogram-head">
+        <h2>{bars.length > 0 ? `Records per ${period}` : 'Records over time'}</h2>
+        {times.size > 0 && (
+          <select
+            class="input"
+            aria-label="Time of the histogram"
+            value={question.time}
+            onChange={event => ask({ time: event.currentTarget.value, from: '', to: '' })}
+          >
+            <option value="">by time of storing</option>
+            {[...times].map(path => (
+              <option key={path} value={path}>
+                by {visible(labelOf(path))}
+              </option>
+            ))}
+          </select>
+        )}
+        {untimed > 0 && (
+          <span class="muted small">{counted(untimed, 'record')} without this time</span>
+        )}
+        {bars.length > 0 && (
+          <p class="muted small push readout">
+            {mark ? describe(merged(bars, mark)) : 'Drag to narrow the range. Times are in UTC.'}
+          </p>
+        )}
+      </div>
+      <div class="histogram-body">
+        <Loaded load={load}>
+          {() =>
+            bars.length > 0 ? (
+              <Chart bars={bars} mark={mark} onMark={setMark} onSelect={select} />
+            ) : (
+              <p class="loading">Nothing to draw</p>
+            )
+          }
+        </Loaded>
+      </div>
+    </section>
+  )
+}

@@ -1,0 +1,107 @@
+// Everything that narrows the question, each part with a button that removes it.
+
+import type { ComponentChildren, JSX } from 'preact'
+import { Icon } from '../../ui/Icon'
+import { Text, visible } from '../../ui/Text'
+import { Value } from '../Value'
+import { type Condition, comparison, conditionsOf, filterText, opposite } from './conditions'
+import { labelOf } from './fields'
+import { type Ask, parseFilter, type Question } from './question'
+import { shortMoment } from './TimeMenu'
+
+const NOTHING = { filter: '', from: '', to: '', as_of: '', revisions: '' }
+
+function Chip(props: { name: string; remove: () => void; children: ComponentChildren }) {
+  return (
+    <li class="chip">
+      <span class="chip-text">{props.children}</span>
+      <button type="button" aria-label={`Remove ${visible(props.name)}`} onClick={props.remove}>
+        <Icon name="close" />
+      </button>
+    </li>
+  )
+}
+
+/** Returns nothing for a malformed filter, whose error appears in place of the records. */
+function readConditions(text: string): Condition[] {
+  try {
+    return conditionsOf(parseFilter(text))
+  } catch {
+    return []
+  }
+}
+
+export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.Element | null {
+  const { filter, from, to, as_of, revisions } = question
+  if (!(filter || from || to || as_of || revisions)) return null
+  const conditions = readConditions(filter)
+  const replace = (index: number, ...others: Condition[]) =>
+    ask({ filter: filterText(conditions.toSpliced(index, 1, ...others)) })
+  return (
+    <ul class="row chips" aria-label="Conditions">
+      {conditions.map((condition, index) => {
+        const [parts, inverted] = [comparison(condition), opposite(condition)]
+        const name = labelOf(condition[0])
+        return (
+          <Chip key={index} name={`the condition on ${name}`} remove={() => replace(index)}>
+            <Text text={name} lengthMax={60} />{' '}
+            {parts && inverted && (
+              <button
+                type="button"
+                class="link"
+                title="Invert this condition"
+                onClick={() => replace(index, inverted)}
+              >
+                {parts.isEqual ? 'is' : 'is not'}
+              </button>
+            )}{' '}
+            <b>
+              <Value value={parts ? parts.value : condition[1]} lengthMax={80} />
+            </b>
+          </Chip>
+        )
+      })}
+      {(from || to) && (
+        <Chip name="the time range" remove={() => ask({ from: '', to: '' })}>
+          <Text text={labelOf(question.time) || 'Stored'} lengthMax={60} />
+          {from && (
+            <>
+              {' '}
+              from{' '}
+              <b>
+                <Text text={shortMoment(from)} />
+              </b>
+            </>
+          )}
+          {to && (
+            <>
+              {' '}
+              before{' '}
+              <b>
+                <Text text={shortMoment(to)} />
+              </b>
+            </>
+          )}
+        </Chip>
+      )}
+      {as_of && (
+        <Chip name="the earlier moment" remove={() => ask({ as_of: '' })}>
+          As it was at{' '}
+          <b>
+            <Text text={shortMoment(as_of)} />
+          </b>
+        </Chip>
+      )}
+      {revisions && (
+        <Chip name="old revisions" remove={() => ask({ revisions: '' })}>
+          With <b>old revisions</b>
+        </Chip>
+      )}
+      <li>
+        <button type="button" class="button quiet small" onClick={() => ask(NOTHING)}>
+          Clear all
+        </button>
+      </li>
+    </ul>
+  )
+}

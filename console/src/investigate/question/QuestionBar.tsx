@@ -1,0 +1,97 @@
+// The controls of the question: collection, filter, times and the live view.
+
+import type { JSX } from 'preact'
+import { useLayoutEffect, useState } from 'preact/hooks'
+import { navigate } from '../../ui/address'
+import { Icon } from '../../ui/Icon'
+import { Failure } from '../../ui/parts'
+import { visible, visibleJson } from '../../ui/Text'
+import type { Inquiry } from '../useAnswer'
+import { Chips } from './Chips'
+import { type Ask, linkTo, parseFilter } from './question'
+import { TimeMenu } from './TimeMenu'
+
+export function CollectionChoice({ names, current }: { names: string[]; current: string }) {
+  return (
+    <select
+      class="input collection"
+      aria-label="Collection"
+      value={current}
+      onChange={event => navigate(linkTo({ collection: event.currentTarget.value }))}
+    >
+      {!current && <option value="">Choose a collection</option>}
+      {names.map(name => (
+        <option key={name} value={name}>
+          {visible(name)}
+        </option>
+      ))}
+    </select>
+  )
+}
+
+export function QuestionBar(props: {
+  inquiry: Inquiry
+  names: string[]
+  ask: Ask
+  reload: () => void
+}): JSX.Element {
+  const { inquiry, ask } = props
+  const { question } = inquiry
+  const [draft, setDraft] = useState('')
+  const [fault, setFault] = useState<Error>()
+  useLayoutEffect(() => {
+    // An input drops line breaks, and in JSON they can only separate tokens.
+    setDraft(visibleJson(question.filter.replace(/[\n\r\t]/g, ' ')))
+    setFault(undefined)
+  }, [question.filter])
+
+  function submit(event: Event): void {
+    event.preventDefault()
+    try {
+      parseFilter(draft)
+    } catch (error) {
+      setFault(error as Error)
+      return
+    }
+    setFault(undefined)
+    if (draft.trim() === question.filter) props.reload()
+    else ask({ filter: draft.trim(), record: '', tab: '' })
+  }
+
+  return (
+    <div class="stack question">
+      <div class="row">
+        <CollectionChoice names={props.names} current={question.collection} />
+        <form class="filter" onSubmit={submit}>
+          <input
+            class="input mono"
+            aria-label="Filter"
+            aria-invalid={fault !== undefined}
+            placeholder={'Click a value, or type a filter: {"field": "value"}'}
+            autocomplete="off"
+            autocapitalize="off"
+            spellcheck={false}
+            value={draft}
+            onInput={event => setDraft(event.currentTarget.value)}
+          />
+          <button type="submit" class="button">
+            <Icon name="search" />
+            Search
+          </button>
+        </form>
+        <TimeMenu inquiry={inquiry} ask={ask} />
+        <button
+          type="button"
+          class="button"
+          aria-pressed={question.live === 'on'}
+          onClick={() => ask(question.live ? { live: '' } : { live: 'on', to: '', as_of: '' })}
+        >
+          <span class="live-dot" />
+          Live
+        </button>
+      </div>
+      {fault && <Failure error={fault} />}
+      <Chips question={question} ask={ask} />
+    </div>
+  )
+}

@@ -1,0 +1,113 @@
+// The question of Investigate, and its spelling in the address.
+
+import { isObject, type JsonObject, parseExact } from '../../api/json'
+import { link } from '../../ui/address'
+
+/** Each part is text, as in the address. The empty text means the default. */
+const PARTS = [
+  'collection',
+  /** JSON, as typed. */
+  'filter',
+  /** The field of the histogram and of the range. By default it is the time of storing. */
+  'time',
+  /** The range: `from` is included, and `to` is not. */
+  'from',
+  'to',
+  'as_of',
+  /** `all` includes old revisions. */
+  'revisions',
+  'sort',
+  /** `tree`, or by default a table. */
+  'layout',
+  /** `on` follows new records. */
+  'live',
+  /** The sequence number of the open record, and its open tab. */
+  'record',
+  'tab',
+] as const
+
+export type Question = Record<(typeof PARTS)[number], string> & { columns: string[] }
+
+/** Changes parts of the question, as a new entry in the browser's history. */
+export type Ask = (changes: Partial<Question>) => void
+
+/** The records that a question means, as the body of `find`, `count`, `export` and `evidence`. */
+export interface Selection {
+  filter: JsonObject
+  as_of?: string
+  as_of_seq?: number
+  all_revisions?: boolean
+}
+
+export function readQuestion(parameters: URLSearchParams): Question {
+  const parts = Object.fromEntries(PARTS.map(part => [part, parameters.get(part) ?? '']))
+  return { ...parts, columns: parameters.getAll('column') } as Question
+}
+
+export function linkTo(question: Partial<Question>): string {
+  const parameters = new URLSearchParams()
+  for (const part of PARTS) if (question[part]) parameters.set(part, question[part])
+  for (const column of question.columns ?? []) parameters.append('column', column)
+  return link('investigate', parameters)
+}
+
+/** Parses a typed filter. Throws an error for the user if it is not a JSON object. */
+export function parseFilter(text: string): JsonObject {
+  if (text.trim() === '') return {}
+  const advice = 'Write an object such as {"user": "ada"}.'
+  let filter: ReturnType<typeof parseExact>
+  try {
+    filter = parseExact(text)
+  } catch (error) {
+    throw new Error(`The filter is not valid JSON: ${(error as Error).message}. ${advice}`)
+  }
+  if (!isObject(filter)) throw new Error(`The filter is not a JSON object. ${advice}`)
+  // The parser keeps only the last of two equal names, which would drop a condition unnoticed.
+  const colons = (json: string) => json.replace(/"(?:[^"\\]|\\.)*"/g, '').split(':').length
+  if (colons(text) !== colons(JSON.stringify(filter))) {
+    throw new Error(
+      'The filter has the same name twice in one object. Combine the conditions with {"$and": […]}.',
+    )
+  }
+  return filter
+}
+
+/** Reads `2026-03-04`, `2026-03-04 09:30` or RFC 3339, in UTC unless it has an offset. */
+export function parseMoment(text: string): string {
+  const pattern = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?\s*(Z|[+-]\d\d:\d\d)?$/
+  const [, day, minute = '00:00', second = ':00', offset = 'Z'] = pattern.exec(text.trim()) ?? []
+  const moment = `${day}T${minute}${second}${offset}`
+  // `Date` turns 30 February into a day of March.
+  if (Number.isNaN(Date.parse(moment)) || !new Date(`${day}`).toISOString().startsWith(`${day}`)) {
+    throw new Error(`"${text}" is not a time. Write it as 2026-03-04 or 2026-03-04 09:30:00.`)
+  }
+  return moment
+}
+
+/** The name of the question's time in filters and groups. */
+export function timeTarget(question: Question): string {
+  return question.time ? `$time(${question.time})` : '$time'
+}
+
+/** Throws an error for the user if a part of the question is malformed. */
+export function selectionOf(question: Question): Selection {
+  const typed = parseFilter(question.filter)
+  const range: JsonObject = {}
+  if (question.from) range.$gte = { $timestamp: parseMoment(question.from) }
+  if (question.to) range.$lt = { $timestamp: parseMoment(question.to) }
+  const target = timeTarget(question)
+  const limited = Object.hasOwn(typed, target)
+    ? { $and: [typed, { [target]: range }] }
+    : { ...typed, [target]: range }
+  return {
+    filter: question.from || question.to ? limited : typed,
+    as_of: question.as_of ? parseMoment(question.as_of) : undefined,
+    all_revisions: question.revisions === 'all' || undefined,
+  }
+}
+
+/** The newest records come first by default, which needs no scan of the collection. */
+export function sortOf(question: Question): string[] {
+  if (question.sort === '') return ['-$seq']
+  return question.sort.endsWith('$seq') ? [question.sort] : [question.sort, '-$seq']
+}
