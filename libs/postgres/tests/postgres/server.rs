@@ -45,7 +45,8 @@ impl Server {
         let Some(programs) = programs() else {
             let test = thread::current().name().unwrap_or("a test").to_owned();
             // Unlike `eprintln!`, this is also shown for a test that passes.
-            writeln!(std::io::stderr(), "skipped: {test} needs PostgreSQL").unwrap();
+            let line = format!("skipped: {test} needs PostgreSQL\n");
+            std::io::stderr().write_all(line.as_bytes()).unwrap();
             return None;
         };
         let mut server = Server { programs, folder: private_folder(), port: 0, process: None };
