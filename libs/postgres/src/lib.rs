@@ -1,1 +1,39 @@
 //! Follows the tables of a PostgreSQL database, and compares them with their history.
+//!
+//! [`follow`] stores each row as a record and each change as a revision, by logical replication. [`compare`] finds rows that
+//! were changed without the stream. `docs/guides/postgres.md` describes both, and `docs/internals/decisions/sources.md` gives
+//! the reasons.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`client`], [`values`], `pgoutput` | the protocol, the values of columns, and the messages of the stream |
+//! | `source` | PostgreSQL's settings, tables, publication, slot and snapshots |
+//! | `history` | keys and documents of rows, and the journal with the position |
+//! | `follow`, `compare` | the two operations |
+//!
+//! ```no_run
+//! use std::sync::atomic::AtomicBool;
+//! use blockdb_postgres::{Progress, Settings, client::Address, follow};
+//!
+//! let db = blockdb::Db::open("history")?;
+//! let settings = Settings::new(Address::parse("postgres://audit@localhost/shop")?, vec!["orders".into()]);
+//! follow(&db, &settings, &Progress::new(|note| eprintln!("{note}")), &AtomicBool::new(false))?;
+//! # Ok::<(), blockdb::Error>(())
+//! ```
+
+pub mod client;
+mod compare;
+mod follow;
+mod history;
+mod lsn;
+mod pgoutput;
+mod progress;
+mod settings;
+mod source;
+mod threads;
+pub mod values;
+
+pub use compare::{Comparison, Difference, DifferenceKind, compare};
+pub use follow::{Removed, check, follow, remove};
+pub use progress::{Phase, Progress, Status};
+pub use settings::Settings;

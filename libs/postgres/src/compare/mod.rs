@@ -1,0 +1,336 @@
+//! Compares tables with their history, while the application writes.
+//!
+//! A snapshot has an exact position in the WAL, and each revision has the position of its commit. So the comparison waits
+//! until the follower has passed the snapshot, and takes the newest revision before it.
+
+mod backlog;
+
+use std::sync::atomic::AtomicBool;
+
+use blockdb::{Code, Collection, Db, Error, Record, Result, Value};
+use serde::Serialize;
+
+use crate::client::{Connection, Mode};
+use crate::history::followed::Followed;
+use crate::history::journal::{Journal, Source};
+use crate::history::merge::{Pair, differing, merge};
+use crate::history::{CHANGE, ENDED, MISSING};
+use crate::lsn::Lsn;
+use crate::progress::{Phase, Progress};
+use crate::settings::{Settings, TableName};
+use crate::source::server::{self, Server};
+use crate::source::snapshot::{Snapshot, Supervisor};
+use crate::source::table::Drift;
+use crate::source::{catalog, connect, passing, refuse};
+use crate::threads::pause_ms;
+use backlog::Backlog;
+
+const POLL_MS: u64 = 50;
+/// How long a follower may stay at one position, and how long tables may keep changing.
+const PATIENCE_US: u64 = 120_000_000;
+const NOTE_AFTER_US: u64 = 2_000_000;
+
+/// A row that differs from its history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Difference {
+    /// The table's collection.
+    pub collection: String,
+    /// The key of the row's record.
+    pub key: String,
+    /// What has happened to the row without a revision.
+    pub kind: DifferenceKind,
+    /// The columns that differ, if the row was changed.
+    pub columns: Vec<String>,
+    /// The revision that was compared, if there is one.
+    pub revision: Option<u64>,
+}
+
+/// How a row differs from its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DifferenceKind {
+    /// Only the table has the row.
+    Inserted,
+    /// Values differ.
+    Changed,
+    /// Only the history has the row.
+    Deleted,
+}
+
+/// The totals of a comparison.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Comparison {
+    /// The snapshot's position in the WAL.
+    pub lsn: String,
+    /// The number of tables.
+    pub tables: u64,
+    /// Rows in the snapshot.
+    pub rows: u64,
+    /// Rows that differ.
+    pub differences: u64,
+    /// Rows that were not compared, or only in part, because their revisions are erased.
+    pub erased: u64,
+    /// Rows that were not compared, because no follower runs and their changes are still in the slot.
+    pub pending: u64,
+}
+
+/// Calls `report` for each row that differs from its history, in the order of tables and keys. Without tables in
+/// `settings`, it compares all followed ones. Exclusions come from the journal. It writes nothing to `db`.
+pub fn compare(
+    db: &Db,
+    settings: &Settings,
+    progress: &Progress,
+    mut report: impl FnMut(Difference) -> Result<()>,
+) -> Result<Comparison> {
+    settings.validate_names()?;
+    let mut sql = connect(&settings.address, Mode::Sql)?;
+    let deadline_us = progress.now_us() + PATIENCE_US;
+    let Moment { db, tables, mut snapshot, backlog } = loop {
+        match Moment::find(db, settings, progress, &mut sql)? {
+            Some(moment) => break moment,
+            None if progress.now_us() < deadline_us => pause_ms(5 * POLL_MS),
+            None => {
+                return Err(passing(
+                    "follow still copies a table; compare again when it has finished",
+                ));
+            }
+        }
+    };
+    let rows_estimated = snapshot.tables.iter().map(|described| described.rows_estimated).sum();
+    progress.update(|status| status.rows_estimated = rows_estimated);
+    progress.enter(Phase::Copying);
+    let mut totals = Comparison {
+        lsn: snapshot.lsn.to_string(),
+        tables: tables.len() as u64,
+        ..Default::default()
+    };
+    for ((followed, size), described) in tables.iter().zip(&snapshot.tables) {
+        let collection = db.collection(&followed.collection);
+        let past = Past { collection: &collection, size: *size, lsn: snapshot.lsn };
+        merge(
+            &mut snapshot.sql,
+            &snapshot.types,
+            &described.table,
+            followed,
+            &collection,
+            |pair| {
+                totals.rows += u64::from(pair.row.is_some());
+                if totals.rows.is_multiple_of(1000) {
+                    progress.update(|status| status.rows_copied = totals.rows);
+                }
+                if backlog.has(described.table.oid, &pair.key) {
+                    totals.pending += 1;
+                    return Ok(());
+                }
+                match past.difference(pair, &mut totals.erased) {
+                    Ok(Some(difference)) => {
+                        totals.differences += 1;
+                        return report(difference);
+                    }
+                    Err(error) if error.code() == Code::Erased => totals.erased += 1,
+                    equal => drop(equal?),
+                }
+                Ok(())
+            },
+        )?;
+    }
+    Ok(totals)
+}
+
+/// A snapshot, and a history that has reached it.
+struct Moment {
+    db: Db,
+    /// Each table with the size of its collection's log before the snapshot.
+    tables: Vec<(Followed, u64)>,
+    snapshot: Snapshot,
+    backlog: Backlog,
+}
+
+impl Moment {
+    /// Returns `None` while the follower has to adapt to a table.
+    fn find(
+        db: &Db,
+        settings: &Settings,
+        progress: &Progress,
+        sql: &mut Connection,
+    ) -> Result<Option<Moment>> {
+        let (db, server, name) = (db.refreshed()?, Server::read(sql)?, settings.slot());
+        refuse(&server.problems(1))?;
+        let source = Journal::load(&db, settings.journal())?.source;
+        let mut tables = Vec::new();
+        for followed in chosen(&source, settings)? {
+            tables.push((followed.clone(), db.collection(&followed.collection).describe()?.size));
+        }
+        let names: Vec<TableName> =
+            tables.iter().map(|(followed, _)| followed.table.name.clone()).collect();
+        let missing = names
+            .iter()
+            .zip(catalog::by_names(sql, &server, &names)?)
+            .filter(|(_, found)| found.is_none());
+        let missing = missing.map(|(name, _)| {
+            format!("the table {name} does not exist; name the others with --tables")
+        });
+        refuse(&missing.collect::<Vec<_>>())?;
+        let not_ready = |sql: &mut Connection| {
+            if !server::is_locked(sql, &name)? {
+                let detail = "a table was altered or is not copied completely; start follow, and compare again";
+                return Err(Error::new(Code::PreconditionFailed, detail));
+            }
+            progress.hold(Phase::Waiting, "waiting until follow has copied a table");
+            Ok(None)
+        };
+        if source.needs_snapshot() {
+            return not_ready(sql);
+        }
+
+        let supervisor =
+            Supervisor { address: &settings.address, progress, stop: &AtomicBool::new(false) };
+        let snapshot = Snapshot::take(supervisor, &server, &names, None)?;
+        for ((followed, _), described) in tables.iter_mut().zip(&snapshot.tables) {
+            if source.identity != server.identity || followed.table.oid != described.table.oid {
+                followed.excluded_numbers.clear();
+            } else if followed.drift(&described.table) == Drift::Rows {
+                return not_ready(sql);
+            }
+        }
+
+        server::mark(sql)?;
+        let (mut position, mut moved_us, begun_us) = (None, 0, progress.now_us());
+        loop {
+            // The journal is read after the lock, so that a follower that has ended cannot move it any more.
+            let is_running = server::is_locked(sql, &name)?;
+            let db = db.refreshed()?;
+            let journal = Journal::load(&db, settings.journal())?;
+            if journal.source.needs_snapshot() {
+                return not_ready(sql);
+            }
+            let backlog = if journal.source.identity == server.identity
+                && journal.position.lsn >= Some(snapshot.lsn)
+            {
+                Some(Backlog::default())
+            } else if is_running {
+                None
+            } else {
+                Backlog::read(sql, &name, &server, &journal, snapshot.lsn, progress)?
+            };
+            if let Some(backlog) = backlog {
+                return Ok(Some(Moment { db, tables, snapshot, backlog }));
+            }
+            let now_us = progress.now_us();
+            if position.replace(journal.position) != Some(journal.position) {
+                moved_us = now_us;
+            } else if now_us - moved_us > PATIENCE_US {
+                return Err(passing("follow has stored nothing for two minutes; see its messages"));
+            }
+            if now_us - begun_us > NOTE_AFTER_US {
+                progress.hold(
+                    Phase::Waiting,
+                    "waiting until follow has stored the changes before the snapshot",
+                );
+            }
+            pause_ms(POLL_MS);
+        }
+    }
+}
+
+fn chosen<'s>(source: &'s Source, settings: &Settings) -> Result<Vec<&'s Followed>> {
+    let not_found = |detail| Error::new(Code::NotFound, detail);
+    if source.tables.is_empty() {
+        return Err(not_found(format!(
+            "the journal {} does not exist; use the --db, --name and --prefix of follow",
+            settings.journal()
+        )));
+    }
+    if settings.tables.is_empty() {
+        return Ok(source.active().collect());
+    }
+    let find = |name: &TableName| {
+        source.active().find(|followed| followed.table.name == *name).ok_or_else(|| {
+            let names: Vec<String> = source.names().iter().map(TableName::to_string).collect();
+            not_found(format!("the table {name} is not followed; choose from {}", names.join(", ")))
+        })
+    };
+    settings.table_names()?.iter().map(find).collect()
+}
+
+/// A collection at the position of the snapshot.
+struct Past<'c> {
+    collection: &'c Collection,
+    /// Records before this size are older than the snapshot, even if their positions are those of another server.
+    size: u64,
+    lsn: Lsn,
+}
+
+impl Past<'_> {
+    fn difference(
+        &self,
+        Pair { key, row, record }: Pair,
+        erased: &mut u64,
+    ) -> Result<Option<Difference>> {
+        // The record may have ended after the snapshot.
+        let newest = if record.is_some() { record } else { self.collection.get(&key)? };
+        let record = newest.map(|newest| self.revision(newest)).transpose()?.flatten();
+        let stored = match &record {
+            Some(record) if record.document.get(ENDED)?.is_none() => {
+                Some(record.document.try_to_object()?)
+            }
+            _ => None,
+        };
+        let (kind, columns) = match (row, stored) {
+            (None, None) => return Ok(None),
+            (Some(_), None) => (DifferenceKind::Inserted, Vec::new()),
+            (None, Some(_)) => (DifferenceKind::Deleted, Vec::new()),
+            (Some(row), Some(stored)) => {
+                let missing = stored
+                    .get(CHANGE)
+                    .and_then(|change| change.as_object()?.get(MISSING)?.as_array());
+                let is_missing = |name: &str| {
+                    missing.is_some_and(|all| all.iter().any(|n| n.as_str() == Some(name)))
+                };
+                *erased += u64::from(missing.is_some());
+                let columns: Vec<String> =
+                    differing(&row, &stored).filter(|n| !is_missing(n)).map(Into::into).collect();
+                if columns.is_empty() {
+                    return Ok(None);
+                }
+                (DifferenceKind::Changed, columns)
+            }
+        };
+        let (collection, revision) =
+            (self.collection.name().to_owned(), record.map(|record| record.revision));
+        Ok(Some(Difference { collection, key, kind, columns, revision }))
+    }
+
+    /// The newest revision before the snapshot. A row can have thousands of later ones, so the search doubles its steps
+    /// backwards, and then halves the interval.
+    fn revision(&self, newest: Record) -> Result<Option<Record>> {
+        if self.has(&newest)? {
+            return Ok(Some(newest));
+        }
+        let (mut found, mut low, mut high, mut step) = (None, 0, newest.revision, 1);
+        while high - low > 1 {
+            let probe = high - step.min((high - low) / 2);
+            let record = self.collection.get_revision(&newest.key, probe)?;
+            let record = record.ok_or_else(|| Error::new(Code::Erased, "a revision is erased"))?;
+            if self.has(&record)? {
+                (found, low) = (Some(record), probe);
+            } else {
+                (high, step) = (probe, step * 2);
+            }
+        }
+        Ok(found)
+    }
+
+    fn has(&self, record: &Record) -> Result<bool> {
+        if record.seq < self.size {
+            return Ok(true);
+        }
+        let change = record.document.get(CHANGE)?;
+        let field = |name| change.as_ref()?.as_object()?.get(name).and_then(Value::as_str);
+        Ok(match field("lsn").and_then(|lsn| lsn.parse::<Lsn>().ok()) {
+            Some(lsn) if field("op") == Some("snapshot") => lsn <= self.lsn,
+            Some(lsn) => lsn < self.lsn,
+            None => true,
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! Finds the reasons why changes may be missing between the stored position and the stream.
+
+use blockdb::CollectionInfo;
+
+use crate::history::followed::Followed;
+use crate::history::journal::Journal;
+use crate::lsn::Lsn;
+use crate::source::publication::Publication;
+use crate::source::server::Server;
+use crate::source::slot::Slot;
+use crate::source::table::Table;
+
+/// The state of PostgreSQL's side.
+pub(super) struct Replication {
+    pub name: String,
+    pub slot: Option<Slot>,
+    pub publication: Option<Publication>,
+    pub wal_end: Lsn,
+}
+
+impl Replication {
+    /// Why the slot cannot continue the history.
+    pub fn slot_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
+        let (name, source) = (&self.name, &journal.source);
+        if !journal.is_new() && source.identity != server.identity {
+            return Some(format!(
+                "the history is that of another server or database (system identifier and OID {}, found {})",
+                source.identity, server.identity
+            ));
+        }
+        let stored = journal.position.lsn?;
+        let Some(slot) = &self.slot else {
+            return Some(format!(
+                "the slot {name} does not exist, for example after a failover or a restore"
+            ));
+        };
+        if slot.is_lost {
+            return Some(format!(
+                "PostgreSQL has invalidated the slot {name}, for example because of max_slot_wal_keep_size"
+            ));
+        }
+        if let Some(confirmed) = slot.confirmed.filter(|confirmed| *confirmed > stored) {
+            return Some(format!(
+                "the slot {name} is at {confirmed}, but the history ends at {stored}: the slot was advanced or \
+                 created again, or BlockDB was restored from a backup"
+            ));
+        }
+        if self.wal_end < stored {
+            let end = self.wal_end;
+            return Some(format!(
+                "PostgreSQL's WAL ends at {end}, before the history at {stored}: it was restored"
+            ));
+        }
+        // The slot cannot decode changes from a time without the publication.
+        let known = source.publication.as_ref().map(|(oid, _)| *oid);
+        (self.publication.as_ref().map(|found| found.oid) != known)
+            .then(|| format!("the publication {name} was dropped"))
+    }
+
+    /// Why the stream or the collection may lack changes of a followed table.
+    pub fn table_gap(
+        &self,
+        journal: &Journal<'_>,
+        followed: &Followed,
+        table: &Table,
+        collection: Option<&CollectionInfo>,
+    ) -> Option<String> {
+        let (name, found) = (&self.name, self.publication.as_ref()?);
+        let (_, changed_by) = journal.source.publication.as_ref()?;
+        Some(if collection.is_none_or(|info| info.id != followed.collection_id) {
+            format!("the collection {} was dropped", followed.collection)
+        } else if followed.table.oid != table.oid {
+            format!("the table {} was dropped and created again", table.name)
+        } else if found.membership(table.oid) != followed.membership {
+            format!(
+                "the table {} was removed from the publication {name}, or filtered in it",
+                table.name
+            )
+        } else if found.changed_by != *changed_by {
+            format!("the publication {name} was altered")
+        } else {
+            return None;
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Follows tables. A session has three steps, and repeats them whenever the catalog changes:
+//!
+//! 1. `prepare` checks both sides, finds gaps, and publishes the tables.
+//! 2. `refresh` stores the differences from a snapshot, for tables that are new, altered or have a gap.
+//! 3. `stream` stores changes. `reader` converts them on one thread while `writer` commits on another.
+
+mod gaps;
+mod prepare;
+mod reader;
+mod refresh;
+mod stream;
+mod transaction;
+mod writer;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use blockdb::{Code, Db, Error, Result};
+
+use crate::client::{Mode, identifier};
+use crate::history::journal::{Event, Journal, Position};
+use crate::progress::{Phase, Progress};
+use crate::settings::Settings;
+use crate::source::publication::Publication;
+use crate::source::server::{self, Server};
+use crate::source::snapshot::Supervisor;
+use crate::source::{connect, passing, slot};
+use crate::threads::pause_ms;
+
+const PAUSE_MS_MIN: u64 = 100;
+const PAUSE_MS_MAX: u64 = 3200;
+/// How long the session of a follower that has just ended may keep its lock.
+const RELEASE_MS_MAX: u64 = 2000;
+
+/// What all steps of a follower share.
+#[derive(Clone, Copy)]
+struct Follower<'a> {
+    db: &'a Db,
+    settings: &'a Settings,
+    progress: &'a Progress,
+    stop: &'a AtomicBool,
+}
+
+/// Stores the rows and then the changes of the tables in `db`, until `stop` is set. It continues where an earlier call has
+/// ended, and connects again after an outage of either side. While another follower has the source, it waits.
+///
+/// Reads of `db` must see all acknowledged writes, as they do by default.
+///
+/// An error needs a person, and names the remedy: a missing setting or right, a gap, or a row that cannot be stored.
+pub fn follow(db: &Db, settings: &Settings, progress: &Progress, stop: &AtomicBool) -> Result<()> {
+    progress.enter(Phase::Connecting);
+    let result = settings.validate().and_then(|()| Follower { db, settings, progress, stop }.run());
+    match &result {
+        Ok(()) => progress.enter(Phase::Stopped),
+        Err(error) => progress.hold(Phase::Stopped, error.detail()),
+    }
+    result
+}
+
+impl<'a> Follower<'a> {
+    fn run(self) -> Result<()> {
+        let (mut resync, mut delay_ms) = (self.settings.resync, PAUSE_MS_MIN);
+        loop {
+            let error = match self.session(&mut resync) {
+                Err(error) if !self.is_stopped() => error,
+                // A request to stop cancels statements, which then fail.
+                _ => return Ok(()),
+            };
+            if !error.retryable() {
+                return Err(error);
+            }
+            let was_following = self.progress.status().state == Phase::Following;
+            delay_ms = if was_following { PAUSE_MS_MIN } else { PAUSE_MS_MAX.min(delay_ms * 2) };
+            self.progress.hold(Phase::Connecting, &format!("{}; trying again", error.detail()));
+            self.pause(delay_ms);
+        }
+    }
+
+    /// Returns `Ok` only after a request to stop.
+    fn session(self, resync: &mut bool) -> Result<()> {
+        let mut sql = connect(&self.settings.address, Mode::Sql)?;
+        let name = self.settings.slot();
+        while !server::try_lock(&mut sql, &name)? {
+            self.progress.hold(
+                Phase::Standby,
+                &format!("another follower has the slot {name}; waiting for its end"),
+            );
+            self.pause(5 * PAUSE_MS_MIN);
+            self.check_stop()?;
+        }
+        let mut notes = Vec::new();
+        while !self.is_stopped() {
+            let mut prepared = prepare::prepare(self, &mut sql, *resync)?;
+            *resync = false;
+            prepared
+                .notes
+                .iter()
+                .filter(|note| !notes.contains(*note))
+                .for_each(|note| self.progress.note(note));
+            notes = std::mem::take(&mut prepared.notes);
+            if !refresh::refresh(self, &mut sql, &mut prepared)? {
+                stream::stream(self, &mut sql, &prepared.server, &mut prepared.journal, None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_stopped(self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+
+    fn check_stop(self) -> Result<()> {
+        if self.is_stopped() {
+            Err(Error::new(Code::Closed, "the follower was stopped"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn pause(self, duration_ms: u64) {
+        (0..duration_ms / PAUSE_MS_MIN)
+            .take_while(|_| !self.is_stopped())
+            .for_each(|_| pause_ms(PAUSE_MS_MIN));
+    }
+
+    fn supervisor(self) -> Supervisor<'a> {
+        Supervisor { address: &self.settings.address, progress: self.progress, stop: self.stop }
+    }
+}
+
+/// Checks the server and the tables as the first run of [`follow`] does, and changes nothing.
+pub fn check(settings: &Settings) -> Result<()> {
+    settings.validate()?;
+    prepare::check(settings, &mut connect(&settings.address, Mode::Sql)?)
+}
+
+/// What [`remove`] has found and removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Removed {
+    /// The replication slot.
+    pub slot: bool,
+    /// The publication.
+    pub publication: bool,
+}
+
+/// Removes the slot and the publication, so that PostgreSQL keeps no more WAL for them. The history stays, and its journal
+/// in `db` records the end. A later [`follow`] records a gap. Errors: `unavailable` while a follower runs.
+pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
+    settings.validate_names()?;
+    let (mut sql, name) = (connect(&settings.address, Mode::Sql)?, settings.slot());
+    let mut waited_ms = 0;
+    while !server::try_lock(&mut sql, &name)? {
+        if waited_ms >= RELEASE_MS_MAX {
+            return Err(passing(format!("a follower uses the slot {name}; stop it first")));
+        }
+        pause_ms(PAUSE_MS_MIN);
+        waited_ms += PAUSE_MS_MIN;
+    }
+    let identity = Server::read(&mut sql)?.identity;
+    let slot = slot::remove(&mut sql, &name)?;
+    let journal = db.map(|db| Journal::load(db, settings.journal())).transpose()?;
+    let is_open = |j: &Journal<'_>| j.source.identity == identity && j.source.publication.is_some();
+    if let Some(mut journal) = journal.filter(is_open) {
+        let mut source = journal.source.clone();
+        source.publication = None;
+        journal.record(source, Position::default(), vec![Event::new("removed")])?;
+    }
+    let publication = Publication::read(&mut sql, &name)?.is_some();
+    if publication {
+        let statement = format!("DROP PUBLICATION {};", identifier(&name));
+        let advice = format!("the slot is removed; the publication's owner can run `{statement}`");
+        sql.query(&statement).map_err(|error| error.note(advice))?;
+    }
+    Ok(Removed { slot, publication })
+}

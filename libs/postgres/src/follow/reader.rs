@@ -1,0 +1,252 @@
+//! Receives the stream, converts it, and confirms the position that the writer has stored.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use blockdb::Result;
+
+use super::Follower;
+use super::stream::Link;
+use super::transaction::{AUTHOR, Item, Target, Transaction};
+use crate::client::{Connection, Mode};
+use crate::history::followed::Verdict;
+use crate::history::journal::{Position, Source};
+use crate::history::layout::Layout;
+use crate::lsn::Lsn;
+use crate::pgoutput::{Cell, Frame, Message, Relation, SentColumn, malformed, status_update};
+use crate::source::server::MARK;
+use crate::source::table::Table;
+use crate::source::{catalog, connect, passing};
+use crate::threads::pause_ms;
+use crate::values::Types;
+
+/// Items are passed on in chunks, after this time or at this size.
+const CHUNK_MS: u64 = 10;
+const CHUNK_BYTES: usize = 256 << 10;
+/// The memory that an item needs in addition to its message.
+const ITEM_BYTES: usize = 400;
+/// The reader waits while the writer has this much to do.
+const QUEUE_BYTES_MAX: usize = 8 << 20;
+const REPORT_INTERVAL_US: u64 = 250_000;
+/// The server answers each report, unless it is busy with a large transaction.
+const SILENCE_US_MAX: u64 = 120_000_000;
+
+/// Items, and their size in bytes.
+pub(super) type Chunk = (Vec<Item>, usize);
+
+pub(super) struct Reader<'a> {
+    follower: Follower<'a>,
+    link: &'a Link,
+    source: &'a Source,
+    start: Position,
+    until: Option<Lsn>,
+    connection: Connection,
+    chunks: Sender<Chunk>,
+    chunk: Chunk,
+    types: Option<Types>,
+    /// By OID. `None` for a table whose changes are not stored.
+    targets: HashMap<u32, Option<Target>>,
+    transaction: Option<Transaction>,
+    /// The last boundary that was passed on.
+    received: Lsn,
+    reported_us: u64,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(
+        follower: Follower<'a>,
+        link: &'a Link,
+        source: &'a Source,
+        start: Position,
+        until: Option<Lsn>,
+        connection: Connection,
+        chunks: Sender<Chunk>,
+    ) -> Self {
+        Reader {
+            follower,
+            link,
+            source,
+            start,
+            until,
+            connection,
+            chunks,
+            chunk: Chunk::default(),
+            types: None,
+            targets: HashMap::new(),
+            transaction: None,
+            received: start.lsn.unwrap_or_default(),
+            reported_us: 0,
+        }
+    }
+
+    pub fn run(mut self) -> Result<()> {
+        let result = self.read();
+        // The transactions before an error are still stored.
+        self.pass_on();
+        result
+    }
+
+    fn read(&mut self) -> Result<()> {
+        let progress = self.follower.progress;
+        let (mut heard_us, mut passed_us) = (progress.now_us(), 0);
+        while !self.link.has_ended() && Some(self.received) != self.until {
+            let now_us = progress.now_us();
+            if now_us - self.reported_us >= REPORT_INTERVAL_US {
+                self.report()?;
+            }
+            if self.link.queued_bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX {
+                heard_us = now_us;
+                pause_ms(2);
+                continue;
+            }
+            if let Some(bytes) = self.connection.receive(Duration::from_millis(CHUNK_MS))? {
+                heard_us = now_us;
+                self.chunk.1 += bytes.len() + ITEM_BYTES;
+                self.take(Frame::decode(&bytes)?)?;
+            } else if now_us - heard_us > SILENCE_US_MAX {
+                return Err(passing("PostgreSQL has sent nothing for two minutes"));
+            }
+            if self.chunk.1 >= CHUNK_BYTES || now_us - passed_us >= CHUNK_MS * 1000 {
+                self.pass_on();
+                passed_us = now_us;
+            }
+        }
+        Ok(())
+    }
+
+    fn pass_on(&mut self) {
+        let chunk = std::mem::take(&mut self.chunk);
+        if !chunk.0.is_empty() {
+            self.link.queued_bytes.fetch_add(chunk.1, Ordering::Relaxed);
+            // If the writer has ended, it reports its own error.
+            drop(self.chunks.send(chunk));
+        }
+    }
+
+    fn report(&mut self) -> Result<()> {
+        self.reported_us = self.follower.progress.now_us();
+        let stored = Lsn(self.link.stored.load(Ordering::Acquire));
+        self.connection.send(&status_update(self.received, stored))
+    }
+
+    fn take(&mut self, frame: Frame<'_>) -> Result<()> {
+        let (sent_us, message) = match frame {
+            Frame::Data { sent_us, message } => (sent_us, message),
+            // A server that shuts down asks for replies until its last position is confirmed.
+            Frame::KeepAlive { end, wants_reply } => {
+                if self.transaction.is_none() {
+                    self.boundary(end, None, wants_reply);
+                }
+                return Ok(());
+            }
+        };
+        match message {
+            Message::Begin { commit, .. } if self.until.is_some_and(|until| commit >= until) => {
+                self.boundary(commit, None, true);
+            }
+            Message::Begin { commit, time_us, transaction } => {
+                self.transaction =
+                    Some(Transaction::begin(transaction, commit, time_us, self.start.partial));
+            }
+            Message::Commit { end, time_us } => {
+                let is_urgent = self.transaction.take().ok_or_else(outside)?.is_urgent;
+                // Both times are the server's, so a difference between the clocks has no effect.
+                let committed_us =
+                    self.follower.progress.now_us() as i64 - (sent_us - time_us).max(0);
+                self.boundary(end, Some(committed_us), is_urgent);
+            }
+            Message::Relation(relation) => {
+                let target =
+                    self.source.receiver(relation.oid).map(|index| self.target(index, &relation));
+                self.targets.insert(relation.oid, target.transpose()?);
+            }
+            Message::Insert { table, new } => self.change(table, "insert", None, Some(&new))?,
+            Message::Update { table, old, new } => {
+                self.change(table, "update", old.as_deref(), Some(&new))?
+            }
+            Message::Delete { table, old } => self.change(table, "delete", Some(&old), None)?,
+            Message::Truncate { tables } => {
+                let transaction = self.transaction.as_mut().ok_or_else(outside)?;
+                if let Some(before) = transaction.count() {
+                    let tables =
+                        tables.into_iter().filter_map(|oid| self.source.receiver(oid)).collect();
+                    self.chunk.0.push(Item::Truncate {
+                        before,
+                        tables,
+                        change: transaction.change("truncate"),
+                    });
+                }
+            }
+            Message::Emitted { prefix, content } => {
+                let transaction = self.transaction.as_mut().ok_or_else(outside)?;
+                transaction.is_urgent |= prefix == MARK.as_bytes();
+                if prefix == AUTHOR {
+                    transaction.set_author(content);
+                }
+            }
+            Message::Other => {}
+        }
+        Ok(())
+    }
+
+    fn boundary(&mut self, end: Lsn, committed_us: Option<i64>, is_urgent: bool) {
+        // The server reports earlier positions while it reads the WAL before the start.
+        self.received = self.until.map_or(end, |until| end.min(until)).max(self.received);
+        let is_urgent = is_urgent || Some(self.received) == self.until;
+        self.chunk.0.push(Item::Boundary { end: self.received, committed_us, is_urgent });
+    }
+
+    fn change(
+        &mut self,
+        oid: u32,
+        op: &str,
+        old: Option<&[Cell<'_>]>,
+        new: Option<&[Cell<'_>]>,
+    ) -> Result<()> {
+        let transaction = self.transaction.as_mut().ok_or_else(outside)?;
+        let target =
+            self.targets.get(&oid).ok_or_else(|| malformed("a change precedes its table"))?;
+        if let (Some(before), Some(target)) = (transaction.count(), target) {
+            self.chunk.0.push(transaction.item(before, target, op, old, new)?);
+        }
+        Ok(())
+    }
+
+    fn target(&mut self, index: usize, relation: &Relation) -> Result<Target> {
+        let (followed, address) = (&self.source.tables[index], &self.follower.settings.address);
+        let is_known = followed.matches(relation);
+        let types = match self.types.take().filter(|_| is_known) {
+            Some(types) => types,
+            None => Types::load(&mut connect(address, Mode::Sql)?)?,
+        };
+        let current = match is_known {
+            true => Some(followed.table.clone()),
+            false => catalog::by_oid(&mut connect(address, Mode::Sql)?, relation.oid)?,
+        };
+        let verdicts = followed.verdicts(relation, current.as_ref());
+        let is_explained = |sent: &SentColumn| {
+            let has_it = |table: &Table| {
+                table.sent().any(|c| c.name == sent.name && c.type_oid == sent.type_oid)
+            };
+            has_it(&followed.table) || current.as_ref().is_some_and(has_it)
+        };
+        if verdicts.contains(&Verdict::Doubtful) || !relation.columns.iter().all(is_explained) {
+            let columns = relation.columns.iter().map(|column| column.name.clone()).collect();
+            self.chunk.0.push(Item::Irregular { table: index, columns });
+        }
+        let layout = Layout::of_relation(
+            followed,
+            current.as_ref(),
+            relation,
+            &verdicts,
+            self.types.insert(types),
+        )?;
+        Ok(Target { index, name: followed.table.name.clone(), layout })
+    }
+}
+
+fn outside() -> blockdb::Error {
+    malformed("a message is outside of a transaction")
+}

@@ -1,0 +1,171 @@
+//! Converts the changes of one transaction of the stream into the items that the writer stores.
+
+use blockdb::{Document, Object, Result, Timestamp, Value};
+
+use crate::history::journal::Partial;
+use crate::history::layout::{Layout, document};
+use crate::lsn::Lsn;
+use crate::pgoutput::Cell;
+use crate::settings::TableName;
+
+/// The prefix of the application's message that names the user and the request.
+pub(super) const AUTHOR: &[u8] = b"blockdb";
+/// Every revision of the transaction repeats this message.
+const AUTHOR_BYTES_MAX: usize = 4096;
+
+/// What the reader passes to the writer. A table is an index into the journal's tables.
+pub(super) enum Item {
+    /// One message of the stream. `before` is the part of its transaction that precedes it.
+    Change {
+        before: Partial,
+        table: usize,
+        ended: Option<(String, Document)>,
+        row: Option<(String, Row)>,
+    },
+    Truncate {
+        before: Partial,
+        tables: Vec<usize>,
+        change: Object,
+    },
+    /// All transactions before `end` were passed. `committed_us` is the time of the last one, on the local clock.
+    Boundary {
+        end: Lsn,
+        committed_us: Option<i64>,
+        is_urgent: bool,
+    },
+    /// The stream has columns that the catalog does not explain, so the table needs a snapshot.
+    Irregular {
+        table: usize,
+        columns: Vec<String>,
+    },
+}
+
+pub(super) enum Row {
+    Complete(Document),
+    /// An update without the large values in `unsent`. The newest revision of `previous` has them.
+    Incomplete {
+        fields: Object,
+        change: Object,
+        unsent: Vec<String>,
+        previous: String,
+    },
+}
+
+/// A table as the stream describes it.
+pub(super) struct Target {
+    pub index: usize,
+    pub name: TableName,
+    pub layout: Layout,
+}
+
+pub(super) struct Transaction {
+    /// Counts the changes so far.
+    seen: Partial,
+    /// The changes that an earlier session has stored.
+    stored: u64,
+    time: Timestamp,
+    /// The fields of `_change` that all changes have from now on.
+    change: Object,
+    pub is_urgent: bool,
+}
+
+impl Transaction {
+    pub fn begin(transaction: u32, lsn: Lsn, time_us: i64, partial: Option<Partial>) -> Self {
+        let stored =
+            partial.filter(|partial| partial.lsn == lsn).map_or(0, |partial| partial.changes);
+        let (seen, time) =
+            (Partial { transaction, lsn, changes: 0 }, Timestamp::from_micros(time_us));
+        let mut begun = Transaction { seen, stored, time, change: Object::new(), is_urgent: false };
+        begun.describe(Object::new());
+        begun
+    }
+
+    fn describe(&mut self, author: Object) {
+        self.change = author;
+        self.change.insert("transaction", i64::from(self.seen.transaction));
+        self.change.insert("lsn", self.seen.lsn.to_string());
+        self.change.insert("time", self.time);
+    }
+
+    /// Takes the user and the request from a message. Any role can send one, so an invalid message must not stop the
+    /// follower. Its beginning is stored as text.
+    pub fn set_author(&mut self, content: &[u8]) {
+        let head = &content[..content.len().min(AUTHOR_BYTES_MAX)];
+        let is_flat = |value: &Value| !matches!(value, Value::Array(_) | Value::Object(_));
+        let parsed = Document::from_json_slice(head).ok().map(|document| document.to_object());
+        let fields = parsed.map(|mut all| {
+            ["user", "request"].map(|name| (name, all.remove(name).unwrap_or_default()))
+        });
+        let mut author = Object::new();
+        match fields.filter(|fields| fields.iter().all(|(_, value)| is_flat(value))) {
+            Some(fields) => {
+                for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+                    author.insert(name, value);
+                }
+            }
+            None => {
+                drop(author.insert("invalid_message", String::from_utf8_lossy(head).into_owned()))
+            }
+        }
+        self.describe(author);
+    }
+
+    /// Counts a change. Returns `None` if it is stored already.
+    pub fn count(&mut self) -> Option<Partial> {
+        let before = self.seen;
+        self.seen.changes += 1;
+        (before.changes >= self.stored).then_some(before)
+    }
+
+    pub fn change(&self, op: &str) -> Object {
+        let mut change = self.change.clone();
+        change.insert("op", op);
+        change
+    }
+
+    /// An insert has only `new`, and a delete only `old`. If an update changes the key, the old key ends.
+    pub fn item(
+        &self,
+        before: Partial,
+        target: &Target,
+        op: &str,
+        old: Option<&[Cell<'_>]>,
+        new: Option<&[Cell<'_>]>,
+    ) -> Result<Item> {
+        let Target { index, name, layout } = target;
+        let new_key = new.map(|new| layout.key(new, old)).transpose()?;
+        let old_key = old
+            .map(|old| layout.key(old, None))
+            .transpose()?
+            .filter(|key| Some(key) != new_key.as_ref());
+        let mut ended = None;
+        if let (Some(old), Some(key)) = (old, &old_key) {
+            let mut change = self.change("delete");
+            change.insert("ended", true);
+            if let Some(new_key) = &new_key {
+                change.insert("new_key", new_key.as_str());
+            }
+            ended = Some((key.clone(), document(name, key, layout.key_fields(old)?, change)?));
+        }
+        let mut row = None;
+        if let (Some(new), Some(key)) = (new, new_key) {
+            let mut change = self.change(op);
+            if let Some(old_key) = &old_key {
+                change.insert("old_key", old_key.as_str());
+            }
+            let content = match layout.fields(new, old)? {
+                (fields, unsent) if unsent.is_empty() => {
+                    Row::Complete(document(name, &key, fields, change)?)
+                }
+                (fields, unsent) => Row::Incomplete {
+                    fields,
+                    change,
+                    unsent,
+                    previous: old_key.unwrap_or_else(|| key.clone()),
+                },
+            };
+            row = Some((key, content));
+        }
+        Ok(Item::Change { before, table: *index, ended, row })
+    }
+}

@@ -1,0 +1,179 @@
+//! The journal: the collection in which a follower keeps its position, its tables, and events such as gaps.
+//!
+//! Every write of a follower is one transaction that also puts the next revision of the position. So changes and position
+//! are stored together, and a follower that has missed a write of another one cannot commit.
+
+use blockdb::{
+    Code, CollectionOptions, Db, Document, Error, Object, OperationList, Result,
+    TransactionOptions, Value,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::followed::{Followed, Rows};
+use crate::lsn::Lsn;
+use crate::settings::TableName;
+
+const POSITION: &str = "position";
+const SOURCE: &str = "source";
+/// The largest batch must not expire on a slow disk.
+const COMMIT_MS_MAX: u64 = 300_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// All transactions that were committed before it are stored. `None` while there is no slot.
+    pub lsn: Option<Lsn>,
+    /// A large transaction of which only the beginning is stored.
+    pub partial: Option<Partial>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Partial {
+    pub transaction: u32,
+    /// The position of its commit.
+    pub lsn: Lsn,
+    /// The number of its changes that are stored.
+    pub changes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Source {
+    /// See [`Server::identity`](crate::source::server::Server::identity).
+    pub identity: String,
+    /// The publication's OID, and the transaction that last changed it. `None` after it was removed on request.
+    pub publication: Option<(u32, String)>,
+    pub tables: Vec<Followed>,
+}
+
+impl Source {
+    /// The tables that are followed now.
+    pub fn active(&self) -> impl Iterator<Item = &Followed> {
+        self.tables.iter().filter(|followed| followed.membership.is_some())
+    }
+
+    pub fn names(&self) -> Vec<TableName> {
+        self.active().map(|followed| followed.table.name.clone()).collect()
+    }
+
+    pub fn needs_snapshot(&self) -> bool {
+        self.active().any(|followed| followed.rows != Rows::Current)
+    }
+
+    /// The index of the table that stores the changes of the relation `oid`.
+    pub fn receiver(&self, oid: u32) -> Option<usize> {
+        let candidates = self.tables.iter().enumerate();
+        let candidates = candidates.filter(|(_, f)| f.table.oid == oid && f.rows != Rows::Absent);
+        candidates.max_by_key(|(_, followed)| followed.membership.is_some()).map(|(index, _)| index)
+    }
+}
+
+/// A record for auditors: something that the revisions of rows do not show.
+pub(crate) struct Event(Object);
+
+impl Event {
+    pub fn new(kind: &str) -> Event {
+        Event(Object::new()).with("event", kind)
+    }
+
+    pub fn about(kind: &str, followed: &Followed) -> Event {
+        let event = Event::new(kind).with("table", followed.table.name.to_string());
+        event.with("collection", followed.collection.as_str())
+    }
+
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Event {
+        self.0.insert(name, value);
+        self
+    }
+}
+
+pub(crate) fn texts(texts: impl IntoIterator<Item = String>) -> Value {
+    Value::Array(texts.into_iter().map(Value::String).collect())
+}
+
+pub(crate) struct Journal<'a> {
+    pub db: &'a Db,
+    name: String,
+    /// The revision of the position; 0 if the journal is new.
+    revision: u64,
+    pub position: Position,
+    pub source: Source,
+}
+
+impl<'a> Journal<'a> {
+    pub fn load(db: &'a Db, name: String) -> Result<Self> {
+        let (position, source) = Default::default();
+        let mut journal = Journal { db, name, revision: 0, position, source };
+        let records = match db.collection(&journal.name).get_many(&[POSITION, SOURCE]) {
+            Err(error) if error.code() == Code::CollectionNotFound => return Ok(journal),
+            records => records?,
+        };
+        match records.as_slice() {
+            [Some(position), Some(source)] => {
+                journal.revision = position.revision;
+                journal.position = journal.read(&position.document)?;
+                journal.source = journal.read(&source.document)?;
+            }
+            [None, None] if db.collection(&journal.name).describe()?.records == 0 => {}
+            _ => {
+                return Err(
+                    journal.unreadable(&"the record position or source is missing or erased")
+                );
+            }
+        }
+        Ok(journal)
+    }
+
+    fn read<T: DeserializeOwned>(&self, document: &Document) -> Result<T> {
+        document.deserialize().map_err(|error| self.unreadable(&error.detail()))
+    }
+
+    fn unreadable(&self, cause: &dyn std::fmt::Display) -> Error {
+        let detail = format!(
+            "the collection {} is not the journal of a follower: {cause}; begin a new history with another --prefix",
+            self.name
+        );
+        Error::new(Code::PreconditionFailed, detail)
+    }
+
+    pub fn is_new(&self) -> bool {
+        self.revision == 0
+    }
+
+    /// Creates the collection if it is missing.
+    pub fn create(&self) -> Result<()> {
+        let options = CollectionOptions::new().revisions(true).if_not_exists(true);
+        self.db.create_collection(&self.name, options).map(drop)
+    }
+
+    /// Commits `writes` together with the position after them.
+    pub fn commit(&mut self, mut writes: OperationList, position: Position) -> Result<()> {
+        writes.put(&self.name, POSITION, Document::from_serialize(&position)?, Some(self.revision));
+        let options = TransactionOptions { timeout_ms: COMMIT_MS_MAX, ..Default::default() };
+        self.db.run(&writes, options).map_err(|error| match error.code() {
+            Code::PreconditionFailed => {
+                Error::new(Code::Conflict, "another follower has moved the position")
+            }
+            _ => error,
+        })?;
+        (self.revision, self.position) = (self.revision + 1, position);
+        Ok(())
+    }
+
+    /// Commits a new description of the source, and the events that explain it.
+    pub fn record(&mut self, source: Source, position: Position, events: Vec<Event>) -> Result<()> {
+        let mut writes = OperationList::default();
+        for event in events {
+            let lsn = self.position.lsn.or(position.lsn);
+            let event = event.with("lsn", lsn.map_or(Value::Null, |lsn| lsn.to_string().into()));
+            writes.insert(&self.name, Document::from_value(&event.0)?);
+        }
+        if source != self.source {
+            writes.put(&self.name, SOURCE, Document::from_serialize(&source)?, None);
+        }
+        if !writes.is_empty() || position != self.position {
+            self.commit(writes, position)?;
+        }
+        self.source = source;
+        Ok(())
+    }
+}

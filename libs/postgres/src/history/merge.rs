@@ -1,0 +1,121 @@
+//! Pairs the rows of a snapshot with the records of a collection. Both are read in the order of the keys, so the memory
+//! does not depend on the size of the table.
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+
+use blockdb::{Code, Collection, Error, KeyRange, Object, Record, Result, Value};
+
+use super::followed::Followed;
+use super::key::key_sql;
+use super::layout::Layout;
+use crate::client::{Connection, identifier};
+use crate::pgoutput::Cell;
+use crate::source::table::{Column, Table};
+use crate::values::Types;
+
+const PAGE_RECORDS: u64 = 2000;
+const PAGE_BYTES: usize = 4 << 20;
+
+/// A key that the table, the collection or both have. Ended and erased records count as absent.
+pub(crate) struct Pair {
+    pub key: String,
+    pub row: Option<Object>,
+    pub record: Option<Record>,
+}
+
+/// Calls `visit` for each key. It may write revisions of that key.
+pub(crate) fn merge(
+    sql: &mut Connection,
+    types: &Types,
+    table: &Table,
+    followed: &Followed,
+    collection: &Collection,
+    mut visit: impl FnMut(Pair) -> Result<()>,
+) -> Result<()> {
+    let columns: Vec<&Column> =
+        table.sent().filter(|column| !followed.is_excluded(column)).collect();
+    let layout = Layout::of_columns(table, &columns, types)?;
+    let names: Vec<String> = columns.iter().map(|column| identifier(&column.name)).collect();
+    let mut query = format!("SELECT {} FROM {}", names.join(", "), table.rows_sql());
+    let mut records = Pages::new(collection);
+    // The first copy needs no order, which saves PostgreSQL a sort.
+    let is_sorted = records.peek()?.is_some();
+    if is_sorted {
+        query += &format!(" ORDER BY {}", key_sql(&table.key));
+    }
+    let mut previous = String::new();
+    sql.query_each(&query, |row| {
+        let cells: Vec<Cell<'_>> =
+            row.iter().map(|cell| cell.map_or(Cell::Null, Cell::Text)).collect();
+        let key = layout.key(&cells, None)?;
+        if is_sorted {
+            if key <= previous {
+                let detail =
+                    format!("PostgreSQL returned the row {key} of {} after {previous}", table.name);
+                return Err(Error::new(Code::Internal, detail));
+            }
+            previous.clone_from(&key);
+        }
+        while let Some(record) = records.next_if(|record| record.key < key)? {
+            visit(Pair { key: record.key.clone(), row: None, record: Some(record) })?;
+        }
+        let record = records.next_if(|record| record.key == key)?;
+        visit(Pair { key, row: Some(layout.fields(&cells, None)?.0), record })
+    })?;
+    while let Some(record) = records.next_if(|_| true)? {
+        visit(Pair { key: record.key.clone(), row: None, record: Some(record) })?;
+    }
+    Ok(())
+}
+
+/// The columns of `row` that have another value in `stored`. A column that was added after a revision is null there.
+pub(crate) fn differing<'r>(row: &'r Object, stored: &Object) -> impl Iterator<Item = &'r str> {
+    let differs =
+        |(name, value): &(&str, &Value)| stored.get(name).unwrap_or(&Value::Null) != *value;
+    row.iter().filter(differs).map(|(name, _)| name)
+}
+
+/// The fields of `stored` that have the names of the key's columns.
+pub(crate) fn key_fields(stored: &Object, key: &[String]) -> Object {
+    let mut fields = Object::new();
+    for (name, value) in stored.iter().filter(|(name, _)| key.iter().any(|column| column == name)) {
+        fields.insert(name, value.clone());
+    }
+    fields
+}
+
+/// The records of a collection in the order of their keys. No scan stays open while the caller waits or writes.
+pub(crate) struct Pages<'c> {
+    collection: &'c Collection,
+    page: VecDeque<Record>,
+    /// Where the next page begins; `None` at the end.
+    next: Option<Bound<Vec<u8>>>,
+}
+
+impl<'c> Pages<'c> {
+    pub fn new(collection: &'c Collection) -> Self {
+        Pages { collection, page: VecDeque::new(), next: Some(Bound::Unbounded) }
+    }
+
+    fn peek(&mut self) -> Result<Option<&Record>> {
+        if let Some(lower) = self.next.take_if(|_| self.page.is_empty()) {
+            let range = KeyRange { lower, upper: Bound::Unbounded, reverse: false };
+            let mut bytes = 0;
+            for record in self.collection.scan_range(range).limit(PAGE_RECORDS).iter()? {
+                let record = record?;
+                bytes += record.document.len_bytes();
+                self.page.push_back(record);
+                if bytes >= PAGE_BYTES {
+                    break;
+                }
+            }
+            self.next = self.page.back().map(|last| Bound::Excluded(last.key.clone().into_bytes()));
+        }
+        Ok(self.page.front())
+    }
+
+    pub fn next_if(&mut self, is_wanted: impl FnOnce(&Record) -> bool) -> Result<Option<Record>> {
+        Ok(if self.peek()?.is_some_and(is_wanted) { self.page.pop_front() } else { None })
+    }
+}

@@ -1,0 +1,15 @@
+//! The side of BlockDB: how rows become records, and the journal of a follower.
+
+pub(crate) mod followed;
+pub(crate) mod journal;
+pub(crate) mod key;
+pub(crate) mod layout;
+pub(crate) mod merge;
+pub(crate) mod target;
+
+/// The field that describes the change which a revision records.
+pub(crate) const CHANGE: &str = "_change";
+/// The `ended_field` of each collection.
+pub(crate) const ENDED: &str = "_change.ended";
+/// The field of [`CHANGE`] that lists columns whose values are not known.
+pub(crate) const MISSING: &str = "missing";

@@ -1,0 +1,64 @@
+//! The collection of a table. It must accept every row that PostgreSQL accepts, and keep it unchanged.
+
+use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Result};
+
+use super::ENDED;
+
+/// Describes a collection; `None` if it does not exist.
+pub(crate) fn describe(db: &Db, name: &str) -> Result<Option<CollectionInfo>> {
+    match db.collection(name).describe() {
+        Err(error) if error.code() == Code::CollectionNotFound => Ok(None),
+        info => info.map(Some),
+    }
+}
+
+/// The settings that could refuse, change or remove rows, with the commands that help.
+pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
+    let (name, settings) = (&info.name, &info.settings);
+    let mut problems = Vec::new();
+    let mut add = |fault: String, advice: String| {
+        problems.push(format!("the collection {name} {fault}; {advice}"))
+    };
+    let accepts_all =
+        |source: &serde_json::Value| source.as_object().is_some_and(|rules| rules.is_empty());
+    if info.schema.as_ref().is_some_and(|schema| !accepts_all(&schema.source)) {
+        add(
+            "has a schema, which can refuse or change rows".to_owned(),
+            format!("run `echo '{{}}' | blockdb schema set {name} -`"),
+        );
+    }
+    for index in info.indexes.iter().filter(|index| index.unique) {
+        add(
+            format!("has the unique index {}, which can refuse rows", index.name),
+            format!("run `blockdb index drop {name} {}`", index.name),
+        );
+    }
+    if settings.retain_max_days > 0 {
+        add(
+            format!(
+                "has retain_max_days={}, which erases rows that still exist",
+                settings.retain_max_days
+            ),
+            format!("run `blockdb configure {name} retain_max_days=0`"),
+        );
+    }
+    if let Some(field) = &settings.key_field {
+        add(format!("takes its keys from the field {field}"), "use another --prefix".to_owned());
+    }
+    problems
+}
+
+/// Creates the collection, or adds the settings that it lacks. Returns its id.
+pub(crate) fn prepare(db: &Db, name: &str, found: Option<&CollectionInfo>) -> Result<String> {
+    let options = CollectionOptions::new().revisions(true).set("ended_field", ENDED);
+    let info = match found {
+        Some(info)
+            if info.settings.revisions && info.settings.ended_field.as_deref() == Some(ENDED) =>
+        {
+            return Ok(info.id.clone());
+        }
+        Some(_) => db.collection(name).configure(options.changes())?,
+        None => db.create_collection(name, options.if_not_exists(true))?.describe()?,
+    };
+    Ok(info.id)
+}

@@ -1,0 +1,170 @@
+//! What to follow, and the names that result from it.
+
+use blockdb::{Error, Result};
+
+use crate::client::Address;
+
+/// PostgreSQL's limit for the names of slots and publications.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The source and the tables that [`follow`](crate::follow) reads.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The PostgreSQL database.
+    pub address: Address,
+    /// Tables as in SQL: `orders`, `sales.orders` or `"Orders"`. Without a schema, `public` is meant.
+    pub tables: Vec<String>,
+    /// Columns that are never stored, as `table.column`. They stay excluded in later runs.
+    pub exclude: Vec<String>,
+    /// Name of the replication slot and of the publication. The default is `blockdb_` and the name of the database.
+    pub name: Option<String>,
+    /// Text before the name of each collection, such as `shop.`.
+    pub prefix: String,
+    /// Record a gap once, and store the differences from a new snapshot.
+    pub resync: bool,
+}
+
+impl Settings {
+    /// Settings for `tables`, with the defaults.
+    pub fn new(address: Address, tables: Vec<String>) -> Self {
+        let prefix = String::new();
+        Settings { address, tables, exclude: Vec::new(), name: None, prefix, resync: false }
+    }
+
+    /// The name of the slot and of the publication.
+    pub fn slot(&self) -> String {
+        self.name.clone().unwrap_or_else(|| {
+            let name = format!("blockdb_{}", self.address.database()).to_ascii_lowercase();
+            name.chars().map(|c| if is_in_slot(c) { c } else { '_' }).take(NAME_BYTES_MAX).collect()
+        })
+    }
+
+    /// The collection that holds the position, the followed tables and events such as gaps.
+    pub fn journal(&self) -> String {
+        format!("{}postgres.{}", self.prefix, self.slot())
+    }
+
+    /// Checks the names without a connection. Errors: `invalid_argument`.
+    pub fn validate(&self) -> Result<()> {
+        self.validate_names()?;
+        if self.tables.is_empty() {
+            return Err(Error::invalid("no table is named; name at least one"));
+        }
+        self.tables.iter().try_for_each(|table| TableName::parse(table).map(drop))?;
+        self.exclusions().map(drop)
+    }
+
+    pub(crate) fn validate_names(&self) -> Result<()> {
+        let slot = self.slot();
+        if slot.is_empty() || slot.len() > NAME_BYTES_MAX || !slot.chars().all(is_in_slot) {
+            return Err(Error::invalid(format!(
+                "invalid name {slot:?}; use 1 to {NAME_BYTES_MAX} of the characters a-z 0-9 _"
+            )));
+        }
+        blockdb::collection::name::validate_name(&self.journal())
+    }
+
+    /// The tables, each once.
+    pub(crate) fn table_names(&self) -> Result<Vec<TableName>> {
+        let mut names = Vec::new();
+        for text in &self.tables {
+            let name = TableName::parse(text)?;
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        Ok(names)
+    }
+
+    /// The excluded columns with their tables.
+    pub(crate) fn exclusions(&self) -> Result<Vec<(TableName, String)>> {
+        let tables = self.table_names()?;
+        let exclusion = |text: &String| {
+            let mut words = identifiers(text).unwrap_or_default();
+            match (words.pop(), TableName::of(words)) {
+                (Some(column), Some(table)) if tables.contains(&table) => Ok((table, column)),
+                (_, Some(table)) => Err(Error::invalid(format!(
+                    "the excluded column {text} belongs to {table}, which is not followed; correct the name"
+                ))),
+                _ => Err(Error::invalid(format!(
+                    "invalid excluded column {text:?}; write it as table.column"
+                ))),
+            }
+        };
+        self.exclude.iter().map(exclusion).collect()
+    }
+}
+
+fn is_in_slot(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'
+}
+
+/// A table with its schema, as the catalog spells them.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct TableName {
+    pub schema: String,
+    pub table: String,
+}
+
+impl TableName {
+    pub fn parse(text: &str) -> Result<Self> {
+        identifiers(text).and_then(TableName::of).ok_or_else(|| {
+            Error::invalid(format!("invalid table {text:?}; write it as table or schema.table"))
+        })
+    }
+
+    fn of(mut words: Vec<String>) -> Option<Self> {
+        let table = words.pop()?;
+        let schema = words.pop().unwrap_or_else(|| "public".to_owned());
+        words.is_empty().then_some(TableName { schema, table })
+    }
+
+    /// The name in a statement.
+    pub fn sql(&self) -> String {
+        use crate::client::identifier;
+        format!("{}.{}", identifier(&self.schema), identifier(&self.table))
+    }
+
+    /// The name of its collection. Characters that a collection's name cannot have become `_`.
+    pub fn collection(&self, prefix: &str) -> String {
+        let name = match self.schema.as_str() {
+            "public" => self.table.clone(),
+            schema => format!("{schema}.{}", self.table),
+        };
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let name: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
+        format!("{prefix}{name}")
+    }
+}
+
+/// Shows the name as a user writes it in `--tables`.
+impl std::fmt::Display for TableName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.schema != "public" {
+            write!(f, "{}.", shown(&self.schema))?;
+        }
+        f.write_str(&shown(&self.table))
+    }
+}
+
+/// An identifier, in quotes only if it needs them.
+pub(crate) fn shown(name: &str) -> String {
+    if name.chars().all(is_in_slot) { name.to_owned() } else { crate::client::identifier(name) }
+}
+
+/// Splits a dotted name by the rules of SQL: letters outside of double quotes become lower case.
+fn identifiers(text: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut chars = text.trim().chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '"' if is_quoted && chars.next_if_eq(&'"').is_some() => word.push('"'),
+            '"' => is_quoted = !is_quoted,
+            '.' if !is_quoted => words.push(std::mem::take(&mut word)),
+            c if is_quoted => word.push(c),
+            c => word.push(c.to_ascii_lowercase()),
+        }
+    }
+    words.push(word);
+    (!is_quoted && words.iter().all(|word| !word.is_empty())).then_some(words)
+}

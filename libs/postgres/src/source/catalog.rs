@@ -1,0 +1,224 @@
+//! Reads tables from the catalog, and finds what prevents following them. Above all, a published table must not make
+//! PostgreSQL refuse the application's updates and deletes.
+
+use blockdb::Result;
+use serde::Deserialize;
+
+use super::select;
+use super::server::Server;
+use super::table::{Column, Partition, Table};
+use crate::client::{Connection, identifier, literal};
+use crate::settings::TableName;
+
+/// The first version that sends stored generated columns. It also refuses writes if `REPLICA IDENTITY FULL` includes a
+/// generated column that is not sent.
+pub(crate) const GENERATED_VERSION: u32 = 180_000;
+
+/// A table, and what the catalog knows about its use.
+#[derive(Clone, Debug)]
+pub(crate) struct Described {
+    pub table: Table,
+    /// Why it cannot be followed, with the statements that help.
+    pub problems: Vec<String>,
+    pub unreadable: Vec<String>,
+    pub is_owned: bool,
+    pub rows_estimated: u64,
+}
+
+/// A table or one of its partitions.
+#[derive(Deserialize)]
+struct Member {
+    root: u32,
+    oid: u32,
+    schema: String,
+    name: String,
+    /// The name in statements.
+    sql: String,
+    kind: char,
+    persistence: char,
+    identity: char,
+    file: u32,
+    attached_by: Option<String>,
+    was_new: bool,
+    rows: u64,
+    /// Columns of the index that is the replica identity, or else of the primary key.
+    key: Vec<String>,
+    has_identity_index: bool,
+    is_deferrable: bool,
+    has_virtual: bool,
+    filled: Vec<String>,
+    columns: Vec<Column>,
+    unreadable: Vec<String>,
+    is_owned: bool,
+    is_reachable: bool,
+    hides_rows: bool,
+}
+
+/// The tables with these names, in their order. Missing ones are `None`.
+pub(crate) fn by_names(
+    sql: &mut Connection,
+    server: &Server,
+    names: &[TableName],
+) -> Result<Vec<Option<Described>>> {
+    let pair = |name: &TableName| format!("({}, {})", literal(&name.schema), literal(&name.table));
+    let pairs: Vec<String> = names.iter().map(pair).collect();
+    let members = members(sql, &format!("(n.nspname, c.relname) IN ({})", pairs.join(", ")))?;
+    let has_generated = sql.server_version() >= GENERATED_VERSION;
+    let describe = |name: &TableName| {
+        let is_it =
+            |m: &&Member| m.root == m.oid && m.schema == name.schema && m.name == name.table;
+        let root = members.iter().find(is_it)?;
+        Some(Described {
+            table: table(root, &members),
+            problems: problems(root, &members, server, has_generated),
+            unreadable: root.unreadable.clone(),
+            is_owned: root.is_owned,
+            rows_estimated: tree(root, &members).filter(|m| m.kind == 'r').map(|m| m.rows).sum(),
+        })
+    };
+    Ok(names.iter().map(describe).collect())
+}
+
+/// The current definition of a table; `None` if it was dropped.
+pub(crate) fn by_oid(sql: &mut Connection, oid: u32) -> Result<Option<Table>> {
+    let members = members(sql, &format!("c.oid = {oid}"))?;
+    Ok(members.iter().find(|member| member.oid == oid).map(|root| table(root, &members)))
+}
+
+/// One statement sees one state of the catalog. It locks no table, so it never waits for a migration.
+fn members(sql: &mut Connection, condition: &str) -> Result<Vec<Member>> {
+    let unsent = if sql.server_version() >= GENERATED_VERSION { "'v'" } else { "'s'" };
+    let live = "FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped";
+    let query = format!(
+        "WITH RECURSIVE tree (root, oid, attached_by) AS (
+            SELECT c.oid, c.oid, NULL::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE {condition}
+            UNION ALL SELECT root, inhrelid, i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = tree.oid
+                JOIN pg_class parent ON parent.oid = inhparent AND parent.relkind = 'p')
+        SELECT root::int8, c.oid::int8, nspname AS schema, relname AS name, format('%I.%I', nspname, relname) AS sql,
+            relkind AS kind, relpersistence AS persistence, relreplident AS identity, relfilenode::int8 AS file, attached_by,
+            EXISTS (SELECT FROM pg_type t WHERE t.oid = reltype AND t.xmin::text = attached_by) AS was_new,
+            greatest(reltuples, 0)::int8 AS rows,
+            ARRAY(SELECT attname {live} AND attnum = ANY ((k.indkey::int2[])[0:k.indnkeyatts - 1]) ORDER BY attnum) AS key,
+            coalesce(k.indisreplident, false) AS has_identity_index, coalesce(NOT k.indimmediate, false) AS is_deferrable,
+            EXISTS (SELECT {live} AND attgenerated = 'v') AS has_virtual,
+            ARRAY(SELECT attname {live} AND atthasmissing) AS filled,
+            ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8,
+                'type_name', format_type(atttypid, atttypmod), 'is_sent', attgenerated <> {unsent}, 'fills_old_rows', false)
+                {live} AND c.oid = root ORDER BY attnum) AS columns,
+            ARRAY(SELECT attname {live} AND c.oid = root AND NOT has_column_privilege(c.oid, attnum, 'SELECT')) AS unreadable,
+            pg_has_role(relowner, 'USAGE') AS is_owned, coalesce(has_schema_privilege(n.oid, 'USAGE'), true) AS is_reachable,
+            row_security_active(c.oid) AS hides_rows
+        FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
+        LEFT JOIN LATERAL (SELECT * FROM pg_index WHERE indrelid = c.oid
+            AND (indisprimary OR indisreplident AND relreplident = 'i') ORDER BY indisreplident DESC LIMIT 1) k ON true
+        ORDER BY c.oid"
+    );
+    select(sql, &query)
+}
+
+fn tree<'m>(root: &Member, members: &'m [Member]) -> impl Iterator<Item = &'m Member> + use<'m> {
+    let root = root.oid;
+    members.iter().filter(move |member| member.root == root)
+}
+
+fn table(root: &Member, members: &[Member]) -> Table {
+    let mut columns = root.columns.clone();
+    for column in &mut columns {
+        column.fills_old_rows = tree(root, members).any(|m| m.filled.contains(&column.name));
+    }
+    let partitions = tree(root, members).filter_map(|member| {
+        let Member { oid, file, was_new, .. } = *member;
+        Some(Partition { oid, file, was_new, attached_by: member.attached_by.clone()? })
+    });
+    Table {
+        name: TableName { schema: root.schema.clone(), table: root.name.clone() },
+        oid: root.oid,
+        is_partitioned: root.kind == 'p',
+        file: root.file,
+        columns,
+        key: root.key.clone(),
+        partitions: partitions.collect(),
+    }
+}
+
+fn problems(
+    root: &Member,
+    members: &[Member],
+    server: &Server,
+    has_generated: bool,
+) -> Vec<String> {
+    let (name, role) = (&root.sql, &server.role);
+    let mut problems = Vec::new();
+    match own_problem(root, root, has_generated) {
+        Some(problem) => problems.push(problem),
+        None => {
+            problems.extend(tree(root, members).filter_map(|m| own_problem(m, root, has_generated)))
+        }
+    }
+    if let Some(column) = root.columns.iter().find(|c| !c.is_sent && root.key.contains(&c.name)) {
+        problems.push(format!(
+            "the key of {name} has the generated column {}, which this version of PostgreSQL does not send; \
+             use another key",
+            column.name
+        ));
+    }
+    if members.iter().any(|member| member.oid == root.oid && member.root != root.oid) {
+        problems
+            .push(format!("{name} is a partition of another followed table; name only that table"));
+    }
+    if !root.is_reachable {
+        let schema = identifier(&root.schema);
+        problems.push(format!(
+            "the role {role} may not use the schema of {name}; run `GRANT USAGE ON SCHEMA {schema} TO {role};`"
+        ));
+    }
+    if root.hides_rows {
+        problems.push(format!(
+            "row security can hide rows of {name} from the role {role}; run `ALTER ROLE {role} BYPASSRLS;`"
+        ));
+    }
+    problems
+}
+
+/// The first reason why `member` cannot be published.
+fn own_problem(member: &Member, root: &Member, has_generated: bool) -> Option<String> {
+    const REFUSES: &str = "so PostgreSQL refuses updates and deletes while it is published";
+    let name = &member.sql;
+    let reset = format!("run `ALTER TABLE {name} REPLICA IDENTITY DEFAULT;`");
+    let has_key_of_root = root.key.iter().all(|column| member.key.contains(column));
+    Some(match member.identity {
+        _ if !matches!(member.kind, 'r' | 'p') => {
+            format!(
+                "{name} is not an ordinary table, so it has no stream of changes; name the tables behind it"
+            )
+        }
+        _ if member.persistence != 'p' => {
+            format!(
+                "{name} is unlogged, so it has no stream of changes; run `ALTER TABLE {name} SET LOGGED;`"
+            )
+        }
+        _ if member.key.is_empty() => format!(
+            "{name} has no primary key, which identifies the history of a row; add one, for example with \
+             `ALTER TABLE {name} ADD COLUMN row_id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;`"
+        ),
+        _ if member.is_deferrable => format!(
+            "the primary key of {name} is deferrable, so two rows can have the same key for a moment; \
+             create it again without DEFERRABLE"
+        ),
+        'n' => format!("{name} has REPLICA IDENTITY NOTHING, {REFUSES}; {reset}"),
+        'i' if !member.has_identity_index => {
+            format!("the index of the replica identity of {name} was dropped, {REFUSES}; {reset}")
+        }
+        'f' if has_generated && member.has_virtual => {
+            format!(
+                "{name} has REPLICA IDENTITY FULL and a virtual generated column, {REFUSES}; {reset}"
+            )
+        }
+        'd' | 'i' if !has_key_of_root => format!(
+            "the replica identity of the partition {name} lacks the key of {}; \
+             run `ALTER TABLE {name} REPLICA IDENTITY FULL;`",
+            root.sql
+        ),
+        _ => return None,
+    })
+}

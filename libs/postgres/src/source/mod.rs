@@ -1,0 +1,65 @@
+//! The side of PostgreSQL: its settings, tables, publication, slot and snapshots.
+
+pub(crate) mod catalog;
+pub(crate) mod publication;
+pub(crate) mod server;
+pub(crate) mod slot;
+pub(crate) mod snapshot;
+pub(crate) mod table;
+
+use blockdb::{Code, Error, Result};
+use serde::de::DeserializeOwned;
+
+use crate::client::{Address, Connection, Mode};
+
+/// The first version whose `pgoutput` sends the messages of applications.
+const VERSION_MIN: u32 = 140_000;
+
+/// The keep-alive probes end the session of a follower whose machine has failed, so that another follower gets its lock.
+const SESSION: &str = "SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'; \
+    SET synchronous_commit = local; SET jit = off; \
+    SET tcp_keepalives_idle = 15; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3";
+
+pub(crate) fn connect(address: &Address, mode: Mode) -> Result<Connection> {
+    let mut connection = Connection::connect(address, mode)?;
+    if connection.server_version() < VERSION_MIN {
+        let found = connection.server_version() / 10_000;
+        let detail = format!("PostgreSQL {found} is too old; use version 14 or later");
+        return Err(Error::new(Code::Unsupported, detail));
+    }
+    connection.query(SESSION)?;
+    Ok(connection)
+}
+
+/// Runs a query, and returns each row as a structure with the names of its columns.
+pub(crate) fn select<T: DeserializeOwned>(sql: &mut Connection, query: &str) -> Result<Vec<T>> {
+    let rows = sql.query(&format!("SELECT to_json(found) FROM ({query}) AS found"))?;
+    let read = |json: String| serde_json::from_str(&json).map_err(|error| unexpected(&error));
+    rows.into_iter().flatten().flatten().map(read).collect()
+}
+
+/// The value of an expression.
+pub(crate) fn evaluate<T: DeserializeOwned>(sql: &mut Connection, expression: &str) -> Result<T> {
+    let rows = sql.query(&format!("SELECT to_json({expression})"))?;
+    let json = rows.into_iter().flatten().flatten().next();
+    serde_json::from_str(json.as_deref().unwrap_or("null")).map_err(|error| unexpected(&error))
+}
+
+pub(crate) fn unexpected(cause: &dyn std::fmt::Display) -> Error {
+    Error::new(Code::Unsupported, format!("unexpected answer of PostgreSQL: {cause}"))
+}
+
+/// Fails with all `problems`, so that the operator can correct them together.
+pub(crate) fn refuse(problems: &[String]) -> Result<()> {
+    let detail = match problems {
+        [] => return Ok(()),
+        [problem] => problem.clone(),
+        _ => format!("{} problems:\n- {}", problems.len(), problems.join("\n- ")),
+    };
+    Err(Error::new(Code::PreconditionFailed, detail))
+}
+
+/// The error for a state that passes, after which the caller begins again.
+pub(crate) fn passing(detail: impl Into<String>) -> Error {
+    Error::new(Code::Unavailable, detail)
+}

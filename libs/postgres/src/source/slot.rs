@@ -1,0 +1,58 @@
+//! The replication slot, for which PostgreSQL keeps the WAL that a follower has not confirmed.
+
+use blockdb::Result;
+use serde::Deserialize;
+
+use super::{passing, select};
+use crate::client::{Connection, identifier, literal};
+use crate::lsn::Lsn;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Slot {
+    /// PostgreSQL does not send transactions that were committed before this position. `None` while it creates the slot.
+    pub confirmed: Option<Lsn>,
+    pub retained_bytes: Option<u64>,
+    /// Whether PostgreSQL has removed WAL that the slot needs.
+    pub is_lost: bool,
+    /// Whether it belongs to this database, and to `pgoutput`. Names of slots are shared by all databases of a server.
+    pub is_suitable: bool,
+}
+
+impl Slot {
+    pub fn read(sql: &mut Connection, name: &str) -> Result<Option<Slot>> {
+        let query = format!(
+            "SELECT confirmed_flush_lsn AS confirmed, abs(pg_current_wal_lsn() - restart_lsn)::int8 AS retained_bytes,
+                coalesce(wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL, false) AS is_lost,
+                coalesce(database = current_database() AND plugin = 'pgoutput', false) AS is_suitable
+            FROM pg_replication_slots s WHERE slot_name = {}",
+            literal(name)
+        );
+        Ok(select(sql, &query)?.pop())
+    }
+}
+
+/// Whether the last statement failed because another session uses the slot.
+pub(crate) fn is_in_use(connection: &Connection) -> bool {
+    connection.last_sqlstate() == Some("55006")
+}
+
+/// Drops the slot if this database has it. Returns whether it existed.
+pub(crate) fn remove(sql: &mut Connection, name: &str) -> Result<bool> {
+    let query = format!(
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+         WHERE slot_name = {} AND database = current_database()",
+        literal(name)
+    );
+    match sql.query(&query) {
+        Err(error) if is_in_use(sql) => Err(passing(error.detail())),
+        rows => Ok(!rows?.is_empty()),
+    }
+}
+
+/// The command that streams the transactions that were committed from `start` on.
+pub(crate) fn start_command(name: &str, start: Lsn) -> String {
+    let name = identifier(name);
+    format!(
+        "START_REPLICATION SLOT {name} LOGICAL {start} (proto_version '1', publication_names '{name}', messages 'true')"
+    )
+}
