@@ -19,8 +19,9 @@ import blockdb
 
 CHECKOUT = Path(__file__).parents[2]
 
-# Free-threaded Python is tested without pydantic.
+# Free-threaded Python is tested without pydantic and Django.
 collect_ignore = [] if find_spec("pydantic") else ["test_pydantic.py"]
+collect_ignore += [] if find_spec("django") else ["test_who.py"]
 
 
 def command() -> Path:
