@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use blockdb::Result;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -59,5 +59,31 @@ pub async fn lines<T: Serialize + Send + 'static>(
         };
         Some((Ok(line(value)), running))
     });
-    Ok(typed(NDJSON, super::stream::body(lines)))
+    // The compression polls a body again after its end.
+    Ok(typed(NDJSON, super::stream::body(lines.fuse())))
+}
+
+#[cfg(test)]
+mod tests {
+    use blockdb::Error;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_error_follows_the_progress_as_the_last_line() {
+        let progress = Arc::new(Progress::default());
+        progress.set(1, 4);
+        let work = async {
+            tokio::time::sleep(EVERY * 5 / 2).await;
+            Err::<(), _>(Error::invalid("too late"))
+        };
+        let Ok(response) = lines(progress, work).await else { panic!("the error came first") };
+        let mut body = response.into_body().into_data_stream();
+        let mut next = async || {
+            body.next().await.map(|line| serde_json::from_slice::<Value>(&line.unwrap()).unwrap())
+        };
+        assert_eq!(next().await, Some(json!({ "progress": { "done": 1, "total": 4 } })));
+        assert_eq!(next().await.unwrap()["error"]["detail"], "too late");
+        assert_eq!((next().await, next().await), (None, None));
+    }
 }

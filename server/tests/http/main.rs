@@ -5,6 +5,7 @@
 
 mod client;
 mod collections;
+mod console;
 mod contract;
 mod conversions;
 mod feeds;

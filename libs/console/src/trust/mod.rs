@@ -15,7 +15,7 @@ mod wording;
 use blockdb::database::Database;
 use blockdb::proof::{Note, NoteSignature, timestamp};
 use blockdb::shard::state::View;
-use blockdb::{Result, Timestamp};
+use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
 
 pub use verifications::{Verification, Verifications};
@@ -143,7 +143,10 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
         damage: damage.map(|damage| damage.what),
         jobs,
     };
-    let folder = env.read_only.then(|| env.dir.display().to_string());
+    // The user can run the commands in any directory.
+    let dir = std::path::absolute(&env.dir);
+    let dir = dir.map_err(|error| Error::storage("find the absolute path of", &env.dir, error))?;
+    let folder = env.read_only.then(|| dir.display().to_string());
     Ok(Trust { facts: wording::facts(&known), collection: known.name, size: known.size, folder })
 }
 

@@ -1,0 +1,122 @@
+//! The files of the console, and the routes that it needs.
+
+use blockdb::doc;
+use blockdb::proof::{Checkpoint, Note, Receipt, TlogProof, hash_leaf};
+use blockdb::text::hex;
+use serde_json::{Value, json};
+
+use crate::serving::Served;
+
+#[test]
+fn each_file_has_a_policy_and_a_tag() {
+    let server = Served::start();
+    for path in ["", "/console.js", "/console.css", "/checker.html"] {
+        let answer = server.get(&format!("/console{path}"));
+        assert_eq!(answer.status, 200, "{path}");
+        let policy = answer.header("content-security-policy").unwrap();
+        assert!(
+            policy.contains("frame-ancestors 'none'") && !policy.contains("unsafe"),
+            "{policy}"
+        );
+        assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+        assert_eq!(answer.header("referrer-policy"), Some("no-referrer"));
+        let again = format!(
+            "GET /console{path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nif-none-match: {}\r\n\r\n",
+            answer.tag()
+        );
+        assert_eq!(server.send_text(&again).status, 304);
+    }
+    assert!(server.get("/").text().contains(r#"href="/console""#));
+}
+
+#[test]
+fn the_drawn_path_is_that_of_the_receipt_and_asking_for_it_seals_nothing() {
+    let (server, events) = Served::with_events();
+    let records: Vec<_> = (0..11).map(|n| events.insert(doc! { "n": n }).unwrap()).collect();
+    let checkpoint = Note::parse(&events.checkpoint().unwrap()).unwrap();
+    let checkpoint = Checkpoint::parse_text(checkpoint.text()).unwrap();
+    let path = |seq: u64| server.get(&format!("/v1/collections/events/inclusion?seq={seq}"));
+    for record in records {
+        let drawn = path(record.seq).json(200);
+        let receipt = Receipt::decode(&events.prove(&record.key).unwrap()).unwrap();
+        let steps = drawn["path"].as_array().unwrap();
+        let hashes: Vec<_> = steps.iter().map(|step| step["hash"].as_str().unwrap()).collect();
+        assert_eq!(
+            hashes,
+            TlogProof::parse(&receipt.proof)
+                .unwrap()
+                .path
+                .iter()
+                .map(|hash| hex(hash))
+                .collect::<Vec<_>>()
+        );
+        assert_eq!(drawn["leaf_hash"], hex(&hash_leaf(&receipt.leaf)));
+        assert_eq!(steps.last().unwrap()["parent"], hex(&checkpoint.root));
+        assert_eq!((&drawn["size"], &drawn["signed"]), (&json!(checkpoint.size), &json!(true)));
+    }
+    assert_eq!(path(1000).problem(404).0, "not_found");
+    server.get("/v1/collections/events/inclusion").problem(400);
+
+    let newer = events.insert(doc! { "n": 11 }).unwrap();
+    path(newer.seq);
+    server.get("/v1/collections/events/trust").json(200);
+    let last = Note::parse(&events.last_checkpoint().unwrap().unwrap()).unwrap();
+    assert_eq!(Checkpoint::parse_text(last.text()).unwrap(), checkpoint);
+}
+
+#[test]
+fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
+    let (server, events) = Served::with_events();
+    let first = events.put("a", doc! { "text": "=1+1", "n": i64::MAX }, None).unwrap();
+    events.put("a", doc! { "text": "later", "n": 2 }, None).unwrap();
+    events.put("b", doc! { "text": "other", "n": 0 }, None).unwrap();
+    let export = |format: &str, body: Value| {
+        server.post(&format!("/v1/collections/events/export?format={format}"), &body.to_string())
+    };
+    let table = export("csv", json!({ "as_of_seq": first.seq, "fields": ["text", "n"] }));
+    assert_eq!(table.text(), "\u{FEFF}text,n\n'=1+1,9223372036854775807\n");
+    assert_eq!(table.header("content-disposition"), Some(r#"attachment; filename="events.csv""#));
+
+    let texts = |body: Value| -> Vec<Value> {
+        let lines = export("jsonl", body).lines();
+        lines.iter().filter_map(|line| Some(line.get("document")?["text"].clone())).collect()
+    };
+    let filter = json!({ "n": { "$gt": 0 } });
+    assert_eq!(texts(json!({ "filter": filter })), ["later"]);
+    assert_eq!(texts(json!({ "filter": filter, "all_revisions": true })), ["=1+1", "later"]);
+    let time = first.timestamp.to_string();
+    assert_eq!(texts(json!({ "all_revisions": true, "as_of": time })), ["=1+1"]);
+
+    export("xlsx", json!({})).problem(400);
+    export("jsonl", json!({ "fields": ["n"] })).problem(400);
+    export("csv", json!({ "filter": { "n": { "$near": 1 } } })).problem(400);
+    let missing = server.post("/v1/collections/missing/export", "{}");
+    assert_eq!(missing.problem(404).0, "collection_not_found");
+}
+
+#[test]
+fn a_long_export_is_complete() {
+    let (server, events) = Served::with_events();
+    events.insert_many((0..2_000).map(|n| doc! { "n": n, "text": "x".repeat(100) })).unwrap();
+    let table = server.post("/v1/collections/events/export?format=csv", "{}");
+    assert!(table.is_whole);
+    assert_eq!(table.text().lines().count(), 2_001);
+}
+
+#[test]
+fn a_verification_in_lines_ends_with_its_report_and_becomes_a_fact() {
+    let (server, events) = Served::with_events();
+    events.insert(doc! { "n": 1 }).unwrap();
+    events.checkpoint().unwrap();
+    let states = || -> Vec<Value> {
+        let trust = server.get("/v1/collections/events/trust").json(200);
+        trust["facts"].as_array().unwrap().iter().map(|fact| fact["state"].clone()).collect()
+    };
+    assert_eq!(states(), ["complete", "missing", "unknown", "unknown", "unknown"]);
+    let accept = [("accept", "application/x-ndjson")];
+    let lines = server.send("POST", "/v1/verify", &accept, b"").lines();
+    assert_eq!(lines.last().unwrap()["report"]["faults"], json!([]));
+    assert_eq!(states(), ["complete", "missing", "unknown", "complete", "unknown"]);
+    events.insert(doc! { "n": 2 }).unwrap();
+    assert_eq!(states(), ["partial", "missing", "unknown", "partial", "unknown"]);
+}
