@@ -246,6 +246,12 @@ To keep this database, name a new folder with --db.")]
     Import(import::Import),
     /// Export records as JSON lines, CSV or Parquet
     Export(export::Export),
+    /// Store every change of PostgreSQL tables as a revision
+    #[cfg(feature = "server")]
+    Follow(crate::commands::records::follow::Follow),
+    /// List the rows of PostgreSQL that differ from their history
+    #[cfg(feature = "server")]
+    Compare(crate::commands::records::follow::Compare),
     /// Show a record by its key
     Get(read::Get),
     /// Show who wrote which revisions, and when

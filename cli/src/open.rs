@@ -112,6 +112,16 @@ impl Cli {
         self.join_or_act(self.writing()?.create(true), act)
     }
 
+    /// Like [`Cli::write_or_create`], with another budget for caches and buffers.
+    #[cfg(feature = "server")]
+    pub fn write_with_memory<T>(
+        &self,
+        memory_mb: u64,
+        act: impl FnOnce(&Db) -> Outcome<T>,
+    ) -> Outcome<T> {
+        self.join_or_act(self.writing()?.create(true).memory_mb(memory_mb), act)
+    }
+
     /// Like [`Cli::write_or_create`]. A new database gets `log_name` as the prefix of its log names.
     pub fn write_or_name<T>(
         &self,

@@ -31,6 +31,10 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Put(args) => args.run(cli, output),
         Command::Import(args) => args.run(cli, output),
         Command::Export(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Follow(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Compare(args) => args.run(cli, output),
         Command::Get(args) => args.run(cli, output),
         Command::History(args) => args.run(cli, output),
         Command::Diff(args) => args.run(cli, output),

@@ -27,7 +27,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
-        "import export insert put txn get scan find count aggregate sql history diff trace watch",
+        "import export follow compare insert put txn get scan find count aggregate sql history diff trace watch",
     ),
     (
         "Proofs",
@@ -66,7 +66,7 @@ Exit status:
   0  success
   1  failure, or rejected input lines
   2  wrong usage
-  3  integrity violation, corrupt data, or an invalid receipt
+  3  integrity violation, corrupt data, an invalid receipt, or rows that differ
   4  missing or erased record, missing collection or database";
 
 /// Prepares `root` for the terminal. The commands accept the global options, but only [`OPTIONS_TOPIC`] lists them.

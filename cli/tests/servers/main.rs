@@ -1,14 +1,19 @@
 //! Tests the commands that keep running, each as a process: a server, a witness and a monitor.
 
+#[path = "../../../libs/postgres/tests/postgres/server.rs"]
+mod postgres;
 #[path = "../shell/mod.rs"]
 mod shell;
 
 mod alarms;
 mod crowd;
+mod follow;
+mod following;
 mod monitor;
 mod network;
 mod restore;
 mod serve;
 mod server_kill;
 mod storage_faults;
+mod ui;
 mod witness;

@@ -46,6 +46,8 @@ const VARIANTS: [Variant; 4] = [
             "blockdb_audit",
             "blockdb_console",
             "blockdb_evidence",
+            "blockdb_otlp",
+            "blockdb_postgres",
             "blockdb_server",
             "blockdb_storage",
         ],

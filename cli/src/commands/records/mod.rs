@@ -4,6 +4,8 @@ pub mod aggregate;
 pub mod diff;
 pub mod export;
 pub mod find;
+#[cfg(feature = "server")]
+pub mod follow;
 pub mod import;
 pub mod read;
 pub mod sql;

@@ -1,0 +1,299 @@
+//! `follow` and `compare`: keep the history of PostgreSQL tables, and compare the tables with it. The work is done by
+//! [`blockdb_postgres`].
+
+use std::io::Write;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use blockdb::host::threads::not_started;
+use blockdb::{Code, Db, Error, Result};
+use blockdb_postgres::client::Address;
+use blockdb_postgres::{Comparison, Difference, DifferenceKind, Phase, Progress, Settings, Status};
+use clap::Args;
+use indicatif::{HumanBytes, ProgressBar};
+use serde_json::json;
+
+use crate::args::Cli;
+use crate::exit::{Failure, Outcome};
+use crate::interrupt;
+use crate::output::{Format, Output, note, printable, progress_bar};
+
+/// The budget of an embedded database. A follower mostly writes, so a larger cache would hardly help it.
+const MEMORY_MB: u64 = 48;
+const DRAW_INTERVAL: Duration = Duration::from_millis(250);
+/// Without a terminal, the status is printed when the state changes, and after this many intervals.
+const DRAWS_PER_LINE: u32 = 240;
+
+#[derive(Args)]
+struct Source {
+    /// Address of the PostgreSQL database, as for psql
+    #[arg(value_name = "URL")]
+    url: String,
+    /// Name of the replication slot and of the publication [default: blockdb_DATABASE]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Text before the name of each collection, such as shop.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+}
+
+/// The address can contain a password.
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Source").finish_non_exhaustive()
+    }
+}
+
+impl Source {
+    fn settings(&self, cli: &Cli, tables: &[String]) -> Result<Settings> {
+        if cli.reads.is_some() {
+            return Err(Error::invalid("this command must read the newest state; remove --reads"));
+        }
+        let mut settings = Settings::new(Address::parse(&self.url)?, tables.to_vec());
+        settings.name = self.name.clone();
+        settings.prefix = self.prefix.clone().unwrap_or_default();
+        Ok(settings)
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb follow postgres://audit@localhost/shop --tables orders,payments
+  blockdb follow postgres:///shop --tables users --exclude users.password
+  blockdb follow postgres://audit@localhost/shop --remove
+
+Each table becomes a collection, each row a record, and each change a revision. The command copies
+the rows, and then stores changes until Ctrl-C. The next run continues where this one has ended.
+Passwords and TLS work as in psql, so prefer ~/.pgpass or PGPASSWORD to a password in the URL.
+
+PostgreSQL keeps its WAL for the follower, also while the command does not run. If you stop
+following for good, run it with --remove. Otherwise the WAL fills PostgreSQL's disk.
+docs/guides/postgres.md describes the records, the rights and gaps.")]
+pub struct Follow {
+    #[command(flatten)]
+    source: Source,
+    /// Tables to follow, with commas between them
+    #[arg(long, value_name = "TABLES", value_delimiter = ',', required_unless_present = "remove")]
+    tables: Vec<String>,
+    /// Columns that are never stored, as table.column. They stay excluded in later runs
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Record a gap, store the differences from a new snapshot, and continue
+    #[arg(long)]
+    resync: bool,
+    /// Remove the slot and the publication, and exit. The history stays
+    #[arg(long, conflicts_with = "resync")]
+    remove: bool,
+}
+
+impl Follow {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let mut settings = self.source.settings(cli, &self.tables)?;
+        if self.remove {
+            return remove(cli, &settings, output);
+        }
+        (settings.exclude, settings.resync) = (self.exclude.clone(), self.resync);
+        settings.validate()?;
+        let format = output.format();
+        // A mistyped address must not leave an empty database, or an endless wait.
+        let check = || blockdb_postgres::check(&settings).map_err(|error| listed(error, format));
+        let has_database = cli.has_database();
+        if !has_database {
+            check()?;
+        }
+        cli.write_with_memory(MEMORY_MB, |db| {
+            if has_database && is_first_run(db, &settings)? {
+                check()?;
+            }
+            let stop = interrupt::watch()?;
+            let follow =
+                |progress: &Progress| blockdb_postgres::follow(db, &settings, progress, &stop);
+            shown(format, true, |progress, _| follow(progress))?;
+            let sentence =
+                "stopped; PostgreSQL keeps its WAL until follow runs again, or runs with --remove";
+            note(format, sentence);
+            Ok(())
+        })
+    }
+}
+
+fn is_first_run(db: &Db, settings: &Settings) -> Result<bool> {
+    match db.collection(&settings.journal()).describe() {
+        Err(error) if error.code() == Code::CollectionNotFound => Ok(true),
+        info => info.map(|_| false),
+    }
+}
+
+fn remove(cli: &Cli, settings: &Settings, output: &mut Output) -> Outcome {
+    let removed = match cli.has_database() {
+        true => cli.write(|db| Ok(blockdb_postgres::remove(Some(db), settings)?))?,
+        false => blockdb_postgres::remove(None, settings)?,
+    };
+    let name = settings.slot();
+    let what = match (removed.slot, removed.publication) {
+        (true, true) => "the slot and the publication",
+        (true, false) => "the slot",
+        (false, true) => "the publication",
+        (false, false) => {
+            let detail =
+                format!("there is no slot or publication {name}; use the --name of follow");
+            return Err(Error::new(Code::NotFound, detail).into());
+        }
+    };
+    match output.is_json() {
+        true => Ok(output.object(&removed)?),
+        false => Ok(output.line(&format!("removed {what} {name}"))?),
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb compare postgres://audit@localhost/shop
+  blockdb compare postgres://audit@localhost/shop --tables orders
+
+Lists the rows that were inserted, changed or deleted without a revision in the history of blockdb
+follow. The application can keep writing. Exit status: 0 no row differs, 3 rows differ. To store
+the differences, run blockdb follow once with --resync.")]
+pub struct Compare {
+    #[command(flatten)]
+    source: Source,
+    /// Tables to compare, with commas between them [default: all followed tables]
+    #[arg(long, value_name = "TABLES", value_delimiter = ',')]
+    tables: Vec<String>,
+}
+
+impl Compare {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let (settings, format) = (self.source.settings(cli, &self.tables)?, output.format());
+        let db = cli.open_to_read()?;
+        let totals = shown(format, false, |progress, bar| {
+            blockdb_postgres::compare(&db, &settings, progress, |difference| {
+                let line = match format {
+                    Format::Json => json!(difference).to_string(),
+                    Format::Table => printable(&sentence(&difference)),
+                };
+                // Also a closed pipe is an error, because the status 0 would mean that no row differs.
+                let printed = bar.suspend(|| output.line(&line).and_then(|()| output.flush()));
+                printed.map_err(|error| Error::storage("write", "standard output".as_ref(), error))
+            })
+        })?;
+        let Comparison { rows, tables, differences, erased, pending, .. } = totals;
+        if erased > 0 {
+            note(
+                format,
+                &format!("rows with erased or missing values, which were left out: {erased}"),
+            );
+        }
+        if pending > 0 {
+            note(
+                format,
+                &format!("rows that were left out until follow stores their changes: {pending}"),
+            );
+        }
+        match format {
+            Format::Json => output.object(&totals)?,
+            Format::Table => output
+                .line(&format!("tables: {tables}, rows: {rows}, differences: {differences}"))?,
+        }
+        output.flush()?;
+        if differences == 0 {
+            return Ok(());
+        }
+        let detail = "rows differ from their history; find the cause, and then store them with blockdb follow --resync";
+        Err(Failure::Alarm(Error::new(Code::IntegrityViolation, detail)))
+    }
+}
+
+fn sentence(Difference { collection, key, kind, columns, .. }: &Difference) -> String {
+    match kind {
+        DifferenceKind::Inserted => format!("inserted {collection} {key}"),
+        DifferenceKind::Deleted => format!("deleted {collection} {key}"),
+        DifferenceKind::Changed => format!("changed {collection} {key}: {}", columns.join(", ")),
+    }
+}
+
+/// Prints each problem of an error on a line of its own.
+fn listed(error: Error, format: Format) -> Error {
+    let Some((count, list)) =
+        error.detail().split_once(":\n- ").filter(|_| format == Format::Table)
+    else {
+        return error;
+    };
+    for problem in list.split("\n- ") {
+        // If stderr is closed, the exit status still reports the failure.
+        let _ = writeln!(std::io::stderr(), "problem: {}", printable(problem));
+    }
+    Error::new(error.code(), format!("{count} are listed above"))
+}
+
+/// Runs `work`, and shows its notes and its status on stderr. With `logs`, the status is also printed without a terminal.
+fn shown<T>(
+    format: Format,
+    logs: bool,
+    work: impl FnOnce(&Progress, &ProgressBar) -> Result<T>,
+) -> Result<T> {
+    let bar = if format == Format::Json {
+        ProgressBar::hidden()
+    } else {
+        progress_bar(0, "{spinner} {wide_msg}")
+    };
+    let noting = bar.clone();
+    let progress = Progress::new(move |sentence| noting.suspend(|| note(format, sentence)));
+    let result = std::thread::scope(|scope| {
+        // Nothing is sent. The channel closes when `work` has ended.
+        let (_running, ended) = channel::<()>();
+        let (progress, bar) = (&progress, &bar);
+        let show = move || {
+            let (mut state, mut draws) = (Phase::Connecting, 0);
+            while ended.recv_timeout(DRAW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let status = progress.status();
+                draws += 1;
+                if !bar.is_hidden() {
+                    draw(bar, &status);
+                } else if logs && (status.state != state || draws >= DRAWS_PER_LINE) {
+                    (state, draws) = (status.state, 0);
+                    let line = if format == Format::Json {
+                        json!(status).to_string()
+                    } else {
+                        summary(&status)
+                    };
+                    // A closed stderr must not end the follower.
+                    let _ = writeln!(std::io::stderr(), "{line}");
+                }
+            }
+        };
+        std::thread::Builder::new()
+            .spawn_scoped(scope, show)
+            .map_err(|error| not_started("status", &error))?;
+        work(progress, bar)
+    });
+    bar.finish_and_clear();
+    result.map_err(|error| listed(error, format))
+}
+
+fn draw(bar: &ProgressBar, status: &Status) {
+    let has_length = status.state == Phase::Copying && status.rows_estimated > status.rows_copied;
+    let template =
+        if has_length { "{bar:30} {msg} of about {human_len}" } else { "{spinner} {wide_msg}" };
+    bar.set_style(progress_bar(0, template).style());
+    bar.set_length(status.rows_estimated);
+    bar.set_message(summary(status));
+    bar.set_position(status.rows_copied);
+}
+
+fn summary(status: &Status) -> String {
+    let state = match status.state {
+        Phase::Copying => return format!("read {} rows", status.rows_copied),
+        Phase::Standby => return "standby".to_owned(),
+        Phase::Following => format!("following: {} changes stored", status.changes),
+        Phase::Connecting => "connecting".to_owned(),
+        Phase::Waiting => "waiting".to_owned(),
+        Phase::Stopped => "stopped".to_owned(),
+    };
+    let delay = status.delay_seconds.map(|seconds| format!("delay {seconds:.2} s"));
+    let retained =
+        status.retained_bytes.map(|bytes| format!("{} of WAL retained", HumanBytes(bytes)));
+    [Some(state), delay, retained].into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

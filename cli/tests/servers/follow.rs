@@ -1,0 +1,193 @@
+//! `follow` and `compare` as processes, with a real PostgreSQL. `BLOCKDB_FOLLOW_KILLS=50` kills each side fifty times.
+#![cfg(unix)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real processes")]
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::process::Stdio;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::postgres::Server as Postgres;
+use crate::shell::server::Server;
+use crate::shell::{PATIENCE, Shell};
+
+const GUIDE: &str = include_str!("../../../docs/guides/postgres.md");
+const GUIDE_URL: &str = "postgres://audit@localhost/shop";
+const PASSWORD: &str = "correct-horse";
+
+/// The transaction of `pgbench` with few accounts, so that the snapshot is short.
+const TRANSFER: &str = "\\set aid random(1, 300)\n\\set tid random(1, 10)\n\\set delta random(1, 5000)\n\
+    BEGIN;\n\
+    UPDATE pgbench_accounts SET abalance = abalance + :delta WHERE aid = :aid;\n\
+    UPDATE pgbench_tellers SET tbalance = tbalance + :delta WHERE tid = :tid;\n\
+    UPDATE pgbench_branches SET bbalance = bbalance + :delta WHERE bid = 1;\n\
+    INSERT INTO pgbench_history (tid, bid, aid, delta, mtime) VALUES (:tid, 1, :aid, :delta, now());\n\
+    END;\n";
+const TABLES: [&str; 4] =
+    ["pgbench_accounts", "pgbench_tellers", "pgbench_branches", "pgbench_history"];
+
+/// Starts the command. Its messages are added to the file `log`.
+fn start(shell: &Shell, arguments: &str) -> Server {
+    let log = OpenOptions::new().create(true).append(true).open(shell.path("log")).unwrap();
+    let mut command = shell.blockdb(arguments);
+    command.stderr(log);
+    Server::spawn(command)
+}
+
+fn log(shell: &Shell) -> String {
+    fs::read_to_string(shell.path("log")).unwrap()
+}
+
+#[track_caller]
+fn wait(shell: &Shell, mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < PATIENCE && !log(shell).contains("error:"), "{}", log(shell));
+        sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn the_example_of_the_guide_works_and_shows_no_password() {
+    let Some(mut postgres) = Postgres::start() else { return };
+    postgres.psql(&format!(
+        "CREATE ROLE audit LOGIN REPLICATION PASSWORD '{PASSWORD}'; CREATE DATABASE shop OWNER audit;\n\\c shop audit\n\
+         CREATE TABLE orders (id int PRIMARY KEY, total numeric); CREATE TABLE payments (id int PRIMARY KEY);
+         INSERT INTO orders VALUES (42, 10.50)"
+    ));
+    postgres.authenticate(&["host all all 127.0.0.1/32 scram-sha-256"]);
+    postgres.restart();
+    let (shell, url) = (Shell::new(), postgres.url_of(&format!("audit:{PASSWORD}"), "shop"));
+    let commands = GUIDE.lines().filter_map(|line| line.strip_prefix("$ blockdb "));
+    let commands: Vec<String> = commands.map(|line| line.replace(GUIDE_URL, &url)).collect();
+    let [follow, history, compare, ..] = commands.as_slice() else { panic!("{commands:?}") };
+
+    let refused = shell.run(&format!("blockdb follow {url} --tables order,payment"));
+    assert_eq!(
+        (refused.status, refused.stderr.matches("problem: ").count()),
+        (1, 2),
+        "{refused:?}"
+    );
+    let denied = shell
+        .run(&format!("blockdb follow {} --tables orders", url.replace(PASSWORD, "wrong-horse")));
+    assert!(denied.status == 1 && !shell.path("data").exists(), "{denied:?}");
+
+    let follower = start(&shell, follow);
+    wait(&shell, || log(&shell).contains("following"));
+    postgres.psql("\\c shop\nUPDATE orders SET total = 12.50");
+    wait(&shell, || shell.ok(&format!("blockdb {history}")).contains("12.50"));
+    assert_eq!(shell.ok(&format!("blockdb {compare}")), "tables: 2, rows: 1, differences: 0\n");
+    postgres.psql("\\c shop\nALTER TABLE orders ALTER total TYPE numeric USING total * 2");
+    let compared = shell.run(&format!("blockdb {compare}"));
+    assert_eq!(
+        (compared.status, compared.stdout.lines().next()),
+        (3, Some("changed orders 42: total")),
+        "{compared:?}"
+    );
+    assert!(follower.terminate().success());
+
+    let removed = shell.ok(&format!("blockdb follow {url} --remove"));
+    assert_eq!(removed, "removed the slot and the publication blockdb_shop\n");
+    let journal = shell.ok("blockdb --output json history");
+    for text in [refused.stderr, denied.stderr, compared.stderr, log(&shell), journal] {
+        assert!(!text.contains("horse"), "{text}");
+    }
+}
+
+#[test]
+fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_killed() {
+    let Some(mut postgres) = Postgres::start() else { return };
+    let kills: u64 =
+        std::env::var("BLOCKDB_FOLLOW_KILLS").map_or(2, |count| count.parse().unwrap());
+    postgres.pgbench(&["-i", "-I", "dtp"]);
+    postgres.psql(
+        "ALTER TABLE pgbench_history ADD id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;
+         INSERT INTO pgbench_branches VALUES (1, 0); INSERT INTO pgbench_tellers SELECT generate_series(1, 10), 1, 0;
+         INSERT INTO pgbench_accounts SELECT generate_series(1, 300), 1, 0",
+    );
+    let (shell, url) = (Shell::new(), postgres.url());
+    shell.write("transfer.sql", TRANSFER);
+    let bench = |postgres: &Postgres| {
+        let mut command = postgres.command("pgbench");
+        command
+            .args(["-n", "-c", "2", "-R", "200", "-T", "600", "-f"])
+            .arg(shell.path("transfer.sql"));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Server::spawn(command)
+    };
+    let follow = format!("follow {url} --tables {}", TABLES.join(","));
+    // Waits for a commit of the follower, and then for a time that differs in each round.
+    let works = |postgres: &Postgres, round: u64| {
+        let end = postgres.psql("SELECT pg_current_wal_lsn()");
+        let query = format!(
+            "SELECT bool_or(confirmed_flush_lsn > '{end}') FROM pg_replication_slots WHERE active"
+        );
+        wait(&shell, || postgres.psql(&query) == "t");
+        sleep(Duration::from_millis(round * 37 % 100));
+    };
+
+    // The follower has the folder, so its kill is also one of the database.
+    let mut pgbench = bench(&postgres);
+    let mut follower = start(&shell, &follow);
+    for round in 0..kills {
+        works(&postgres, round);
+        follower.kill();
+        follower = start(&shell, &follow);
+        works(&postgres, round + 1);
+        postgres.kill();
+        pgbench.kill();
+        postgres.restart();
+        pgbench = bench(&postgres);
+    }
+    follower.kill();
+
+    // Two followers write to a server.
+    let mut server = Server::start(&shell.path(""), "127.0.0.1:0");
+    let (db, address) = (format!("--db {}", server.url), server.url.replace("http://", ""));
+    let followers = [(); 2].map(|()| start(&shell, &format!("{db} {follow}")));
+    wait(&shell, || log(&shell).contains("another follower"));
+    for round in 0..kills {
+        works(&postgres, round);
+        server.kill();
+        server = Server::start(&shell.path(""), &address);
+    }
+    assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
+    pgbench.kill();
+    wait(&shell, || {
+        postgres.psql("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench'")
+            == "0"
+    });
+    assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
+    followers.into_iter().for_each(|follower| assert!(follower.terminate().success()));
+
+    // Each transaction has one revision in each table, and all of them are in one commit.
+    let mut transactions = BTreeMap::<String, Vec<(&str, Value)>>::new();
+    let mut copied = 0;
+    for table in TABLES {
+        for record in shell.json(&format!("{db} history {table}"), 0) {
+            match &record["document"]["_change"]["transaction"] {
+                Value::Null => copied += usize::from(table == "pgbench_history"),
+                id => transactions
+                    .entry(id.to_string())
+                    .or_default()
+                    .push((table, record["transaction"].clone())),
+            }
+        }
+    }
+    for (id, revisions) in &transactions {
+        assert_eq!(
+            *revisions,
+            TABLES.map(|table| (table, revisions[0].1.clone())),
+            "transaction {id}"
+        );
+    }
+    assert!(!transactions.is_empty());
+    assert_eq!(
+        (copied + transactions.len()).to_string(),
+        postgres.psql("SELECT count(*) FROM pgbench_history")
+    );
+    assert!(!log(&shell).contains("gap"), "{}", log(&shell));
+}
