@@ -16,7 +16,8 @@ import { chromium } from 'playwright-core'
 const PATIENCE_MS = 30_000
 
 export const COMMAND =
-  process.env.BLOCKDB_COMMAND ?? fileURLToPath(new URL('../../target/debug/blockdb', import.meta.url))
+  process.env.BLOCKDB_COMMAND ??
+  fileURLToPath(new URL('../../target/debug/blockdb', import.meta.url))
 
 /** The user's settings must not lead the command to another database. */
 const env = Object.fromEntries(
@@ -52,15 +53,16 @@ export async function start(...args) {
   endings.push(stop)
   let output = ''
   const url = await new Promise((resolve, reject) => {
-    const streams = args.includes('--no-open') ? [child.stdout] : [child.stdout, child.stderr]
+    const fail = what => reject(new Error(`blockdb ${args.join(' ')} ${what}:\n${output}`))
     for (const stream of [child.stdout, child.stderr]) {
       stream.on('data', data => {
         output += data
-        const found = /(http:\/\/127\.0\.0\.1:[1-9]\d*(?:\/console#ticket=\w+)?)\W/.exec(data)
-        if (found && streams.includes(stream)) resolve(found[1])
+        const found = /(?:ready address=|^http:\/\/)(127\.0\.0\.1:\S+)\s/m.exec(output)
+        if (found) resolve(`http://${found[1]}`)
       })
     }
-    closed.then(() => reject(new Error(`blockdb ${args.join(' ')} has ended:\n${output}`)), reject)
+    closed.then(() => fail('has ended'), reject)
+    setTimeout(() => fail('has printed no address'), 4 * PATIENCE_MS).unref()
   })
   return { url, stop }
 }
@@ -152,7 +154,9 @@ export async function assertAccessible(page) {
   const { violations } = await page.evaluate(() =>
     axe.run({ resultTypes: ['violations'], preload: false }),
   )
-  const findings = violations.map(it => `${it.id}: ${it.nodes[0].html} ${it.nodes[0].failureSummary}`)
+  const findings = violations.map(
+    it => `${it.id}: ${it.nodes[0].html} ${it.nodes[0].failureSummary}`,
+  )
   assert.deepEqual(findings, [])
   const excess = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
   assert.ok(excess <= 0, `the page is ${excess} pixels too wide`)
