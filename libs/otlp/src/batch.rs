@@ -4,6 +4,7 @@
 //! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones.
 
 use blockdb::host::supervision::LargeMemory;
+use blockdb::limits::DOCUMENT_BYTES_MAX;
 use blockdb::text::hex;
 use blockdb::{Code, Document, Error, Result};
 use sha2::{Digest, Sha256};
@@ -102,10 +103,10 @@ impl Batch {
         let position = self.documents.len() as u64 + self.rejected;
         let mut reader = RecordReader::default();
         let fields = Fields::inheriting(&resource.fields, &scope.fields);
-        let object = match signal {
+        let object = check_part(record).and_then(|()| match signal {
             Signal::Logs => reader.log(record, fields),
             Signal::Traces => reader.span(record, fields),
-        };
+        });
         let mut bytes = resource.bytes + scope.bytes;
         match object.and_then(|object| Document::from_value(&object)) {
             Ok(document) => {
@@ -137,6 +138,7 @@ impl Inherited {
             let part = part?;
             match part.number {
                 1 => {
+                    check_part(part.bytes()?)?;
                     for field in wire::fields(part.bytes()?) {
                         let field = field?;
                         match (is_scope, field.number) {
@@ -195,6 +197,17 @@ fn check_size(request: &[u8]) -> Result<u64> {
 pub fn check_records(count: u64) -> Result<()> {
     let limit = "the number of records in a request";
     if count <= RECORDS_MAX { Ok(()) } else { Err(too_large(limit, count, RECORDS_MAX)) }
+}
+
+/// Refuses a record, resource or scope that is larger than a document, before it is read.
+fn check_part(message: &[u8]) -> Result<()> {
+    let (bytes, bytes_max) = (message.len() as u64, DOCUMENT_BYTES_MAX as u64);
+    match bytes <= bytes_max {
+        true => Ok(()),
+        false => {
+            Err(Error::too_large("the size of a record or resource in bytes", bytes, bytes_max))
+        }
+    }
 }
 
 fn check_documents(bytes: u64) -> Result<()> {
