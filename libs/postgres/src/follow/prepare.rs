@@ -57,8 +57,11 @@ pub(super) fn prepare<'a>(
     let Survey { server, replication, mut wanted, statements } = survey(settings, sql, known)?;
     let collections = collections(&journal, settings, &wanted)?;
 
-    // Find the gaps. Only a gap after `remove` is expected.
+    // Find the gaps. A follower that has just lost its lock can still have moved both the slot and the position.
     let slot_gap = replication.slot_gap(&server, &journal);
+    if slot_gap.is_some() && Journal::load(db, settings.journal())?.position != journal.position {
+        return Err(passing("another follower has moved the position"));
+    }
     let mut gaps: Vec<Option<String>> = Vec::new();
     for (Wanted { described, followed }, collection) in wanted.iter().zip(&collections) {
         let earlier =
@@ -323,9 +326,12 @@ fn retired(
                 entry.table.name
             ));
         }
-        if let Some(successor) = successor {
-            entry.excluded_names.extend(successor.excluded_names.iter().cloned());
+        for Wanted { followed, .. } in wanted {
+            if followed.collection == entry.collection || followed.table.oid == entry.table.oid {
+                entry.excluded_names.extend(followed.excluded_names.iter().cloned());
+            }
         }
+        entry.bind_exclusions(&entry.table.clone());
         if successor.is_none_or(|new| new.table.oid != entry.table.oid) {
             retired.push(entry);
         }

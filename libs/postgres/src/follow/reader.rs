@@ -243,7 +243,8 @@ impl<'a> Reader<'a> {
             &verdicts,
             self.types.insert(types),
         )?;
-        Ok(Target { index, name: followed.table.name.clone(), layout })
+        let replaced = followed.replaced(relation, current.as_ref());
+        Ok(Target { index, name: followed.table.name.clone(), layout, replaced })
     }
 }
 

@@ -90,7 +90,12 @@ pub(super) fn stream(
         })?;
         threads.into_iter().map(threads::join).fold(written, Result::and)
     })?;
-    follower.check_stop()
+    follower.check_stop()?;
+    assert!(
+        until.is_none() || until == journal.position.lsn,
+        "only an error or a stop ends the stream early"
+    );
+    Ok(())
 }
 
 fn start_replication(follower: Follower<'_>, name: &str, start: Lsn) -> Result<Connection> {

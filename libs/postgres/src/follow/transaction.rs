@@ -42,11 +42,13 @@ pub(super) enum Item {
 
 pub(super) enum Row {
     Complete(Document),
-    /// An update without the large values in `unsent`. The newest revision of `previous` has them.
+    /// An update without some large values. The newest revision of `previous` has those in `unsent`, but not those in
+    /// `missing`.
     Incomplete {
         fields: Object,
         change: Object,
         unsent: Vec<String>,
+        missing: Vec<String>,
         previous: String,
     },
 }
@@ -56,6 +58,8 @@ pub(super) struct Target {
     pub index: usize,
     pub name: TableName,
     pub layout: Layout,
+    /// Columns whose stored values have another type, or belong to another column with the same name.
+    pub replaced: Vec<String>,
 }
 
 pub(super) struct Transaction {
@@ -132,7 +136,7 @@ impl Transaction {
         old: Option<&[Cell<'_>]>,
         new: Option<&[Cell<'_>]>,
     ) -> Result<Item> {
-        let Target { index, name, layout } = target;
+        let Target { index, name, layout, replaced } = target;
         let new_key = new.map(|new| layout.key(new, old)).transpose()?;
         let old_key = old
             .map(|old| layout.key(old, None))
@@ -157,12 +161,12 @@ impl Transaction {
                 (fields, unsent) if unsent.is_empty() => {
                     Row::Complete(document(name, &key, fields, change)?)
                 }
-                (fields, unsent) => Row::Incomplete {
-                    fields,
-                    change,
-                    unsent,
-                    previous: old_key.unwrap_or_else(|| key.clone()),
-                },
+                (fields, unsent) => {
+                    let (missing, unsent) =
+                        unsent.into_iter().partition(|name| replaced.contains(name));
+                    let previous = old_key.unwrap_or_else(|| key.clone());
+                    Row::Incomplete { fields, change, unsent, missing, previous }
+                }
             };
             row = Some((key, content));
         }

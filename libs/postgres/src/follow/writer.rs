@@ -1,7 +1,7 @@
 //! Commits the stream. One commit has many whole transactions. Only a transaction that is too large for one commit is cut
 //! into parts, and then the position counts its stored changes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -167,10 +167,10 @@ impl<'a, 'j> Writer<'a, 'j> {
 
     /// Adds the large values that an update has not sent. If they are erased or unknown, the revision names their columns.
     fn complete(&mut self, table: usize, key: &str, row: Row) -> Result<Document> {
-        let (mut fields, mut change, unsent, previous) = match row {
+        let (mut fields, mut change, unsent, mut missing, previous) = match row {
             Row::Complete(document) => return Ok(document),
-            Row::Incomplete { fields, change, unsent, previous } => {
-                (fields, change, unsent, previous)
+            Row::Incomplete { fields, change, unsent, missing, previous } => {
+                (fields, change, unsent, missing, previous)
             }
         };
         let mut stored = match self.journal.source.tables[table].rows {
@@ -181,7 +181,6 @@ impl<'a, 'j> Writer<'a, 'j> {
                 .transpose()?
                 .unwrap_or_default(),
         };
-        let mut missing = Vec::new();
         for name in unsent {
             match stored.remove(&name).filter(|value| !value.is_null()) {
                 Some(value) => drop(fields.insert(name, value)),
@@ -232,7 +231,7 @@ impl<'a, 'j> Writer<'a, 'j> {
         };
         self.index_pending();
         let pending = self.newest.iter().filter(|((of, _), _)| *of == table);
-        let pending: std::collections::BTreeMap<String, Document> = pending
+        let pending: BTreeMap<String, Document> = pending
             .map(|((_, key), at)| (key.clone(), self.pending[*at].document.clone()))
             .collect();
         for (key, last) in &pending {

@@ -82,6 +82,19 @@ impl Followed {
         sent.eq(self.table.sent().map(|column| (&column.name, column.type_oid)))
     }
 
+    /// The known columns that have another type in the stream, or whose name another column has now.
+    pub fn replaced(&self, relation: &Relation, current: Option<&Table>) -> Vec<String> {
+        let is_replaced = |known: &&Column| {
+            let mut now = current.iter().flat_map(|table| &table.columns);
+            relation
+                .columns
+                .iter()
+                .any(|sent| sent.name == known.name && sent.type_oid != known.type_oid)
+                || now.any(|now| now.name == known.name && now.number != known.number)
+        };
+        self.table.columns.iter().filter(is_replaced).map(|column| column.name.clone()).collect()
+    }
+
     /// Decides about each column of the stream. The stream has names but no numbers, and its definition lies between the
     /// known one and `current`. Columns keep their order, so an excluded column has moved by at most the number of earlier
     /// columns that have left or entered the stream since.

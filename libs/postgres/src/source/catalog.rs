@@ -189,7 +189,7 @@ fn own_problem(member: &Member, root: &Member, has_generated: bool) -> Option<St
     Some(match member.identity {
         _ if !matches!(member.kind, 'r' | 'p') => {
             format!(
-                "{name} is not an ordinary table, so it has no stream of changes; name the tables behind it"
+                "{name} is not an ordinary table, so it has no stream of changes; name the tables that it reads"
             )
         }
         _ if member.persistence != 'p' => {

@@ -103,7 +103,7 @@ pub(crate) fn statements(
 }
 
 /// Runs the statements in one transaction. It gives up if a table is locked, because the application's own migrations would
-/// have to wait behind it.
+/// have to wait for this statement too.
 pub(crate) fn alter(sql: &mut Connection, statements: &[String]) -> Result<()> {
     const LOCK_NOT_AVAILABLE: &str = "55P03";
     match sql.query(&format!("SET LOCAL lock_timeout = '3s'; {}", statements.join(" "))) {

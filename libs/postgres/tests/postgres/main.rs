@@ -2,5 +2,6 @@
 #![cfg(unix)]
 
 mod client;
+mod following;
 mod server;
 mod values;

@@ -1,0 +1,118 @@
+//! What a follower refuses, and that its advice works.
+
+use blockdb::{CollectionOptions, IndexOptions, doc};
+use blockdb_postgres::Settings;
+use blockdb_postgres::client::Address;
+
+use super::{Pair, assert_has};
+
+/// Runs the statements that a message advises.
+fn obey(pair: &Pair, message: &str) {
+    message.split('`').skip(1).step_by(2).for_each(|statement| drop(pair.sql(statement)));
+}
+
+#[test]
+fn nothing_is_published_that_would_make_writes_of_the_application_fail() {
+    let schema = "CREATE TABLE keyless (v int); INSERT INTO keyless VALUES (1);
+        CREATE TABLE nothing (id int PRIMARY KEY); ALTER TABLE nothing REPLICA IDENTITY NOTHING;
+        CREATE TABLE lost (id int PRIMARY KEY, u int NOT NULL); CREATE UNIQUE INDEX u ON lost (u);
+        ALTER TABLE lost REPLICA IDENTITY USING INDEX u; DROP INDEX u;
+        CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY HASH (id);
+        CREATE TABLE part PARTITION OF parts FOR VALUES WITH (MODULUS 1, REMAINDER 0); ALTER TABLE part REPLICA IDENTITY NOTHING;
+        CREATE UNLOGGED TABLE unlogged (id int PRIMARY KEY);
+        CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE); CREATE VIEW seen AS SELECT 1 AS one;
+        CREATE TABLE heir (id int NOT NULL) INHERITS (nothing); INSERT INTO heir VALUES (7);
+        CREATE TABLE guarded (id int PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY; INSERT INTO guarded VALUES (1);
+        CREATE ROLE audit LOGIN; ALTER SYSTEM SET wal_level = replica;";
+    let Some(mut pair) = Pair::with(schema) else { return };
+    pair.postgres.restart();
+    let message = pair.refusal(pair.settings("deferred,seen,missing,parts,part"));
+    assert_has(
+        &message,
+        &["is deferrable", "not an ordinary table", "missing does not exist", "is a partition of"],
+    );
+    let mut tables = "keyless,nothing,lost,parts,unlogged,guarded".to_owned();
+    if pair.version() >= 180_000 {
+        pair.sql(
+            "CREATE TABLE v (id int PRIMARY KEY, g int GENERATED ALWAYS AS (id) VIRTUAL);
+            ALTER TABLE v REPLICA IDENTITY FULL; INSERT INTO v VALUES (1)",
+        );
+        tables += ",v";
+    }
+    let address = Address::parse(&pair.postgres.url_of("audit", "postgres")).unwrap();
+    let settings = Settings { address, ..pair.settings(&tables) };
+    let message = pair.refusal(settings.clone());
+    assert_has(
+        &message,
+        &[
+            "wal_level is replica",
+            "REPLICATION;",
+            "no primary key",
+            "public.part has",
+            "BYPASSRLS",
+            "GRANT SELECT",
+        ],
+    );
+    assert_eq!(pair.sql("SELECT count(*) FROM pg_publication"), "0");
+    assert!(pair.db.collections("").unwrap().is_empty());
+
+    obey(&pair, &message);
+    pair.postgres.restart();
+    let message = pair.refusal(settings.clone());
+    assert_has(&message, &["may not publish"]);
+    obey(&pair, &message);
+    let mut running = pair.follow_with(settings);
+    let deletes = tables.split(',').map(|table| format!("DELETE FROM {table};"));
+    assert_eq!(
+        pair.db.collection("nothing").count().unwrap(),
+        0,
+        "rows of an heir are not the table's"
+    );
+    pair.change(&mut running, &deletes.collect::<String>());
+    assert_eq!(pair.ops("keyless", "1") + &pair.ops("guarded", "1"), "snapshot delete".repeat(2));
+}
+
+#[test]
+fn a_collection_or_a_row_that_cannot_be_stored_stops_the_follower_with_a_remedy() {
+    let schema = r#"CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE odd (id int PRIMARY KEY, _change int, "$x" int);"#;
+    let Some(pair) = Pair::with(schema) else { return };
+    let refusal =
+        |prefix: &str| pair.refusal(Settings { prefix: prefix.to_owned(), ..pair.settings("t") });
+    let create = |name: &str, options| pair.db.create_collection(name, options).unwrap();
+    create("a.t", CollectionOptions::new()).insert(doc! {"mine": 1}).unwrap();
+    assert_has(&refusal("a."), &["did not write", "--prefix"]);
+    create("b.t", CollectionOptions::new().set("retain_max_days", 30));
+    assert_has(&refusal("b."), &["retain_max_days=0"]);
+    create("c.t", CollectionOptions::new()).set_schema(&doc! {"required": ["x"]}).unwrap();
+    assert_has(&refusal("c."), &["has a schema"]);
+    pair.db.collection("c.t").set_schema(&doc! {}).unwrap();
+    assert_has(
+        &pair.refusal(pair.settings("odd")),
+        &["--exclude 'odd._change'", r#"--exclude 'odd."$x"'"#],
+    );
+
+    let mut running = pair.follow("t");
+    let other = Settings { prefix: "c.".to_owned(), ..pair.settings("t") };
+    pair.change(&mut running, "INSERT INTO t VALUES (1, 'same')");
+    pair.db
+        .collection("t")
+        .create_index("by_v", &["v"], IndexOptions { unique: true, ..Default::default() })
+        .unwrap();
+    pair.sql("INSERT INTO t VALUES (2, 'same')");
+    assert_has(running.failure().detail(), &["by_v", "stay in the slot"]);
+    assert_has(&pair.refusal(pair.settings("t")), &["blockdb index drop t by_v"]);
+    pair.db.collection("t").drop_index("by_v").unwrap();
+    let message = pair.refusal(other);
+    assert!(
+        message.starts_with("the slot blockdb_postgres exists, but belongs to another history"),
+        "{message}"
+    );
+
+    pair.sql("INSERT INTO t VALUES (3, repeat('x', 17000000))");
+    assert_has(&pair.refusal(pair.settings("t")), &["row 3 of t", "--exclude 't.v'"]);
+    assert_eq!(pair.ops("t", "2"), "insert");
+    let _running =
+        pair.follow_with(Settings { exclude: vec!["t.v".to_owned()], ..pair.settings("t") });
+    assert_eq!(pair.ops("t", "3"), "insert");
+    pair.assert_equal();
+}

@@ -1,0 +1,93 @@
+//! Tables whose definitions change, and columns that must never be stored.
+
+use blockdb_postgres::Settings;
+use serde_json::json;
+
+use super::{Pair, assert_has};
+
+#[test]
+fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, twice int GENERATED ALWAYS AS (id * 2) STORED);
+        ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 1), (2, 2);
+        CREATE TABLE parts (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
+        CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10);
+        CREATE TABLE high (v text, id int PRIMARY KEY); ALTER TABLE parts ATTACH PARTITION high FOR VALUES FROM (10) TO (20);
+        INSERT INTO parts VALUES (1, 'a'), (2, 'b'), (11, 'c');";
+    let Some(pair) = Pair::with(schema) else { return };
+    let running = &mut pair.follow("t,parts");
+    pair.change(running, "UPDATE t SET a = 5 WHERE id = 1; UPDATE parts SET id = 12 WHERE id = 1");
+    assert_eq!(
+        (pair.ops("parts", "1"), pair.row("parts", "12")),
+        ("snapshot delete".into(), json!({"id": 12, "v": "a"}))
+    );
+    if pair.version() >= 180_000 {
+        assert_eq!(pair.row("t", "1"), json!({"id": 1, "a": 5, "twice": 2}));
+    } else {
+        assert_eq!(pair.row("t", "1"), json!({"id": 1, "a": 5}));
+        assert_has(&running.notes(), &["t.twice is not stored"]);
+    }
+
+    // These changes alter no row, so no table is read again.
+    pair.sql("BEGIN; ALTER TABLE t DROP twice, ADD b text; UPDATE t SET b = 'x' WHERE id = 1;
+        CREATE TABLE top PARTITION OF parts FOR VALUES FROM (20) TO (30); INSERT INTO parts VALUES (21, 'd'); COMMIT");
+    running.until(|_| pair.events("table_altered").len() == 2);
+    assert_eq!(
+        pair.events("table_altered")[0]["columns"],
+        json!(["id integer", "a integer", "b text"])
+    );
+    assert_eq!((pair.events("snapshot").len(), pair.ops("parts", "21")), (2, "insert".into()));
+    pair.assert_equal();
+
+    // These alter rows, and the stream has no message for them.
+    pair.sql("BEGIN; CREATE TYPE size AS ENUM ('s'); ALTER TABLE t ADD c size DEFAULT 's', ALTER a TYPE text USING a + 1;
+        UPDATE t SET b = 'y' WHERE id = 1; TRUNCATE low; DROP TABLE top; COMMIT");
+    pair.assert_equal();
+    assert_eq!(pair.row("t", "2"), json!({"id": 2, "a": "3", "b": null, "c": "s"}));
+    assert_eq!(pair.ops("t", "1"), "snapshot update update update");
+    assert_eq!(pair.db.collection("parts").count().unwrap(), 2);
+    assert_eq!(pair.events("gap").len(), 0);
+}
+
+#[test]
+fn an_excluded_column_is_never_stored_whatever_its_name_becomes() {
+    let schema = "CREATE TABLE users (id int PRIMARY KEY, a text, b text, password text, c text);
+        INSERT INTO users VALUES (1, 'a', 'b', 'SECRET', 'c'), (2, 'a', 'b', 'SECRET', 'c');";
+    let Some(pair) = Pair::with(schema) else { return };
+    let excluding =
+        |column: &str| Settings { exclude: vec![column.to_owned()], ..pair.settings("users") };
+    assert_has(
+        &pair.refusal(excluding("users.pasword")),
+        &["does not exist", "id, a, b, password, c"],
+    );
+    assert_has(&pair.refusal(excluding("users.id")), &["belongs to the key"]);
+    assert_has(&pair.refusal(excluding("user.password")), &["not followed"]);
+    let mut running = pair.follow_with(excluding("users.password"));
+    pair.change(
+        &mut running,
+        "ALTER TABLE users RENAME password TO hash; UPDATE users SET a = 'a1' WHERE id = 1",
+    );
+    assert_eq!(pair.row("users", "1"), json!({"id": 1, "a": "a1", "b": "b", "c": "c"}));
+    drop(running);
+
+    // The follower sees these names and positions only in the stream, and has no --exclude any more.
+    pair.sql(
+        "ALTER TABLE users RENAME hash TO x; ALTER TABLE users RENAME c TO c2; UPDATE users SET a = 'a2';
+         ALTER TABLE users DROP b; ALTER TABLE users RENAME x TO b; UPDATE users SET a = 'a3';
+         ALTER TABLE users RENAME b TO y; ALTER TABLE users RENAME c2 TO c; ALTER TABLE users REPLICA IDENTITY FULL;
+         ALTER TABLE users ADD password text DEFAULT 'SECRET'; DELETE FROM users WHERE id = 2;",
+    );
+    let running = pair.follow("users");
+    pair.assert_equal();
+    assert_eq!(pair.row("users", "1"), json!({"id": 1, "a": "a3", "c": "c"}));
+    drop(running);
+    pair.sql("ALTER TABLE users RENAME TO people; UPDATE people SET a = 'a4'");
+    drop(pair.follow("people"));
+    assert_eq!(pair.row("people", "1"), json!({"id": 1, "a": "a4", "c": "c"}));
+    for collection in pair.db.collections("").unwrap() {
+        assert!(
+            !json!(pair.revisions(&collection.name)).to_string().contains("SECRET"),
+            "{}",
+            collection.name
+        );
+    }
+}

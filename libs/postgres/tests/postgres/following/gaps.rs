@@ -1,0 +1,127 @@
+//! A follower stops at each gap, and continues only after it has recorded it.
+
+use blockdb::{Code, Db};
+use blockdb_postgres::remove;
+
+use super::{JOURNAL, Pair, SLOT, assert_has, wait};
+use crate::server::Server;
+
+const SCHEMA: &str =
+    "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0);
+    CREATE TABLE other (id int PRIMARY KEY); INSERT INTO other VALUES (1);";
+
+/// The follower refuses to continue for `reason`. After a new snapshot, the journal has the gap.
+#[track_caller]
+fn assert_gap(pair: &Pair, reason: &str) {
+    let gaps = pair.events("gap").len();
+    assert_has(&pair.refusal(pair.settings("t")), &[reason, "--resync"]);
+    let running = pair.resync("t");
+    assert_has(pair.events("gap")[gaps]["reason"].as_str().unwrap(), &[reason]);
+    pair.assert_equal();
+    drop(running);
+    pair.released();
+}
+
+#[test]
+fn a_slot_that_does_not_continue_the_history_is_a_gap() {
+    let Some(mut pair) = Pair::with(SCHEMA) else { return };
+    drop(pair.follow("t"));
+    pair.released();
+    pair.sql(&format!("SELECT pg_drop_replication_slot('{SLOT}'); DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (3, 0)"));
+    assert_eq!(pair.compare().0, ["Deleted t 2", "Inserted t 3"]);
+    assert_gap(&pair, "does not exist");
+    assert_eq!(
+        ["1", "2", "3"].map(|key| pair.ops("t", key)),
+        ["snapshot", "snapshot snapshot", "snapshot"]
+    );
+
+    pair.sql(&format!(
+        "UPDATE t SET v = 1; SELECT pg_replication_slot_advance('{SLOT}', pg_current_wal_lsn())"
+    ));
+    assert_gap(&pair, "the slot was advanced");
+
+    pair.sql(
+        "UPDATE t SET v = 2; ALTER SYSTEM SET max_slot_wal_keep_size = 0; SELECT pg_reload_conf()",
+    );
+    let overflow =
+        "INSERT INTO other SELECT max(id) + 1 FROM other; SELECT pg_switch_wal(); CHECKPOINT;
+        SELECT wal_status FROM pg_replication_slots";
+    wait(|| pair.sql(overflow).ends_with("lost"));
+    pair.sql("ALTER SYSTEM RESET max_slot_wal_keep_size; SELECT pg_reload_conf()");
+    assert_gap(&pair, "invalidated");
+
+    // A restored BlockDB continues as long as the slot has not passed it.
+    let (backup, restored) =
+        (pair.folder.path().join("backup"), pair.folder.path().join("restored"));
+    pair.db.backup(&backup).unwrap();
+    let mut running = pair.follow("t");
+    pair.change(&mut running, "UPDATE t SET v = 3");
+    let stored = pair.document(JOURNAL, "position")["lsn"].as_str().unwrap().to_owned();
+    wait(|| {
+        pair.sql(&format!("SELECT confirmed_flush_lsn >= '{stored}' FROM pg_replication_slots"))
+            == "t"
+    });
+    drop(running);
+    pair.released();
+    blockdb::restore(&backup, &restored, &[]).unwrap();
+    pair.db = Db::open(&restored).unwrap();
+    assert_gap(&pair, "restored from a backup");
+
+    // The copies of the tests' data folder have one system identifier, so the database differs by its OID.
+    pair.postgres = Server::start().unwrap();
+    pair.sql("\\c template1\nDROP DATABASE postgres; CREATE DATABASE postgres");
+    pair.sql(SCHEMA);
+    assert_gap(&pair, "another server or database");
+}
+
+#[test]
+fn a_table_that_was_not_published_for_a_while_is_a_gap() {
+    let Some(pair) = Pair::with(SCHEMA) else { return };
+    let running = pair.follow("t");
+    pair.sql(&format!(
+        "ALTER PUBLICATION {SLOT} DROP TABLE t; UPDATE t SET v = 1 WHERE id = 1; ALTER PUBLICATION {SLOT} ADD TABLE t"
+    ));
+    assert_has(running.failure().detail(), &["removed from the publication"]);
+    pair.released();
+    pair.sql("UPDATE t SET v = 1 WHERE id = 2");
+    let (found, totals) = pair.compare();
+    assert_eq!((found, totals.pending), (vec!["Changed t 1 v".to_owned()], 1));
+    assert_gap(&pair, "removed from the publication");
+    assert_eq!(pair.ops("t", "2"), "snapshot update", "the changes in the slot are not given up");
+
+    pair.sql(&format!(
+        "ALTER PUBLICATION {SLOT} SET (publish = 'insert'); DELETE FROM t WHERE id = 1;
+         ALTER PUBLICATION {SLOT} SET (publish = 'insert, update, delete, truncate')"
+    ));
+    assert_gap(&pair, "was altered");
+    pair.sql("UPDATE t SET v = 7; DROP TABLE t; CREATE TABLE t (v text, id int PRIMARY KEY); INSERT INTO t VALUES ('new', 1)");
+    assert_gap(&pair, "dropped and created again");
+    assert_eq!(pair.ops("t", "2"), "snapshot update update snapshot");
+    pair.sql(&format!("DROP PUBLICATION {SLOT}; UPDATE t SET v = 'newer'"));
+    assert_gap(&pair, "was dropped");
+    pair.db.drop_collection("t", false).unwrap();
+    assert_gap(&pair, "the collection t was dropped");
+
+    // Changes of the list of tables and a removal are recorded without a flag.
+    let gaps = pair.events("gap").len();
+    drop(pair.follow("t,other"));
+    drop(pair.follow("t"));
+    assert_eq!((pair.events("table_added").len(), pair.events("table_removed").len()), (2, 1));
+    pair.sql("INSERT INTO other VALUES (2)");
+    let running = pair.follow("t,other");
+    assert_eq!((pair.ops("other", "2"), pair.events("gap").len()), ("snapshot".into(), gaps + 1));
+    assert_eq!(remove(Some(&pair.db), &pair.settings("")).unwrap_err().code(), Code::Unavailable);
+    drop(running);
+    pair.released();
+    remove(Some(&pair.db), &pair.settings("")).unwrap();
+    assert_eq!(
+        pair.sql(
+            "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"
+        ),
+        ""
+    );
+    pair.sql("DELETE FROM t");
+    let _running = pair.follow("t,other");
+    assert_eq!((pair.events("removed").len(), pair.events("gap").len()), (1, gaps + 3));
+    pair.assert_equal();
+}

@@ -1,0 +1,240 @@
+//! Follows and compares tables of a real PostgreSQL. One test covers several cases, because each starts its own server.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real servers")]
+
+mod changes;
+mod checks;
+mod comparing;
+mod definitions;
+mod gaps;
+mod resuming;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use blockdb::{Db, Error, Result};
+use blockdb_postgres::client::{Address, Connection, Mode};
+use blockdb_postgres::{Comparison, Phase, Progress, Settings, Status};
+use serde_json::Value;
+
+use crate::server::Server;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const SLOT: &str = "blockdb_postgres";
+const JOURNAL: &str = "postgres.blockdb_postgres";
+/// A text that PostgreSQL stores outside of its row, because it is large and hard to compress.
+const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
+
+/// A PostgreSQL and a BlockDB.
+struct Pair {
+    postgres: Server,
+    db: Db,
+    folder: tempfile::TempDir,
+}
+
+impl Pair {
+    fn with(schema: &str) -> Option<Pair> {
+        let (postgres, folder) = (Server::start()?, tempfile::tempdir().unwrap());
+        postgres.psql(schema);
+        Some(Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder })
+    }
+
+    fn sql(&self, statements: &str) -> String {
+        self.postgres.psql(statements)
+    }
+
+    fn session(&self) -> Connection {
+        Connection::connect(&Address::parse(&self.postgres.url()).unwrap(), Mode::Sql).unwrap()
+    }
+
+    fn version(&self) -> u32 {
+        self.session().server_version()
+    }
+
+    fn settings(&self, tables: &str) -> Settings {
+        let tables = tables.split_terminator(',').map(str::to_owned).collect();
+        Settings::new(Address::parse(&self.postgres.url()).unwrap(), tables)
+    }
+
+    fn start(&self, settings: Settings) -> Running {
+        let notes = Arc::new(Mutex::new(String::new()));
+        let (noted, db) = (notes.clone(), self.db.clone());
+        let progress = Progress::new(move |note| *noted.lock().unwrap() += &format!("{note}\n"));
+        let shared = Arc::new((progress, AtomicBool::new(false)));
+        let own = shared.clone();
+        let thread =
+            thread::spawn(move || blockdb_postgres::follow(&db, &settings, &own.0, &own.1));
+        Running { shared, notes, thread: Some(thread) }
+    }
+
+    /// Starts a follower, and waits until it has stored everything.
+    fn follow_with(&self, settings: Settings) -> Running {
+        let mut running = self.start(settings);
+        running.reach(Phase::Following);
+        self.catch_up(&mut running);
+        running
+    }
+
+    fn follow(&self, tables: &str) -> Running {
+        self.follow_with(self.settings(tables))
+    }
+
+    fn resync(&self, tables: &str) -> Running {
+        self.follow_with(Settings { resync: true, ..self.settings(tables) })
+    }
+
+    /// The message with which a follower stops.
+    fn refusal(&self, settings: Settings) -> String {
+        self.start(settings).failure().detail().to_owned()
+    }
+
+    /// Runs statements, and waits until their changes are stored.
+    fn change(&self, running: &mut Running, statements: &str) {
+        self.sql(statements);
+        self.catch_up(running);
+    }
+
+    fn catch_up(&self, running: &mut Running) {
+        let end = lsn(&self.sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', '')"));
+        running.until(|_| {
+            let is_current =
+                |table: &Value| table["rows"] == "current" || table["membership"].is_null();
+            self.document(JOURNAL, "position")["lsn"]
+                .as_str()
+                .is_some_and(|stored| lsn(stored) > end)
+                && self.document(JOURNAL, "source")["tables"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .all(is_current)
+        });
+    }
+
+    /// The newest document of a key, or null.
+    fn document(&self, collection: &str, key: &str) -> Value {
+        self.db.collection(collection).get(key).unwrap().map_or(Value::Null, |record| json(&record))
+    }
+
+    /// The newest document without `_change`.
+    fn row(&self, collection: &str, key: &str) -> Value {
+        let mut document = self.document(collection, key);
+        document.as_object_mut().unwrap().remove("_change");
+        document
+    }
+
+    /// The operations of all revisions of a key.
+    fn ops(&self, collection: &str, key: &str) -> String {
+        let history = self.db.collection(collection).history(key).unwrap();
+        let op = |record| json(record)["_change"]["op"].as_str().unwrap().to_owned();
+        history.iter().map(op).collect::<Vec<_>>().join(" ")
+    }
+
+    fn revisions(&self, collection: &str) -> Vec<Value> {
+        let records = self.db.collection(collection).changes(None, None).unwrap();
+        records.map(|record| json(&record.unwrap())).collect()
+    }
+
+    fn events(&self, kind: &str) -> Vec<Value> {
+        self.revisions(JOURNAL).into_iter().filter(|event| event["event"] == kind).collect()
+    }
+
+    fn compare(&self) -> (Vec<String>, Comparison) {
+        let mut found = Vec::new();
+        let totals =
+            blockdb_postgres::compare(&self.db, &self.settings(""), &Progress::new(|_| {}), |it| {
+                let line =
+                    format!("{:?} {} {} {}", it.kind, it.collection, it.key, it.columns.join(","));
+                found.push(line.trim_end().to_owned());
+                Ok(())
+            });
+        (found, totals.unwrap())
+    }
+
+    #[track_caller]
+    fn assert_equal(&self) {
+        let (found, totals) = self.compare();
+        assert_eq!((found, totals.pending), (Vec::new(), 0));
+    }
+
+    /// Waits until the session of a follower has ended.
+    fn released(&self) {
+        let busy = "SELECT count(*) FROM (SELECT FROM pg_locks WHERE locktype = 'advisory' \
+                    UNION ALL SELECT FROM pg_replication_slots WHERE active) busy";
+        wait(|| self.sql(busy) == "0");
+    }
+}
+
+/// A follower on a thread. Dropping it stops it.
+struct Running {
+    shared: Arc<(Progress, AtomicBool)>,
+    notes: Arc<Mutex<String>>,
+    thread: Option<JoinHandle<Result<()>>>,
+}
+
+impl Running {
+    fn status(&self) -> Status {
+        self.shared.0.status()
+    }
+
+    fn notes(&self) -> String {
+        self.notes.lock().unwrap().clone()
+    }
+
+    #[track_caller]
+    fn until(&mut self, mut holds: impl FnMut(&Status) -> bool) {
+        let begun = Instant::now();
+        while !holds(&self.status()) {
+            let status = self.status();
+            assert!(
+                status.state != Phase::Stopped && begun.elapsed() < PATIENCE,
+                "{status:?}\n{}",
+                self.notes()
+            );
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    #[track_caller]
+    fn reach(&mut self, phase: Phase) {
+        self.until(|status| status.state == phase);
+    }
+
+    #[track_caller]
+    fn failure(mut self) -> Error {
+        self.reach(Phase::Stopped);
+        self.thread.take().unwrap().join().unwrap().unwrap_err()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.shared.1.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take().filter(|_| !thread::panicking()) {
+            thread.join().unwrap().unwrap();
+        }
+    }
+}
+
+#[track_caller]
+fn wait(mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < PATIENCE);
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    parts.iter().for_each(|part| assert!(text.contains(part), "{part:?} is not in: {text}"));
+}
+
+fn json(record: &blockdb::Record) -> Value {
+    serde_json::from_str(&record.document.to_json()).unwrap()
+}
+
+fn lsn(text: &str) -> u64 {
+    let (high, low) = text.split_once('/').unwrap();
+    u64::from_str_radix(high, 16).unwrap() << 32 | u64::from_str_radix(low, 16).unwrap()
+}

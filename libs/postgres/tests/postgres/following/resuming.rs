@@ -1,0 +1,113 @@
+//! Interruptions, a second follower, and the WAL that the slot keeps.
+
+use blockdb_postgres::Phase;
+
+use super::{JOURNAL, Pair, assert_has, lsn};
+
+#[test]
+fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE busy (v text); ALTER TABLE busy ALTER v SET STORAGE EXTERNAL";
+    let Some(mut pair) = Pair::with(schema) else { return };
+    let mut open = pair.session();
+    let pid =
+        open.query("BEGIN; INSERT INTO public.t VALUES (1); SELECT pg_backend_pid()").unwrap();
+    let mut first = pair.start(pair.settings("t"));
+    first.reach(Phase::Waiting);
+    assert_has(
+        &first.status().error.unwrap(),
+        &[&format!("process {}", pid[0][0].as_ref().unwrap())],
+    );
+    drop(first);
+    let mut first = pair.start(pair.settings("t"));
+    first.reach(Phase::Waiting);
+    open.query("COMMIT").unwrap();
+    first.reach(Phase::Following);
+    assert_eq!(pair.ops("t", "1"), "snapshot");
+
+    // Only a table that is not followed has writes.
+    let before = lsn(&pair.sql("SELECT pg_current_wal_lsn()"));
+    pair.sql("INSERT INTO busy VALUES (repeat('x', 9000000))");
+    first.until(|_| {
+        lsn(&pair.sql("SELECT confirmed_flush_lsn FROM pg_replication_slots")) > before + (7 << 20)
+    });
+    let confirmed = lsn(&pair.sql("SELECT confirmed_flush_lsn FROM pg_replication_slots"));
+    assert!(confirmed <= lsn(pair.document(JOURNAL, "position")["lsn"].as_str().unwrap()));
+    first.until(|status| status.delay_seconds == Some(0.0) && status.retained_bytes.is_some());
+
+    let mut second = pair.start(pair.settings("t"));
+    second.reach(Phase::Standby);
+    pair.change(&mut first, "INSERT INTO t VALUES (2)");
+    drop(first);
+    pair.change(&mut second, "INSERT INTO t VALUES (3)");
+
+    // After a crash, the slot is back at an earlier position.
+    pair.postgres.kill();
+    second.until(|status| status.error.is_some() && status.delay_seconds > Some(0.1));
+    pair.postgres.restart();
+    pair.change(&mut second, "INSERT INTO t VALUES (4)");
+    pair.postgres.restart();
+    pair.change(&mut second, "INSERT INTO t VALUES (5)");
+    assert_eq!(pair.revisions("t").len(), 5);
+
+    // A position that another follower has written makes the next commit fail, so the change is read again.
+    let journal = pair.db.collection(JOURNAL);
+    journal.put("position", journal.get("position").unwrap().unwrap().document, None).unwrap();
+    pair.change(&mut second, "INSERT INTO t VALUES (6)");
+    assert_has(&second.notes(), &["another follower has moved the position"]);
+    assert_eq!(pair.revisions("t").len(), 6);
+}
+
+#[test]
+fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
+    // A part has 16 MiB, and a batch of the snapshot 4 MiB.
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, n int, v text);
+        INSERT INTO t SELECT id, 0, repeat('x', 100000) FROM generate_series(1, 400) id";
+    let Some(pair) = Pair::with(schema) else { return };
+    let records = || pair.db.collection("t").describe().map_or(0, |info| info.records);
+    // A lock on one key holds the follower in the middle. It stops when this commit has passed.
+    let interrupt = |key: &str, stored: u64| {
+        let lock = pair.db.begin(Default::default()).unwrap();
+        lock.collection("t").get_for_update(key).unwrap();
+        let mut running = pair.start(pair.settings("t"));
+        running.until(|_| records() > stored);
+        pair.sql("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'");
+        running.shared.1.store(true, std::sync::atomic::Ordering::Relaxed);
+        drop((lock, running));
+        pair.released();
+    };
+    pair.db.create_collection("t", Default::default()).unwrap();
+    pair.db
+        .collection("t")
+        .configure(&[
+            ("revisions".into(), true.into()),
+            ("ended_field".into(), "_change.ended".into()),
+        ])
+        .unwrap();
+    interrupt("60", 0);
+    assert!(records() < 400, "{}", records());
+    pair.sql("DELETE FROM t WHERE id = 1");
+    drop(pair.follow("t"));
+    assert_eq!((records(), pair.ops("t", "1")), (401, "snapshot snapshot".into()));
+
+    // The last row is too large, so the follower stops after two parts.
+    pair.sql(
+        "BEGIN; SELECT pg_logical_emit_message(true, 'blockdb', '{\"user\": \"ada\"}');
+         UPDATE t SET n = 1, v = repeat('y', 100000); ALTER TABLE t ADD big text;
+         UPDATE t SET n = 2, big = repeat('z', 17000000) WHERE id = 2; COMMIT",
+    );
+    assert_has(&pair.refusal(pair.settings("t")), &["--exclude 't.big'"]);
+    let partial = pair.document(JOURNAL, "position")["partial"].clone();
+    assert_eq!((partial["changes"].as_u64(), records()), (Some(336), 401 + 336));
+    let _running = pair.follow_with(blockdb_postgres::Settings {
+        exclude: vec!["t.big".into()],
+        ..pair.settings("t")
+    });
+    assert_eq!((records(), pair.ops("t", "2")), (801, "snapshot update update".into()));
+    let last = pair.document("t", "400");
+    assert_eq!(
+        (&last["_change"]["user"], &last["_change"]["transaction"]),
+        (&"ada".into(), &partial["transaction"])
+    );
+    assert!(pair.document(JOURNAL, "position")["partial"].is_null());
+    pair.assert_equal();
+}
