@@ -87,6 +87,7 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       - uses: actions/download-artifact@v8
         with: { path: packages, merge-multiple: true }
+      # This also adds the checker, blockdb-checker-VERSION.html.
       - run: cargo xtask release packages
       - uses: actions/upload-artifact@v7
         with: { name: release, path: packages/, if-no-files-found: error }

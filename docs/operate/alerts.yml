@@ -84,6 +84,10 @@ groups:
       - alert: BlockDBBackup
         expr: max by (job) (blockdb_alert{alert="backup"}) == 1
         annotations: { summary: "the next backup is late; /health/ready says why" }
+      - alert: BlockDBSource
+        expr: blockdb_alert{alert="source"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} does not keep up with PostgreSQL; /health/sources says why" }
       - alert: BlockDBNoLeader
         expr: blockdb_alert{alert="no_leader"} == 1
         labels: { severity: critical }

@@ -21,11 +21,21 @@ const RETRY_MS = 250
 /** The pause doubles up to this after other failures. A server records each refused token. */
 const REFUSED_RETRY_MS_MAX = 30_000
 
+/** Lines that share a write. */
+class Batch {
+  readonly lines: Keyed[] = []
+  size = 0
+  finish = () => {}
+  readonly written = new Promise<void>(resolve => (this.finish = resolve))
+}
+
 export class Outbox {
   readonly #store: Store
   readonly #sizeMax: number
   /** The batches that wait for their write. */
-  readonly #batches: { lines: Keyed[]; size: number }[] = []
+  readonly #batches: Batch[] = []
+  /** Resolves when the newest batch is written. */
+  #newest: Promise<void> | undefined
   readonly #keys = new Keys()
   /** The beginning of a line whose end has not arrived. */
   #rest = ''
@@ -52,49 +62,43 @@ export class Outbox {
     lines[0] = this.#rest + lines[0]
     this.#rest = lines.pop() as string
     for (const line of lines) {
-      if (line.trim() === '') continue
-      const document = documentOf(line)
-      const size = sizeOf(document)
-      const isAhead = this.#size + size > Math.min(BATCH_SIZE, this.#sizeMax)
+      const isAhead = this.#size > Math.min(BATCH_SIZE, this.#sizeMax)
       if (isAhead && this.#failure === undefined) await this.flush()
-      if (this.#size > 0 && this.#size + size > this.#sizeMax) this.#drop(document)
-      else this.#queue(document, size)
-      this.#unstored++
-      this.#writing ??= this.#run()
+      this.#take(line)
     }
   }
 
-  /** Waits until the buffer is written. Returns at once if an earlier call has waited in vain. */
+  /** Waits until the lines that were added so far are written. Returns at once if an earlier call has waited in vain. */
   async flush(): Promise<void> {
-    if (this.#isStalled || (await this.#drain())) return
+    if (this.#isStalled || (await endsInTime(this.#newest))) return
     this.#isStalled = true
     warn(`lines were not stored within ${TIMEOUT_MS / 1000} s; calls do not wait until they are`)
   }
 
   /** Writes the buffer at the end of the process, and closes the database. */
   async end(): Promise<void> {
-    // Adding the last line must not wait, because the time at the end is limited.
-    this.#isStalled = true
-    await this.add('\n')
-    if (await this.#drain()) await this.#store.close()
+    this.#take(this.#rest)
+    this.#rest = ''
+    if (await endsInTime(this.#writing)) await this.#store.close()
     else warn(`the process ends, and ${this.#unstored} lines are not stored`)
   }
 
-  #drain(): Promise<boolean> {
-    return new Promise(resolve => {
-      const timer = setTimeout(resolve, TIMEOUT_MS, false)
-      Promise.resolve(this.#writing).then(() => {
-        clearTimeout(timer)
-        resolve(true)
-      })
-    })
+  #take(line: string): void {
+    if (line.trim() === '') return
+    const document = documentOf(line)
+    if (this.#size > this.#sizeMax) this.#drop(document)
+    else this.#queue(document)
+    this.#unstored++
+    this.#writing ??= this.#run()
   }
 
-  #queue(document: Fields, size: number): void {
+  #queue(document: Fields): void {
     let batch = this.#batches.at(-1)
     if (batch === undefined || batch.size >= BATCH_SIZE) {
-      this.#batches.push((batch = { lines: [], size: 0 }))
+      this.#batches.push((batch = new Batch()))
+      this.#newest = batch.written
     }
+    const size = sizeOf(document)
     batch.lines.push([this.#keys.next(), document])
     batch.size += size
     this.#size += size
@@ -117,6 +121,7 @@ export class Outbox {
         await this.#write(batch.lines)
         this.#size -= batch.size
         this.#unstored -= batch.lines.length
+        batch.finish()
       }
       const dropped = this.#dropped
       if (dropped !== undefined) {
@@ -152,6 +157,16 @@ export class Outbox {
     this.#failure = undefined
     this.#isStalled = false
   }
+}
+
+function endsInTime(work: Promise<void> | undefined): Promise<boolean> {
+  return new Promise(resolve => {
+    const timer = setTimeout(resolve, TIMEOUT_MS, false)
+    Promise.resolve(work).then(() => {
+      clearTimeout(timer)
+      resolve(true)
+    })
+  })
 }
 
 /** Makes ascending UUIDv7 keys with a counter of 12 bits (RFC 9562, section 6.2, method 1). */

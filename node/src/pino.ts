@@ -18,7 +18,9 @@ export type { Options }
  * const log = pino({ transport: { target: 'blockdb/pino', options: { db: './data' } } })
  * ```
  */
-export function transport(options: Options): Writable & { flush(): Promise<void> } {
+export function transport(
+  options: Options,
+): Writable & { flush(done?: () => void): Promise<void> } {
   const outbox = new Outbox(settingsOf(options))
   const decoder = new StringDecoder()
   const stream = new Writable({
@@ -31,9 +33,10 @@ export function transport(options: Options): Writable & { flush(): Promise<void>
     },
   })
   /** pino calls this for `log.flush(callback)`. */
-  async function flush(): Promise<void> {
+  async function flush(done?: () => void): Promise<void> {
     if (stream.writable) await new Promise(resolve => stream.write('', resolve))
     await outbox.flush()
+    done?.()
   }
   return Object.assign(stream, { flush })
 }

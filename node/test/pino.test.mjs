@@ -163,6 +163,7 @@ test('refused lines are kept as text, and do not affect others', async t => {
 test('processes that share a folder keep their last lines, however they end', async t => {
   const target = `{ target: 'blockdb/pino', options: { db: 'data' } }`
   const single = `{ transport: ${target} }`
+  const waiting = `require('blockdb/pino').durable({ db: 'data' })`
   const file = `{ target: 'pino/file', options: { destination: 'file.log' } }`
   const kill = `process.kill(process.pid, 'SIGKILL')`
   const ends = {
@@ -170,7 +171,8 @@ test('processes that share a folder keep their last lines, however they end', as
     exception: [single, `setTimeout(() => { log.info({ end, n: 200 }); throw new Error() }, 500)`],
     targets: [`{ transport: { targets: [${target}, ${file}] } }`, 'process.exit()'],
     flush: [single, `log.flush(() => ${kill})`],
-    durable: [`require('blockdb/pino').durable({ db: 'data' })`, kill],
+    durable: [waiting, kill],
+    late: [waiting, `process.on('exit', () => log.info({ end, n: 200 }))`],
   }
   const cwd = await project(t)
   const running = Object.entries(ends).map(([end, [options, last]]) => {
@@ -183,8 +185,27 @@ test('processes that share a folder keep their last lines, however they end', as
   const lines = await storedIn(join(cwd, 'data'))
   for (const end in ends) {
     const numbers = lines.filter(it => it.end === end).map(it => it.n)
-    assert.deepEqual(numbers, range(end === 'exception' ? 201 : 200), `${end}: ${printed}`)
+    assert.deepEqual(
+      numbers,
+      range(['exception', 'late'].includes(end) ? 201 : 200),
+      `${end}: ${printed}`,
+    )
   }
+})
+
+test('a flush ends although lines keep coming, and a small buffer drops none', async t => {
+  const data = join(await folder(t), 'data')
+  const stream = transport({ db: data, bufferMb: 0.01 })
+  const log = pino(stream)
+  let [count, isFlushed] = [0, false]
+  while (count < 500) log.info({ n: count++ })
+  log.flush(() => (isFlushed = true))
+  for (; !isFlushed; await sleep(1)) log.info({ n: count++ })
+  await once(stream.end(), 'close')
+  assert.deepEqual(
+    (await storedIn(data)).map(it => it.n),
+    range(count),
+  )
 })
 
 test('lines wait for a server, dropped ones are reported, and none is doubled', async t => {

@@ -271,7 +271,7 @@ for child in range(3):
 logging.info("after")
 assert [os.wait()[1] for _ in range(3)] == [0, 0, 0]
 """
-    expected = ["after", *(f"{who} {n}" for who in ("before", "child") for n in range(3))]
+    expected = ["after", *(f"{step} {n}" for step in ("before", "child") for n in range(3))]
     assert sorted(messages_of(folder, program)) == expected
 
 

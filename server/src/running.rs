@@ -19,6 +19,7 @@ use crate::grpc::Service;
 use crate::health::metrics::Metrics;
 use crate::health::monitor::Report;
 use crate::jobs::attesting::Attesting;
+use crate::jobs::following::Followed;
 use crate::node::cluster::Cluster;
 use crate::node::groups::{self, Replicas};
 use crate::transport::tls::Tls;
@@ -49,6 +50,8 @@ pub struct Running {
     pub tls: Arc<Tls>,
     /// How outsiders attest the logs of group 0.
     pub attesting: Arc<Attesting>,
+    /// The state of the followed PostgreSQL database.
+    pub followed: Arc<Followed>,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<Cluster>>,
     /// The replicas of further groups on this node.
@@ -66,6 +69,7 @@ impl Running {
         let attesting = Attesting::new(app.db.clone(), config.clone());
         app.set_attesting(&attesting);
         let replicas = Replicas::default();
+        let followed = Arc::default();
         Running {
             metrics: Metrics::new(
                 &app,
@@ -73,7 +77,9 @@ impl Running {
                 (&attesting.witnesses, &attesting.published),
                 cluster.as_ref(),
                 &replicas,
+                &followed,
             ),
+            followed,
             attesting,
             app,
             config,

@@ -1,8 +1,8 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors|reports`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors|reports|pages`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
-//! are only changed by `bench --page`, `golden --write`, `vectors --write` and `reports`.
+//! are only changed by `bench --page`, `golden --write`, `vectors --write`, `pages` and `reports`.
 
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
@@ -103,7 +103,7 @@ enum Task {
         #[arg(long, value_name = "FILE")]
         program: Option<PathBuf>,
     },
-    /// Complete a release: adds the npm package `blockdb`, Python's source distribution, checksums and the list of crates
+    /// Complete a release: adds the npm package `blockdb`, Python's source distribution, the checker, checksums and the list of crates
     Release {
         /// The folder with the packages of all platforms, which `package --platform` has built
         folder: PathBuf,
@@ -122,6 +122,8 @@ enum Task {
     },
     /// Generate the report types of Python, TypeScript, Kotlin and Swift from server/openapi.json
     Reports,
+    /// Compile the verifier for browsers, and build the pages in libs/evidence/pages with it
+    Pages,
 }
 
 /// A language with a release package, or the command.
@@ -131,7 +133,7 @@ enum Language {
     Python,
     /// The npm packages, written to dist/node below the build folder
     Node,
-    /// The npm package that checks receipts in browsers, written to dist/verifier below the build folder
+    /// The npm package that checks receipts in browsers, and the checker, written to dist/verifier below the build folder
     Verifier,
     /// An archive with the command for each platform, written to dist/command below the build folder
     Command,
@@ -179,6 +181,7 @@ fn run(task: Task) -> anyhow::Result<()> {
             if write { step.arg("--ignored").run() } else { step.run() }
         }
         Task::Reports => reports::write(),
+        Task::Pages => verifier::write_pages(),
     }
 }
 

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
 use crate::call::{refuse_secret, take_document, transaction_id};
-use crate::document::{Document, Timestamp, Value};
+use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
@@ -132,7 +132,7 @@ fn read_keys(bytes: &[u8]) -> Result<Option<VerifierKeys>> {
     if bytes.len() as u64 > VERIFIER_KEYS_BYTES_MAX {
         return Err(Error::invalid("it is too long for a file of verifier keys"));
     }
-    let text = decode(bytes)?;
+    let text = decode(bytes).map_err(|_| Error::invalid("it is not text in UTF-8 or UTF-16"))?;
     refuse_secret(&text, "it")?;
     (!text.trim().is_empty()).then(|| VerifierKeys::parse(&text)).transpose()
 }
@@ -227,7 +227,7 @@ fn record(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Res
 fn content(document: &Document) -> Result<Content> {
     if document.len_bytes() <= TABLE_BYTES_MAX {
         let mut rows = Vec::new();
-        for (name, value) in document.try_to_object()?.iter() {
+        for (name, value) in by_name(&document.try_to_object()?) {
             add_rows(&mut vec![Step::Field(name.to_owned())], value, &mut rows);
         }
         if rows.len() <= TABLE_ROWS_MAX {
@@ -235,6 +235,13 @@ fn content(document: &Document) -> Result<Content> {
         }
     }
     Ok(Content::Json(document.to_json()))
+}
+
+/// The fields in alphabetical order. Documents store short names first, which would look random to a reader.
+fn by_name(object: &Object) -> Vec<(&str, &Value)> {
+    let mut fields: Vec<_> = object.iter().collect();
+    fields.sort_unstable_by_key(|(name, _)| *name);
+    fields
 }
 
 /// Adds the rows of `value`. It stops after one more than [`TABLE_ROWS_MAX`].
@@ -249,7 +256,9 @@ fn add_rows(path: &mut Vec<Step>, value: &Value, rows: &mut Vec<Row>) {
     };
     let (kind, text) = match value {
         Value::Object(fields) if !fields.is_empty() => {
-            return fields.iter().for_each(|(name, it)| descend(Step::Field(name.to_owned()), it));
+            return by_name(fields)
+                .into_iter()
+                .for_each(|(name, it)| descend(Step::Field(name.to_owned()), it));
         }
         Value::Array(items) if !items.is_empty() => {
             return items.iter().zip(1..).for_each(|(it, number)| descend(Step::Item(number), it));

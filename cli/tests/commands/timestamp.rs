@@ -71,6 +71,11 @@ fn check_names_the_time_before_which_a_record_existed() {
     let lines = shell.json(&format!("check e-1.receipt {options}"), 0);
     assert!(lines[0]["existed_before"].as_str().unwrap().starts_with("20"), "{lines:?}");
 
+    shell.ok("blockdb evidence events -o events.html");
+    let ran = check("events.html", "tsa.pem");
+    assert!(ran.status == 0 && ran.stdout.contains("all records existed before 20"), "{ran:?}");
+    assert_eq!(check("events.html", "other.pem").status, 3);
+
     let ran = check("e-1.receipt", "other.pem");
     assert!(ran.status == 3 && ran.stderr.contains("another authority has signed it"), "{ran:?}");
     assert!(ran.stderr.contains("is proven") && !ran.stderr.contains("verifier key"), "{ran:?}");

@@ -94,7 +94,7 @@ export function FieldList(props: Props): JSX.Element {
 
 /** The value of a group. The server nests it at the dots of `name`, and it can be an object itself. */
 function groupValue(by: Json | undefined, name: string): Json {
-  let [value, rest] = [by, labelOf(name).length]
+  let [value, rest] = [by, labelOf(name).replace(/^\\\$/, '$').length]
   while (hasFields(value) && rest >= 0) {
     const [step, inner] = Object.entries(value)[0] as [string, Json]
     value = inner

@@ -10,10 +10,10 @@ import { Command, Empty, Failure, Notice } from '../ui/parts'
 import { Text } from '../ui/Text'
 import { FieldList } from './FieldList'
 import { Histogram } from './histogram/Histogram'
-import { conditionsOf, filterText, withCondition } from './question/conditions'
+import { filterText, readConditions, withCondition } from './question/conditions'
 import { defaultColumns, fieldsOf } from './question/fields'
 import { CollectionChoice, QuestionBar } from './question/QuestionBar'
-import { type Ask, linkTo, parseFilter, type Question, readQuestion } from './question/question'
+import { type Ask, linkTo, type Question, readQuestion } from './question/question'
 import { Results } from './Results'
 import { RecordPanel } from './record/RecordPanel'
 import { Source } from './Source'
@@ -60,7 +60,9 @@ export function Investigate(): JSX.Element {
 
 function Investigation({ names, question }: { names: string[]; question: Question }): JSX.Element {
   const session = useSession()
-  const source = useMemo(() => new Source(session, question.collection), [session])
+  // A change in another collection must not repeat the question.
+  const rights = session.access.collections.find(it => it.name === question.collection)?.may.join()
+  const source = useMemo(() => new Source(session, question.collection), [session.client, rights])
   const { load, inquiry, isBusy, liveError } = useAnswer(source, question)
   const mayRead = source.may('read')
   const count = useDetail(
@@ -75,10 +77,14 @@ function Investigation({ names, question }: { names: string[]; question: Questio
   const columns =
     question.columns.length > 0 ? question.columns : defaultColumns(fields, sample.current)
 
+  // Without records, the card remains only to offer another time than the chosen field.
+  const hasHistogram = load.value
+    ? load.value.page.records.length > 0 || question.time !== ''
+    : load.isLoading
+
   const ask: Ask = changes => navigate(linkTo({ ...question, ...changes }))
   const narrow: Narrow = condition => {
-    // A malformed filter from an address has no conditions to keep.
-    const kept = load.error && !load.value ? [] : conditionsOf(parseFilter(question.filter))
+    const kept = readConditions(question.filter)
     ask({ filter: filterText(withCondition(kept, condition)), record: '', tab: '' })
   }
 
@@ -94,9 +100,7 @@ function Investigation({ names, question }: { names: string[]; question: Questio
             Counts, sorting, history and files need the permission <code>read</code>.
           </Notice>
         )}
-        {mayRead && !load.error && !(load.isCancelled && !load.value) && (
-          <Histogram inquiry={inquiry} fields={fields} ask={ask} />
-        )}
+        {mayRead && hasHistogram && <Histogram inquiry={inquiry} fields={fields} ask={ask} />}
         <div class="findings">
           <Results {...{ inquiry, load, count, isBusy, columns, ask, narrow }} />
           {fields.length > 0 && <FieldList {...{ inquiry, count, fields, columns, ask, narrow }} />}

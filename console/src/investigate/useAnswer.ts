@@ -56,7 +56,7 @@ export function useAnswer(source: Source, question: Question) {
   const load: Load<Answer> = useLoad(ask, [source, subject, question.sort], { work })
 
   // The live view asks again when the collection has changed, but never while a request runs.
-  const isLive = question.live === 'on'
+  const isLive = question.live !== ''
   const watch = useLoad(isLive ? signal => source.describe(signal) : undefined, [source, isLive], {
     everyMs: LIVE_INTERVAL_MS,
   })

@@ -75,14 +75,16 @@ export function App(): JSX.Element {
 
 function Views({ first, leave }: { first: Session; leave: () => void }): JSX.Element {
   const { client } = first
-  // If this request fails, the old permissions remain. The views report their own failed requests.
+  const { view, parameters } = useAddress()
+  // An address can name a collection that is newer than the sign-in. If this request fails, the old
+  // permissions remain, and the views report their own failed requests.
   const text = useLoad(signal => client.text('/v1/access/self', { signal }), [client], {
     everyMs: ACCESS_INTERVAL_MS,
+    version: parameters.get('collection'),
   }).value
   const known = useMemo(() => JSON.stringify(text ? JSON.parse(text) : first.access), [text, first])
   const session = useMemo<Session>(() => ({ client, access: JSON.parse(known) }), [client, known])
 
-  const { view } = useAddress()
   const tabs = OFFERS.filter(offer => offer.isAllowed(session.access))
   const current = tabs.find(tab => tab.view === view) ?? tabs[0] ?? TRUST
   useEffect(() => {

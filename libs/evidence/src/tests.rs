@@ -81,6 +81,17 @@ fn a_file_has_the_records_that_find_returns() {
 }
 
 #[test]
+fn personal_keys_are_shown_and_erased_records_are_left_out() {
+    let shop = Shop::new();
+    let people =
+        shop.db.create_collection("people", CollectionOptions::new().personal_keys(true)).unwrap();
+    people.insert_many([("ada", doc! {}), ("bob", doc! {})]).unwrap();
+    people.erase(&["ada"], &blockdb::EraseOptions::new("requested")).unwrap();
+    let evidence = collect(&shop.db, "people", &Selection::default(), Timestamp::from_micros(0));
+    assert_eq!(shop.records(evidence.unwrap().html), [people.get("bob").unwrap().unwrap()]);
+}
+
+#[test]
 fn no_match_and_too_many_matches_are_errors() {
     let shop = Shop::new();
     let none = Selection { filter: doc! { "total": 1 }.to_object(), ..Selection::default() };

@@ -12,7 +12,7 @@ export function recordList({ verdict, records }: Report): HTMLElement {
   const [tag, mark] = verdict === 'proven' ? ['good', 'Proven'] : ['open', 'Not proven']
   for (const [index, record] of records.entries()) {
     const number = records.length > 1 && element('span.number', `${index + 1}`)
-    const key = record.key === '' ? element('i', 'Key not disclosed') : visible(record.key)
+    const key = record.key === '' ? element('i', 'Name not disclosed') : visible(record.key)
     const header = element('header', element('h3', number, key), element(`span.tag.${tag}`, mark))
     section.append(element('article', header, facts(record), content(record)))
   }

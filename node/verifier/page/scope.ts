@@ -28,15 +28,15 @@ export function claims({ verdict, records }: Report, log: Log): HTMLElement {
     ),
     point(
       'Content.',
-      'No character of a record has changed since it was signed. This includes its key, its ' +
-        'revision, its time and the name of its writer.',
+      'No character of a record has changed since it was signed. This includes its name, its ' +
+        'revision, its time and its writer.',
     ),
     records.length > 1 &&
       point('Order.', 'A record with a lower position comes earlier in the same log.'),
     witnessed > 0 &&
       point(
         'Witnesses.',
-        `For ${share(witnessed, records)}, a witness in your keys has signed the log too.`,
+        `For ${share(witnessed, records)}, a witness whose key you gave has signed the log too.`,
       ),
   )
   const open = element(
@@ -63,8 +63,8 @@ export function claims({ verdict, records }: Report, log: Log): HTMLElement {
         'A single history.',
         'The holder of the signing key can sign a second, different log. ',
         witnessed === 0
-          ? 'Independent witnesses guard against this, but none in your keys has signed.'
-          : `No witness in your keys has signed for ${share(records.length - witnessed, records)}.`,
+          ? 'Independent witnesses guard against this, but no signature of a witness was confirmed.'
+          : `No signature of a witness was confirmed for ${share(records.length - witnessed, records)}.`,
       ),
     absent > 0 &&
       point('Missing content.', `The content of ${share(absent, records)} was erased or withheld.`),
@@ -90,7 +90,7 @@ export function selection(remarks: Remarks): HTMLElement {
   const { filter, sort, limit, as_of, all_revisions, made_at } = remarks
   return element(
     'section.selection',
-    element('h2', 'How the records were selected ', element('span.tag', 'Not signed')),
+    element('h2', 'Selection of the records ', element('span.tag', 'Not signed')),
     element('p.note', 'This is a statement of the maker of the file. No check can confirm it.'),
     terms(
       'facts',

@@ -30,10 +30,8 @@ export function showVerdict(report: Report, viewer: Viewer): void {
   const say = (text: string) => element('p', text)
   const signers = (term: string) => terms('keys', [term, fingerprints(report.signers)])
   const foreign = viewer.isPageForeign && element('p.strong', FOREIGN_PAGE)
-  const [subject, verb] =
-    records.length === 1
-      ? ['The record', 'is']
-      : [`All ${counted(records.length, 'record')}`, 'are']
+  const subject =
+    records.length === 1 ? 'The record is' : `The ${counted(records.length, 'record')} are`
 
   switch (verdict) {
     case 'proven':
@@ -42,7 +40,7 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         foreign
           ? 'The records are proven, but the page around them is not'
           : 'Proven with your key',
-        foreign || say(`${subject} ${verb} in a log that was signed with your key, and unchanged.`),
+        foreign || say(`${subject} unchanged, and in a log whose signature matches your key.`),
         signers('Fingerprint of your key'),
         !viewer.isChecker &&
           element(
@@ -92,7 +90,7 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         'Not proven: the check has failed',
         say(
           report.pageHash === null && report.givenKeys.length > 0 && viewer.isChecker
-            ? 'The file was changed, or it was not signed with your key. Keep it, and ask its sender.'
+            ? 'The file was changed, or its signature does not match your key. Keep it, and ask its sender.'
             : 'The file was changed or damaged, so its records are not shown. Keep it, and ask its sender.',
         ),
         reason,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use tracing_subscriber::EnvFilter;
 
-use crate::jobs::{backups, cosigning, publishing, timestamping};
+use crate::jobs::{backups, cosigning, following, publishing, timestamping};
 
 pub use sources::Sources;
 
@@ -221,6 +221,20 @@ settings! {
         /// Time limit for an answer of the authority. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;
     }
+    /// A PostgreSQL database whose tables the server follows. See `docs/guides/postgres.md`.
+    follow: FollowSettings {
+        /// Its address, as `postgres://audit@db.example.com/shop`. Empty to follow none. The password is in
+        /// `PGPASSWORD` or `~/.pgpass`, as for psql.
+        live address: String = String::new();
+        /// The tables, as `["orders", "sales.payments"]`.
+        live tables: Vec<String> = Vec::new();
+        /// Columns that are never stored, as `["users.password"]`.
+        live exclude: Vec<String> = Vec::new();
+        /// Name of the replication slot and of the publication. Empty for `blockdb_` and the name of the database.
+        live name: String = String::new();
+        /// Text before the name of each collection, as `shop.`.
+        live prefix: String = String::new();
+    }
     /// Limits for clients. The server refuses requests and connections beyond them.
     limits: Limits {
         /// Open connections.
@@ -294,6 +308,10 @@ settings! {
         live elections_max: u32 = 5;
         /// Warning: the next backup is late by more minutes.
         live backup_minutes_max: u32 = 60;
+        /// Warning: the changes of a followed PostgreSQL database are late by more seconds.
+        live source_seconds_max: u32 = 60;
+        /// Warning: PostgreSQL keeps more WAL for the follower, in MiB.
+        live source_retained_mb_max: u32 = 1024;
     }
     /// What `/metrics` shows.
     metrics: MetricsSettings {
@@ -371,6 +389,7 @@ impl Config {
         publishing::open(&self.publish)?;
         backups::check(&self.backup)?;
         timestamping::check(&self.timestamp)?;
+        following::check(&self.follow)?;
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
         let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
         for (is_wrong, detail) in [
@@ -446,8 +465,12 @@ impl Config {
         }
     }
 
-    /// The configuration as a TOML file, with a description of each setting.
+    /// The configuration as a TOML file, with a description of each setting. An address with a password is left out.
     pub fn to_documented_toml(&self) -> String {
+        let mut shown = self.clone();
+        if following::has_password(&shown.follow.address) {
+            "(not shown, because it contains a password)".clone_into(&mut shown.follow.address);
+        }
         let mut text = String::new();
         let mut section = "";
         for setting in SETTINGS {
@@ -457,7 +480,7 @@ impl Config {
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
             setting.about.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, self.value(setting)));
+            text.push_str(&format!("{} = {}\n", setting.name, shown.value(setting)));
         }
         text
     }

@@ -1,5 +1,5 @@
-//! Serves `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`. Health is answered from memory.
-//! Metrics are read from the engine, so only one scrape runs at a time.
+//! Serves `/health/live`, `/health/ready`, `/health/cluster`, `/health/sources` and `/metrics`. Health is answered from
+//! memory. Metrics are read from the engine, so only one scrape runs at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use blockdb::access::Permission;
+use blockdb::access::{Needs, Permission};
 use serde_json::json;
 use tokio::sync::Mutex;
 
@@ -18,6 +18,7 @@ use crate::health::metrics;
 use crate::health::monitor::{Check, Report};
 use crate::node::cluster::status_to_json;
 use crate::requests::access::Caller;
+use crate::requests::problem::Problem;
 use crate::running::{Phase, Running, ms};
 
 /// Upper limit for the duration of one round of checks, even if a check hangs.
@@ -30,6 +31,7 @@ pub fn router(running: Arc<Running>) -> Router {
         .route("/health/live", get(live))
         .route("/health/ready", get(ready))
         .route("/health/cluster", get(cluster))
+        .route("/health/sources", get(sources))
         .route("/metrics", get(move |running| figures(running, scrapes)))
         .with_state(running)
 }
@@ -83,6 +85,20 @@ async fn cluster(State(running): State<Arc<Running>>) -> Response {
             (StatusCode::NOT_FOUND, Json(json!({ "detail": detail }))).into_response()
         }
     }
+}
+
+/// Reports the followed databases to operators.
+async fn sources(
+    State(running): State<Arc<Running>>,
+    extensions: Extensions,
+) -> Result<Response, Problem> {
+    let app = running.app.of(&extensions)?;
+    if let Some(caller) = app.caller.clone() {
+        let needs = Needs::One(Permission::Operate);
+        app.administer(move |_| caller.guard.check("sources", needs, None)).await?;
+    }
+    let body = json!({ "sources": Vec::from_iter(running.followed.load().as_deref()) });
+    Ok(([(CACHE_CONTROL, "no-store")], Json(body)).into_response())
 }
 
 fn failed(detail: String) -> Check {

@@ -25,7 +25,7 @@ use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{self, Monitor};
-use crate::jobs::backups;
+use crate::jobs::{backups, following};
 use crate::node::cluster::{self, Admin, Cluster};
 use crate::node::groups::Groups;
 use crate::requests::access::Access;
@@ -147,7 +147,7 @@ pub struct Server {
     running: Arc<Running>,
     connections: JoinHandle<()>,
     /// Background tasks that run as long as the server.
-    watching: [JoinHandle<()>; 4],
+    watching: [JoinHandle<()>; 5],
     /// The further groups of a node of a cluster.
     groups: Option<Arc<Groups>>,
 }
@@ -211,11 +211,14 @@ impl Server {
         }
         let mut monitor = Monitor::default();
         monitor.round(&running).await;
+        let further = groups.clone();
+        let whole = move || further.as_ref().and_then(|groups| groups.whole());
         let watching = [
             tokio::spawn(monitor.run(running.clone())),
             tokio::spawn(monitor::end_abandoned(running.clone())),
             tokio::spawn(running.attesting.clone().run()),
             tokio::spawn(backups::run(running.clone())),
+            tokio::spawn(following::run(running.clone(), whole)),
         ];
         let identity = Identity::of(running.database());
         let front =

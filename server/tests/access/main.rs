@@ -4,6 +4,7 @@
 mod administration;
 mod audit;
 mod callers;
+mod console;
 mod encryption;
 mod guarded;
 mod holds;

@@ -1,40 +1,70 @@
-//! `verifier`: builds the npm package `@blockdb/verifier`, which checks receipts in browsers and edge functions, and tests
-//! it with the test vectors. Its native part is `bindings/web`, compiled to WebAssembly.
+//! `verifier`: builds and tests the npm package `@blockdb/verifier`, the page of evidence files, and the checker. Their
+//! native part is `bindings/web`, compiled to WebAssembly.
+//!
+//! That part and the pages are committed in `libs/evidence/pages`. Only `cargo xtask pages` compiles them. All other tasks
+//! use the committed files, and fail if their sources have changed.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::Value;
 
-use crate::checks::skipped::Skipped;
+use crate::checks::skipped;
 use crate::languages::node;
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{folders, packages, tools, workspace};
+use crate::{folders, packages, products, tools, workspace};
 
 const TARGET: &str = "wasm32-unknown-unknown";
+/// The name of the checker in a release.
+const CHECKER: &str = concat!("blockdb-checker-", env!("CARGO_PKG_VERSION"), ".html");
 
 fn source() -> PathBuf {
     workspace::root().join("node").join("verifier")
 }
 
-/// Builds, tests and packs the package. Machines that cannot install the standard library for WebAssembly skip this,
-/// because all other checks are possible there.
+/// Builds, tests and packs the package, and tests the pages in Chromium.
 pub fn run() -> anyhow::Result<()> {
-    library().map_err(|error| Skipped(format!("{error:#}")))?;
-    make(&workspace::target().join("verifier"))
+    make(&workspace::target().join("verifier"))?;
+    let types = Step::cargo("verifier page types", ["-p"]).program(node::tool("tsc"));
+    types.arg(word(&source().join("page"))).run()?;
+    let Some(chromium) = chromium() else {
+        skipped::note("pages of the verifier", "there is no Chromium in CHROMIUM or PATH");
+        return Ok(());
+    };
+    products::build()?;
+    let test = tests("verifier pages", &source().join("page"))?.env("CHROMIUM", word(&chromium));
+    test.env("BLOCKDB_COMMAND", word(&products::command())).run()
 }
 
-/// Builds and tests the release package in `dist/verifier` below the build folder.
+/// Builds and tests the release package in `dist/verifier` below the build folder, and adds the checker.
 pub fn package() -> anyhow::Result<()> {
-    make(&workspace::target().join("dist").join("verifier"))
+    let out = workspace::target().join("dist").join("verifier");
+    make(&out)?;
+    checker(&out)
 }
 
-fn make(out: &Path) -> anyhow::Result<()> {
-    build()?;
-    let test = Step::cargo("verifier tests", ["--test", "--test-reporter=spec"]).program("node");
-    test.args(node::test_files(&source())?).run()?;
-    pack(out)
+/// Writes the checker into the folder `out`.
+pub fn checker(out: &Path) -> anyhow::Result<()> {
+    pages("verifier checker")?.arg("--checker").arg(word(&out.join(CHECKER))).run()
+}
+
+/// Compiles the native part and the pages, and writes them to `libs/evidence/pages`.
+pub fn write_pages() -> anyhow::Result<()> {
+    library()?;
+    // Messages of panics contain the paths of dependencies, which must not name this machine.
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
+    let home = home.context("the folder of cargo is unknown; set CARGO_HOME")?;
+    // Small code matters more than speed here, as in apps.
+    let native = ["build", "--locked", "--profile", "mobile", "-p", "blockdb-web", "--target"];
+    Step::cargo("verifier native", native)
+        .arg(TARGET)
+        .env("CARGO_ENCODED_RUSTFLAGS", format!("--remap-path-prefix={}=cargo", word(&home)))
+        .compiles()
+        .run()?;
+    let built = workspace::target().join(TARGET).join("mobile").join("blockdb_web.wasm");
+    pages("verifier pages")?.arg("--write").arg("--wasm").arg(word(&built)).run()
 }
 
 /// Installs the standard library for WebAssembly, unless it is installed.
@@ -42,17 +72,37 @@ pub fn library() -> anyhow::Result<()> {
     tools::add_library(TARGET)
 }
 
+/// Runs the script that builds the pages. Without `--write`, it fails if a committed file is out of date.
+fn pages(name: &str) -> anyhow::Result<Step> {
+    node::tools()?;
+    Ok(Step::cargo(name, []).program("node").arg(word(&source().join("page").join("build.mjs"))))
+}
+
+fn chromium() -> Option<PathBuf> {
+    if let Some(given) = std::env::var_os("CHROMIUM") {
+        return Some(given.into());
+    }
+    let names = |folder: PathBuf| ["chromium", "chromium-browser"].map(|name| folder.join(name));
+    std::env::split_paths(&std::env::var_os("PATH")?).flat_map(names).find(|path| path.is_file())
+}
+
+/// Runs the tests in the subfolder `test` of `folder`.
+fn tests(name: &str, folder: &Path) -> anyhow::Result<Step> {
+    let options = ["--test", "--test-reporter=spec", "--test-timeout=300000"];
+    Ok(Step::cargo(name, options).program("node").args(node::test_files(folder)?))
+}
+
+fn make(out: &Path) -> anyhow::Result<()> {
+    build()?;
+    tests("verifier tests", &source())?.run()?;
+    pack(out)
+}
+
 /// Builds the package in the source tree.
 fn build() -> anyhow::Result<()> {
-    node::tools()?;
-    library()?;
-    // Small code matters more than speed here, as in apps.
-    let native = ["build", "--locked", "--profile", "mobile", "-p", "blockdb-web", "--target"];
-    Step::cargo("verifier native", native).arg(TARGET).compiles().run()?;
-    let built = workspace::target().join(TARGET).join("mobile").join("blockdb_web.wasm");
     let dist = source().join("dist");
     folders::fresh(&dist)?;
-    std::fs::copy(&built, dist.join("verifier.wasm")).with_context(|| word(&built))?;
+    pages("verifier native")?.arg("--wasm-to").arg(word(&dist.join("verifier.wasm"))).run()?;
     bundle("index.ts", "verifier.js", "--loader:.wasm=binary")?;
     bundle("worker.ts", "worker.js", "--external:*.wasm?module")?;
     Step::cargo("verifier types", ["-p"]).program(node::tool("tsc")).arg(word(&source())).run()

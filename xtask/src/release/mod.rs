@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::checks::sql;
-use crate::languages::{node, python};
+use crate::languages::{node, python, verifier};
 use crate::release::target::Target;
 use crate::step::Step;
 use crate::workspace::word;
@@ -31,6 +31,7 @@ const RELEASE: &str = "release";
 pub fn complete(folder: &Path) -> anyhow::Result<()> {
     node::package_of(folder)?;
     python::source_distribution(folder)?;
+    verifier::checker(folder)?;
     let platforms: Vec<&str> =
         Target::value_variants().iter().map(|platform| platform.triple_of_releases()).collect();
     describe_sql(folder, &platforms)?;

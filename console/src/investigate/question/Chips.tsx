@@ -4,9 +4,9 @@ import type { ComponentChildren, JSX } from 'preact'
 import { Icon } from '../../ui/Icon'
 import { Text, visible } from '../../ui/Text'
 import { Value } from '../Value'
-import { type Condition, comparison, conditionsOf, filterText, opposite } from './conditions'
+import { type Condition, comparison, filterText, opposite, readConditions } from './conditions'
 import { labelOf } from './fields'
-import { type Ask, parseFilter, type Question } from './question'
+import type { Ask, Question } from './question'
 import { shortMoment } from './TimeMenu'
 
 const NOTHING = { filter: '', from: '', to: '', as_of: '', revisions: '' }
@@ -20,15 +20,6 @@ function Chip(props: { name: string; remove: () => void; children: ComponentChil
       </button>
     </li>
   )
-}
-
-/** Returns nothing for a malformed filter, whose error appears in place of the records. */
-function readConditions(text: string): Condition[] {
-  try {
-    return conditionsOf(parseFilter(text))
-  } catch {
-    return []
-  }
 }
 
 export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.Element | null {

@@ -83,7 +83,7 @@ export function QuestionBar(props: {
         <button
           type="button"
           class="button"
-          aria-pressed={question.live === 'on'}
+          aria-pressed={question.live !== ''}
           onClick={() => ask(question.live ? { live: '' } : { live: 'on', to: '', as_of: '' })}
         >
           <span class="live-dot" />

@@ -107,7 +107,7 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
                 type="checkbox"
                 name="revisions"
                 value="all"
-                defaultChecked={question.revisions === 'all'}
+                defaultChecked={question.revisions !== ''}
               />
               Include old revisions
             </label>

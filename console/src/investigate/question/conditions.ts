@@ -2,11 +2,21 @@
 
 import { hasFields, isObject, isSame, type Json, type JsonObject, own } from '../../api/json'
 import { visibleJson } from '../../ui/Text'
+import { parseFilter } from './question'
 
 /** One entry of a filter: a field or an operator such as `$or`, and its operand. */
 export type Condition = readonly [name: string, operand: Json]
 
-export function conditionsOf(filter: JsonObject): Condition[] {
+/** Returns nothing for a malformed filter, whose error appears in place of the records. */
+export function readConditions(text: string): Condition[] {
+  try {
+    return conditionsOf(parseFilter(text))
+  } catch {
+    return []
+  }
+}
+
+function conditionsOf(filter: JsonObject): Condition[] {
   return Object.entries(filter).flatMap(([name, operand]): Condition[] =>
     name === '$and' && Array.isArray(operand) && operand.length > 0 && operand.every(isObject)
       ? operand.flatMap(conditionsOf)

@@ -20,9 +20,9 @@ export function pathOf(parent: string | undefined, name: string): string {
   return name === '' ? '$empty' : spelled.replace(/^\$/, '\\$&')
 }
 
-/** A path for readers, without the backslashes that only the server needs. */
+/** A path for readers. A field `$actor` keeps its backslash, so that it cannot pose as the actor. */
 export function labelOf(path: string): string {
-  return path.replace(/\\([.$\\, -])/g, '$1')
+  return path.replace(/\\([.\\, -])/g, '$1')
 }
 
 /** The spelling of a path in a sort, where a sign or a last word can mean the direction. */

@@ -102,7 +102,7 @@ export function selectionOf(question: Question): Selection {
   return {
     filter: question.from || question.to ? limited : typed,
     as_of: question.as_of ? parseMoment(question.as_of) : undefined,
-    all_revisions: question.revisions === 'all' || undefined,
+    all_revisions: question.revisions !== '' || undefined,
   }
 }
 

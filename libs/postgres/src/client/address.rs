@@ -190,6 +190,11 @@ impl Address {
         &self.user
     }
 
+    /// Whether the address or `PGPASSWORD` contains a password.
+    pub fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
     /// The path of the Unix socket, unless the address uses TCP.
     pub(super) fn socket(&self) -> Option<PathBuf> {
         let is_folder = self.host.starts_with('/') && self.host_ip.is_none();

@@ -48,7 +48,10 @@ impl<'a> Trust<'a> {
             let issuers =
                 candidates.filter(|it| it.encoded != last.encoded && self.signs(it, last));
             let Some(issuer) = issuers.min_by_key(|it| self.fault(it).is_some()) else { break };
-            let is_old_root = issuer.is_version_1 && issuer.issuer == issuer.subject;
+            // Version 1 cannot mark an authority, so only the user's own roots may have it.
+            let is_old_root = issuer.is_version_1
+                && issuer.issuer == issuer.subject
+                && self.roots.iter().any(|root| root.encoded == issuer.encoded);
             if !(issuer.is_authority || is_old_root)
                 || issuer.usage.is_some_and(|usage| usage & SIGNS_CERTIFICATES == 0)
                 || issuer.authorities_max.is_some_and(|max| chain.len() - 1 > usize::from(max))

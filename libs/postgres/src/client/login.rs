@@ -43,7 +43,8 @@ pub(super) fn log_in(address: &Address, mode: Mode) -> Result<Wire> {
     };
     let (asks_for_tls, how) = match address.ssl_mode {
         SslMode::Allow if address.socket().is_none() => (true, "with"),
-        SslMode::Prefer if used_tls => (false, "without"),
+        // Where only this client lacks a feature, libpq would have used TLS.
+        SslMode::Prefer if used_tls && first.code() != Code::Unsupported => (false, "without"),
         _ => return Err(first),
     };
     attempt(asks_for_tls, &mut used_tls).map_err(|second| {

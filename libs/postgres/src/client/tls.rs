@@ -14,8 +14,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore,
-    SignatureScheme, StreamOwned,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct,
+    RootCertStore, SignatureScheme, StreamOwned,
 };
 
 use super::address::{Address, SslMode};
@@ -26,6 +26,7 @@ use super::wire::{Socket, lost};
 /// Starts TLS after the server has agreed to it.
 pub(super) fn handshake(mut stream: TcpStream, address: &Address) -> Result<Socket> {
     let failed = |error| Error::invalid(format!("TLS to {address} cannot start: {error}"));
+    #[allow(deprecated, reason = "ring is the provider of the whole workspace")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Verifier {
         roots: roots(address)?,
@@ -53,16 +54,25 @@ pub(super) fn handshake(mut stream: TcpStream, address: &Address) -> Result<Sock
 
 /// The error for a failure of TLS that a new connection would have too.
 pub(super) fn refusal(error: &rustls::Error) -> Option<Error> {
-    let detail = match error {
-        rustls::Error::General(why) => format!("the certificate of PostgreSQL is refused: {why}"),
-        rustls::Error::InvalidCertificate(_) => format!("TLS with PostgreSQL has failed: {error}"),
-        rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_) => format!(
-            "PostgreSQL refuses TLS ({error}); check that it trusts the certificate in sslcert, \
-             offers TLS 1.2 or 1.3, and has a key of RSA, P-256, P-384 or Ed25519"
-        ),
+    use rustls::Error::{AlertReceived, General, InvalidCertificate, PeerIncompatible};
+    let (code, detail) = match error {
+        General(why) => {
+            (Code::Unauthenticated, format!("the certificate of PostgreSQL is refused: {why}"))
+        }
+        AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion)
+        | PeerIncompatible(_)
+        | InvalidCertificate(_) => {
+            let advice = "the server needs TLS 1.2 or 1.3, and a valid certificate with a key of \
+                          P-256, P-384, Ed25519, or RSA with at least 2048 bits";
+            (Code::Unsupported, format!("TLS with PostgreSQL has failed ({error}); {advice}"))
+        }
+        AlertReceived(_) => {
+            let advice = "check that it trusts the certificate in sslcert";
+            (Code::Unauthenticated, format!("PostgreSQL refuses TLS ({error}); {advice}"))
+        }
         _ => return None,
     };
-    Some(Error::new(Code::Unauthenticated, detail))
+    Some(Error::new(code, detail))
 }
 
 fn existing(path: &Option<PathBuf>) -> Option<&Path> {

@@ -94,7 +94,7 @@ fn a_refused_address_names_its_fault_and_never_the_password() {
         ("password='hunter", "not closed"),
         ("user= password=hunter", "no value"),
     ] {
-        let error = format!("{:?}", parse(text).unwrap_err());
+        let error = parse(text).unwrap_err().to_string();
         assert!(error.contains(cause) && !error.contains("hunter"), "{text}: {error}");
     }
 }
@@ -139,6 +139,7 @@ issue() {
   [ $3 = root ] || cat $3.crt >> $1.crt
 }
 CA='basicConstraints=critical,CA:true\n'
+openssl ecparam -name secp521r1 -genkey -noout -out rare.key; own rare db.test
 own root root; own false root; openssl genrsa -out own.key 2048; own own db.test
 issue middle middle root "$CA"; issue manual db.test middle; issue client postgres root
 issue named db.test root 'subjectAltName=DNS:*.db.test,IP:127.0.0.1'
@@ -230,6 +231,11 @@ fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
     fs::copy(server.folder().join("root.crt"), server.folder().join(".postgresql/root.crt"))
         .unwrap();
     assert!(log_in(&server, &ada("sslmode=verify-full")).unwrap());
+
+    // Where only this client lacks an algorithm, it does not go on without TLS.
+    serve(&mut server, "rare");
+    let error = connect(&server.url_of("plain", "postgres"), Mode::Sql).err().unwrap();
+    assert!(error.code() == Code::Unsupported && error.detail().contains("P-256"), "{error}");
 }
 
 #[test]

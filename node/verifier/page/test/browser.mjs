@@ -53,21 +53,25 @@ export function forged(html, change) {
   })
 }
 
+// All tests use one tab, because a new one takes long.
+const tab = await browser.newPage({ offline: true })
+const faults = []
+let address
+tab.on('request', request => request.url() === address || faults.push(request.url()))
+tab.on('console', message => message.type() === 'error' && faults.push(message.text()))
+tab.on('pageerror', error => faults.push(error.message))
+tab.on('dialog', dialog => faults.push(dialog.message()) && dialog.dismiss())
+
+export async function open(page, name) {
+  address = pathToFileURL(path(name)).href
+  await page.goto(address)
+}
+
 /** Opens a file without a network, and calls `use`. Any request, dialog or error of the page fails the test. */
 export async function withPage(name, use) {
-  const page = await browser.newPage({ offline: true })
-  const [url, faults] = [pathToFileURL(path(name)).href, []]
-  page.on('request', request => request.url() === url || faults.push(request.url()))
-  page.on('console', message => message.type() === 'error' && faults.push(message.text()))
-  page.on('pageerror', error => faults.push(error.message))
-  page.on('dialog', dialog => faults.push(dialog.message()) && dialog.dismiss())
-  try {
-    await page.goto(url)
-    await use(page)
-  } finally {
-    await page.close()
-  }
-  assert.deepEqual(faults, [])
+  await open(tab, name)
+  await use(tab)
+  assert.deepEqual(faults.splice(0), [])
 }
 
 /** Waits for the running check, and returns the state of the page. */

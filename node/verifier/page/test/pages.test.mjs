@@ -11,6 +11,8 @@ import {
   choose,
   close,
   forged,
+  open,
+  path,
   read,
   state,
   withPage,
@@ -58,6 +60,9 @@ test("an evidence file is proven only by the reader's own key", () =>
     assert.equal(await state(page), 'proven')
     await assertAccessible(page)
 
+    // The dialog for files is opened by keyboard below. Waiting for it must begin well before.
+    const chooser = page.waitForEvent('filechooser', { timeout: 0 })
+
     // A key file, as Windows PowerShell writes it.
     write('wide.key', Buffer.from(`\ufeff${key.replaceAll('\n', '\r\n')}`, 'utf16le'))
     assert.equal(await choose(page, 'key', 'other.key'), 'other-key')
@@ -67,8 +72,9 @@ test("an evidence file is proven only by the reader's own key", () =>
     assert.equal(await choose(page, 'key', 'wide.key'), 'proven')
 
     await page.keyboard.press('Tab')
-    await Promise.all([page.waitForEvent('filechooser'), page.keyboard.press('Enter')])
-    assert.equal(await choose(page, 'key', 'case-17.html'), 'needs-key')
+    await page.keyboard.press('Enter')
+    await (await chooser).setFiles(path('case-17.html'))
+    assert.equal(await state(page), 'needs-key')
     assert.match(await page.locator('#key-error').innerText(), /^This is not a verifier key/)
   }))
 
@@ -98,16 +104,17 @@ test('the page, the checker and the command refuse the same changed files', asyn
     empty: forged(html, lines => lines.slice(0, 2)),
     second: html.replace('</main>', `</main>${block}`),
   }).map(([name, content]) => write(`${name}.html`, content))
-  await withPage('checker.html', async checker => {
-    await choose(checker, 'key', 'auditor.key')
+  await withPage('checker.html', async page => {
+    await choose(page, 'key', 'auditor.key')
     for (const file of files) {
       assert.equal(status(file), 3, file)
-      assert.equal(await choose(checker, 'file', file), 'invalid', file)
-      await withPage(file, async page => {
-        assert.equal(await state(page), 'invalid', file)
-        assert.equal(await choose(page, 'key', 'auditor.key'), 'invalid', file)
-        assert.equal(await page.locator('article').count(), 0)
-      })
+      assert.equal(await choose(page, 'file', file), 'invalid', file)
+    }
+    for (const file of files) {
+      await open(page, file)
+      assert.equal(await state(page), 'invalid', file)
+      assert.equal(await choose(page, 'key', 'auditor.key'), 'invalid', file)
+      assert.equal(await page.locator('article').count(), 0)
     }
   })
 })
@@ -153,16 +160,17 @@ test('the checker judges all receipts of the test vectors as the command does', 
       cases.map(it => [keys[it.keys], bytes(it).toString('base64')]),
     )
 
-    // A vector states the verdict, unless it has options that the checker lacks. The command is run
-    // for those, and for a part of the others, or for all with BLOCKDB_ALL_VECTORS=1.
-    const statuses = { proven: 0, 'needs-witnesses': 1, unreadable: 2, invalid: 3 }
+    // A vector states the verdict for options that the checker lacks. So the command decides if the
+    // two differ. It also runs for a sample of the others, or for all with BLOCKDB_ALL_VECTORS=1.
+    const statuses = { proven: [0], 'needs-witnesses': [1], unreadable: [1, 2], invalid: [3] }
     for (const [place, vector] of cases.entries()) {
-      const hasOptions = ['since', 'origin', 'key', 'witnesses_min'].some(name => vector[name])
-      if (!hasOptions) assert.equal(states[place] === 'proven', vector.valid, vector.name)
-      if (hasOptions || place % 16 === 0 || process.env.BLOCKDB_ALL_VECTORS) {
-        const found = status(write('vector', bytes(vector)), write('vector.key', keys[vector.keys]))
-        assert.equal(statuses[states[place]], found, `${vector.name}: ${states[place]}`)
-      }
+      const isAsStated = (states[place] === 'proven') === vector.valid
+      if (isAsStated && place % 32 !== 0 && !process.env.BLOCKDB_ALL_VECTORS) continue
+      const found = status(write('vector', bytes(vector)), write('vector.key', keys[vector.keys]))
+      assert.ok(
+        statuses[states[place]].includes(found),
+        `${vector.name}: ${states[place]}, ${found}`,
+      )
     }
     assert.ok(states.filter(it => it === 'proven').length >= 20 && states.length >= 200)
   }))

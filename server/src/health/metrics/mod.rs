@@ -5,6 +5,7 @@ mod backups;
 mod cluster;
 mod engine;
 mod published;
+mod sources;
 mod witnesses;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{Alert, Check, OldestCheck, Sample};
 use crate::jobs::cosigning::Roster;
+use crate::jobs::following::Followed;
 use crate::jobs::publishing;
 use crate::jobs::standing::Standing;
 use crate::node::cluster::Cluster;
@@ -114,13 +116,14 @@ fn latencies() -> Histogram {
 
 impl Metrics {
     /// Registers the server's own metrics, and those of the engine behind `app`, the witnesses, the place for
-    /// copies of checkpoints, the cluster, and the `replicas` of its further groups.
+    /// copies of checkpoints, the cluster, the `replicas` of its further groups, and the `followed` database.
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,
         (witnesses, published): (&Arc<Roster>, &Arc<Standing<publishing::Findings>>),
         cluster: Option<&Arc<Cluster>>,
         replicas: &Replicas,
+        followed: &Arc<Followed>,
     ) -> Self {
         let mut metrics = Metrics {
             registry: Registry::with_prefix("blockdb"),
@@ -162,6 +165,7 @@ impl Metrics {
         registry.register_collector(Box::new(witnesses::Figures(witnesses.clone())));
         registry.register_collector(Box::new(published::Figures(published.clone())));
         registry.register_collector(Box::new(backups::Figures(app.backups.clone())));
+        registry.register_collector(Box::new(sources::Figures(followed.clone())));
         if let Some(cluster) = cluster {
             registry
                 .register_collector(Box::new(cluster::Figures(cluster.clone(), replicas.clone())));

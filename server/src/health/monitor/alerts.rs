@@ -79,6 +79,8 @@ pub enum Alert {
     Publish,
     /// The next backup is late.
     Backup,
+    /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
+    Source,
     /// The cluster cannot write.
     NoLeader,
     /// A node with a vote does not answer the leader.
@@ -120,6 +122,7 @@ impl Alert {
         Alert::OtherHistory,
         Alert::Publish,
         Alert::Backup,
+        Alert::Source,
         Alert::NoLeader,
         Alert::NodeLost,
         Alert::Cluster,
@@ -146,6 +149,7 @@ impl Alert {
             Alert::OtherHistory => "other_history",
             Alert::Publish => "publish",
             Alert::Backup => "backup",
+            Alert::Source => "source",
             Alert::NoLeader => "no_leader",
             Alert::NodeLost => "node_lost",
             Alert::Cluster => "cluster",
@@ -203,6 +207,8 @@ pub struct Figures {
     unpublished: Option<String>,
     /// Why the next backup is late.
     backup: Option<String>,
+    /// What is wrong with the followed database.
+    source: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
     leaderless: Duration,
     /// Numbers of the voting nodes that do not answer. Only the leader knows them.
@@ -252,6 +258,10 @@ impl Figures {
                 .backups
                 .state()
                 .and_then(|state| state.complaint(now_us, backup_minutes_max)),
+            source: running
+                .followed
+                .load_full()
+                .and_then(|source| source.complaint(&running.config.load().alerts)),
             leaderless: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost()),
             lost: lost.collect(),
             cluster: lasting_problems(status),
@@ -342,6 +352,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
         }
         Alert::Publish => figures.unpublished.clone(),
         Alert::Backup => figures.backup.clone(),
+        Alert::Source => figures.source.clone(),
         Alert::NoLeader => when(
             figures.leaderless > LEADERLESS_MAX,
             format!(
@@ -423,6 +434,7 @@ mod tests {
         assert_eq!(with(|f| f.other_histories = vec!["w1".into()]), [Alert::OtherHistory]);
         assert_eq!(with(|f| f.unpublished = Some("s3://audit".into())), [Alert::Publish]);
         assert_eq!(with(|f| f.backup = Some("late".into())), [Alert::Backup]);
+        assert_eq!(with(|f| f.source = Some("stopped".into())), [Alert::Source]);
         assert_eq!(with(|f| f.leaderless += Duration::from_secs(1)), [Alert::NoLeader]);
         assert_eq!(with(|f| f.lost = vec!["3".into()]), [Alert::NodeLost]);
         assert_eq!(with(|f| f.recent.terms += 1), [Alert::Elections]);

@@ -73,7 +73,8 @@ fn claims(
     known: usize,
 ) -> Vec<Vec<String>> {
     let (records, anchor) = (&evidence.findings.records, &evidence.findings.anchor);
-    let witnesses = records.iter().map(|checked| checked.witnesses).min().unwrap_or(0);
+    let witnesses = records.iter().map(|checked| checked.witnesses);
+    let (least, most) = (witnesses.clone().min().unwrap_or(0), witnesses.max().unwrap_or(0));
     let absent: Vec<&Checked> = records.iter().filter(|checked| !checked.body_matches).collect();
     let mut claims = vec![
         ("records", format!("{} of {}", records.len(), anchor.origin)),
@@ -85,8 +86,9 @@ fn claims(
         "witnesses",
         match known {
             0 => "none are configured".to_owned(),
-            known => format!(
-                "at least {witnesses} of {known} configured witnesses signed for each record"
+            _ if least == most => format!("{least} of {known} configured witnesses signed"),
+            _ => format!(
+                "{least} to {most} of {known} configured witnesses signed, depending on the record"
             ),
         },
     ));

@@ -1,0 +1,124 @@
+//! The section `[follow]` of a server and of a cluster, with a real PostgreSQL.
+#![cfg(unix)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real processes")]
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use blockdb::Db;
+use serde_json::Value;
+
+use crate::postgres::Server as Postgres;
+use crate::shell::cluster::Cluster;
+use crate::shell::server::Server;
+use crate::shell::{PATIENCE, Shell};
+
+const TABLES: &str =
+    "CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE payments (id int PRIMARY KEY);
+    INSERT INTO orders VALUES (0); INSERT INTO payments VALUES (0)";
+
+/// Waits until the answer to a request contains `text`, and returns it.
+#[track_caller]
+fn wait_for(shell: &Shell, url: &str, text: &str) -> String {
+    let begun = Instant::now();
+    loop {
+        let answer = shell.run(&format!("curl -s {url}")).stdout;
+        if answer.contains(text) {
+            return answer;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{url} lacks {text}: {answer}");
+        sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
+    let shell = Shell::new();
+    let print = |section: &str| {
+        shell.write("blockdb.toml", format!("[follow]\n{section}"));
+        shell.run("blockdb serve --config blockdb.toml --print-config")
+    };
+    let plain = "address = \"postgres://audit@db/shop?sslmode=require\"";
+    assert!(print(&format!("{plain}\ntables = ['orders']")).stdout.contains(plain));
+    for address in ["postgres://audit:s3cret@db/shop", "user=audit password=s3cret host=db"] {
+        let ran = print(&format!("address = '{address}'\ntables = ['orders']"));
+        assert!(ran.stdout.contains("not shown") && !ran.stdout.contains("s3cret"), "{ran:?}");
+    }
+    for (section, words) in [("tables = ['orders']", "follow.address"), (plain, "no table")] {
+        let ran = print(section);
+        assert!(ran.status == 2 && ran.stderr.contains(words), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.psql(TABLES);
+    let shell = Shell::new();
+    let configure = |table: &str| {
+        let source = format!("address = '{}'\ntables = ['{table}']", postgres.url());
+        shell.write("blockdb.toml", format!("[health]\ninterval_ms = 200\n[follow]\n{source}"));
+    };
+    configure("ordres");
+    let server = Server::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
+    let wait = |path: &str, text: &str| wait_for(&shell, &format!("{}{path}", server.url), text);
+    assert!(wait("/health/ready", r#""alert":"source""#).contains("ordres does not exist"));
+    wait("/metrics", "blockdb_source_following{source=\"blockdb_postgres\"} 0");
+
+    configure("orders");
+    server.signal(crate::shell::process::Signal::HUP);
+    wait("/health/sources", r#""state":"following""#);
+    postgres.psql("INSERT INTO orders VALUES (1)");
+    let state: Value = serde_json::from_str(&wait("/health/sources", r#""changes":1"#)).unwrap();
+    let source = &state["sources"][0];
+    assert!(source["delay_seconds"].is_number() && source["retained_bytes"].is_u64(), "{source}");
+    wait("/metrics", "blockdb_source_changes_total{source=\"blockdb_postgres\"} 1");
+    wait("/metrics", "blockdb_alert{alert=\"source\",severity=\"warning\"} 0");
+    assert!(server.terminate().success());
+}
+
+#[test]
+fn another_node_continues_when_the_leader_is_killed_also_over_several_groups() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.psql(TABLES);
+    let shell = Shell::new();
+    let mut cluster = Cluster::start(&shell.path(""), |_| {});
+    cluster.variables = vec![
+        ("BLOCKDB_FOLLOW_ADDRESS", postgres.url()),
+        ("BLOCKDB_FOLLOW_TABLES", "orders,payments".to_owned()),
+    ];
+    (1..=3).for_each(|node| cluster.kill(node));
+    (1..=3).for_each(|node| cluster.start_node(node));
+    let blockdb = format!("blockdb --db {}", cluster.urls());
+    let write = |id: u32| {
+        let insert = |table| format!("INSERT INTO {table} VALUES ({id});");
+        postgres.psql(&format!("BEGIN; {} {} COMMIT", insert("orders"), insert("payments")));
+    };
+    let wait_until_stored = |cluster: &Cluster, id: u32| {
+        let url = cluster.url(cluster.leader());
+        wait_for(&shell, &format!("{url}/v1/collections/payments/records/{id}"), "_change");
+    };
+    wait_until_stored(&cluster, 0);
+
+    let leader = cluster.leader();
+    wait_for(&shell, &format!("{}/health/sources", cluster.url(leader % 3 + 1)), "standby");
+    write(1);
+    cluster.kill(leader);
+    write(2);
+    wait_until_stored(&cluster, 2);
+    cluster.start_node(leader);
+
+    shell.ok(&format!("{blockdb} cluster add-groups 1"));
+    write(3);
+    shell.ok(&format!("{blockdb} cluster move payments --to 1"));
+    write(4);
+    wait_until_stored(&cluster, 4);
+
+    let db = Db::connect(&cluster.urls()).unwrap();
+    for table in ["orders", "payments"] {
+        let records = db.collection(table).scan(..).all().unwrap();
+        let revisions: Vec<_> = records.iter().map(|record| record.revision).collect();
+        assert_eq!(revisions, [1; 5], "{table}: {}", cluster.logs());
+    }
+    shell.ok(&format!("{blockdb} compare {}", postgres.url()));
+}

@@ -1,0 +1,126 @@
+// The views Trust and Operate.
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import { after, test } from 'node:test'
+import {
+  assertAccessible,
+  blockdb,
+  COMMAND,
+  finish,
+  open,
+  serve,
+  settled,
+  start,
+  temporaryFolder,
+} from './harness.mjs'
+
+after(finish)
+
+const MARKUP = '<img src=x onerror=alert(1)>'
+const NARROW = { viewport: { width: 360, height: 740 }, colorScheme: 'dark' }
+
+/** A database whose collection `orders` has one record. */
+function database(name = 'data') {
+  const folder = join(temporaryFolder(), name)
+  blockdb('--db', folder, 'create', 'orders')
+  blockdb('--db', folder, 'insert', 'orders', '{"cents": 1200}')
+  return folder
+}
+
+const card = (page, name) =>
+  page.locator('.card').filter({ has: page.getByRole('heading', { name, exact: true }) })
+
+async function verify(page) {
+  await page.getByRole('link', { name: 'Operate' }).press('Enter')
+  await page.getByRole('button', { name: 'Verify' }).press('Enter')
+}
+
+test('Trust shows what is missing, and its command works in a shell', async () => {
+  const folder = database(`it's <b> $HOME`)
+  const page = await open((await start('--db', folder, 'ui', '--no-open')).url)
+  await page.getByRole('link', { name: 'Trust' }).click()
+  const states = async () => {
+    await page.locator('.trust-state').first().waitFor()
+    return page.locator('.trust-state').allTextContents()
+  }
+  assert.deepEqual(await states(), ['Up to date', 'Missing', 'Not known', 'Not known', 'Not known'])
+  await assertAccessible(page)
+
+  const programs = temporaryFolder()
+  symlinkSync(COMMAND, join(programs, 'blockdb'))
+  const line = await page.locator('code', { hasText: 'verify orders' }).textContent()
+  const env = { ...process.env, PATH: `${programs}${delimiter}${process.env.PATH}` }
+  assert.match(execFileSync('sh', ['-c', line], { env, encoding: 'utf8', stdio: 'pipe' }), /orders/)
+
+  await verify(page)
+  await page.getByText('No faults.').waitFor()
+  await page.getByRole('link', { name: 'Trust' }).click()
+  assert.equal((await states())[3], 'Up to date')
+  assert.deepEqual(page.faults, [])
+})
+
+test('damage appears in the verification and in Trust', async () => {
+  const folder = database()
+  const id = JSON.parse(blockdb('--db', folder, '--output', 'json', 'describe', 'orders')).id
+  const files = join(folder, 'collections', `col_${id}`)
+  const ledger = join(
+    files,
+    readdirSync(files).find(name => name.startsWith('blockchain_')),
+  )
+  const bytes = readFileSync(ledger)
+  writeFileSync(ledger, bytes.fill(0, bytes.indexOf('cents') - 8, bytes.indexOf('cents') + 8))
+  const page = await open((await start('--db', folder, 'ui', '--no-open')).url, NARROW)
+  await verify(page)
+  await page
+    .getByRole('alert')
+    .getByText(/^\d+ faults?\./)
+    .waitFor()
+  await assertAccessible(page)
+  await page.getByRole('link', { name: 'Trust' }).click()
+  await page.getByText('Data is damaged').waitFor()
+  await assertAccessible(page)
+})
+
+test('Operate offers each role only its parts, and keeps markup as text', async () => {
+  const folder = database()
+  blockdb('--db', folder, 'hold', 'set', 'orders', 'case-17')
+  const server = await serve(folder, '--auth')
+  const enter = async (role, options) => {
+    const { token } = await server.call('POST', '/v1/access/tokens', { name: role, roles: [role] })
+    const page = await open(`${server.url}/console#operate`, { token, ...options })
+    await page.getByText(/1 hold|case-17/).waitFor()
+    await settled(page)
+    return { page, token, parts: await page.locator('.card h2').allTextContents() }
+  }
+
+  const operator = await enter('operator')
+  assert.deepEqual(operator.parts, ['Alerts', 'Requests', 'Holds and retention'])
+  await operator.page.getByText('case-17').waitFor()
+  await assertAccessible(operator.page)
+
+  const path = `/v1/collections/${encodeURIComponent(MARKUP)}/records`
+  await assert.rejects(server.call('GET', path, undefined, operator))
+  const auditor = await enter('auditor', NARROW)
+  assert.deepEqual(auditor.parts, ['Verification', 'Holds and retention', 'Audit log'])
+  await card(auditor.page, 'Audit log').getByText(MARKUP).waitFor()
+  await assertAccessible(auditor.page)
+
+  // The auditor's page reads the audit log, and the operator sees these reads.
+  await server.call('GET', '/v1/collections/_audit/records', undefined, auditor)
+  await operator.page.getByText(/^Half within [\d.]+ m?s/).waitFor()
+
+  // A verification that has not answered can be cancelled.
+  await auditor.page.route('**/v1/verify', () => {})
+  await auditor.page.getByRole('button', { name: 'Verify' }).press('Enter')
+  const aborted = auditor.page.waitForEvent('requestfailed', it => it.url().endsWith('/verify'))
+  await auditor.page.getByRole('button', { name: 'Cancel' }).press('Enter')
+  await aborted
+  await auditor.page.getByText('The verification was cancelled.').waitFor()
+  assert.deepEqual([...operator.page.faults, ...auditor.page.faults], [])
+
+  await server.stop()
+  await card(operator.page, 'Requests').getByText('The server does not answer').waitFor()
+})

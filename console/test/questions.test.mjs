@@ -1,0 +1,226 @@
+// Awkward documents and questions, on a server without tokens.
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, afterEach, before, test } from 'node:test'
+import {
+  assertAccessible,
+  download,
+  finish,
+  open,
+  serve,
+  settled,
+  temporaryFolder,
+} from './harness.mjs'
+import { ask, button, cells, counts, search } from './investigate.mjs'
+
+const MARKUP = '"><img src=x onerror=alert(1)><script>alert(2)</script>'
+let server, page
+
+/** Stores documents, which are JSON texts or objects, under their keys. */
+async function store(collection, documents) {
+  const operations = documents.map(([key, document]) => {
+    const text = typeof document === 'string' ? document : JSON.stringify(document)
+    return `{"op":"put","collection":"${collection}","key":${JSON.stringify(key)},"document":${text}}`
+  })
+  await server.call('POST', '/v1/transactions', `[${operations}]`)
+}
+
+async function create(name, documents) {
+  await server.call('POST', '/v1/collections', { name, revisions: true })
+  if (documents.length > 0) await store(name, documents)
+  await ask(page, { collection: name })
+  await page.getByLabel('Filter').waitFor()
+  await settled(page)
+}
+
+const field = name =>
+  page.getByRole('region', { name: 'Fields' }).getByRole('button', { name, exact: true })
+
+before(async () => {
+  server = await serve(join(temporaryFolder(), 'db'))
+  page = await open(`${server.url}/console`)
+})
+afterEach(() => assert.deepEqual(page.faults.splice(0), []))
+after(finish)
+
+test('an empty database and an empty collection say so, and Live shows new records', async () => {
+  await page.getByText('There are no collections yet').waitFor()
+  await create('live', [])
+  await page.getByText('This collection has no records yet').waitFor()
+  await button(page, 'Live').click()
+  await store('live', [['a', { n: 1 }]])
+  await counts(page, '1 record')
+  await store('live', [
+    ['a', { n: 2 }],
+    ['b', { n: 3 }],
+  ])
+  await counts(page, '2 records')
+  assert.deepEqual(await cells(page, 'n'), ['3', '2'])
+})
+
+test('markup in keys, names and values stays text, and hidden characters are marked', async () => {
+  const document = {
+    [MARKUP]: MARKUP,
+    file: 'a\u202efdp.exe\n',
+    _change: { lsn: 1, user: MARKUP, op: MARKUP },
+  }
+  await create('hostile', [[MARKUP, { [MARKUP]: [{ [MARKUP]: MARKUP }] }]])
+  await store('hostile', [[MARKUP, document]])
+  const assertText = async (part = 'main') => {
+    await settled(page)
+    assert.ok((await page.locator(part).textContent()).includes(MARKUP))
+    assert.equal(await page.locator('body img, body script').count(), 0)
+    assert.ok(!(await page.locator('body').textContent()).includes('\u202e'))
+  }
+  await button(page, 'Search').click()
+  await page.locator('td', { hasText: 'aU+202Efdp.exe\\n' }).getByRole('button').click()
+  await counts(page, '1 record')
+  assert.equal(await page.getByLabel('Filter').inputValue(), '{"file":"a\\u202efdp.exe\\n"}')
+  await field(MARKUP).click()
+  await assertText('.top-values')
+  await button(page, 'Tree').click()
+  await assertText('.record-list')
+  await page.locator('.opener').click()
+  await assertText('.document')
+  await button(page, 'History').click()
+  await page.getByText(`Changed by "${MARKUP}", according to the source`).waitFor()
+  await assertText('.history')
+  await search(page, JSON.stringify({ [`$${MARKUP}`]: 1 }))
+  assert.match(await page.getByRole('alert').textContent(), /<img src=x/)
+  await ask(page, { collection: MARKUP })
+  await assertText()
+})
+
+test('numbers keep their digits in the table, the filter, the address and the export', async () => {
+  await create('numbers', [
+    ['even', '{"id":9007199254740992,"price":"0.10000000000000000001","rate":12.0}'],
+    ['odd', '{"id":9007199254740993,"price":"0.1","rate":0.1}'],
+  ])
+  assert.deepEqual(await cells(page, 'id'), ['9007199254740993', '9007199254740992'])
+  assert.deepEqual(await cells(page, 'price'), ['"0.1"', '"0.10000000000000000001"'])
+  assert.deepEqual(await cells(page, 'rate'), ['0.1', '12.0'])
+  await button(page, '9007199254740993').click()
+  await page.reload()
+  await counts(page, '1 record')
+  assert.deepEqual(await cells(page, 'Key'), ['odd'])
+
+  // The file has the records on the screen, and not one that was stored since.
+  await store('numbers', [['later', '{"id":9007199254740993}']])
+  await button(page, 'Export').click()
+  const file = await download(page, page.getByRole('button', { name: 'JSON Lines' }))
+  assert.match(readFileSync(file, 'utf8'), /^[^\n]*"odd"[^\n]*"id":9007199254740993[^\n]*\n$/)
+})
+
+test('a click filters by exactly the clicked field, whatever its name', async () => {
+  const names = ['a.b', '$key', '', 'back\\', 'No.', '-x', '__proto__', 'x desc']
+  const documents = names.map((name, index) => [
+    `k${index}`,
+    `{${JSON.stringify(name)}:"v${index}"}`,
+  ])
+  await create('names', [...documents, ['decoy', { a: { b: 'v0' } }]])
+  for (const index of names.keys()) {
+    await ask(page, { collection: 'names', layout: 'tree' })
+    await page
+      .locator('.record-list > li', { hasText: `k${index}` })
+      .getByRole('button')
+      .click()
+    await counts(page, '1 record')
+    await page.locator('.record-list', { hasText: `k${index}` }).waitFor()
+    await page.locator('.field-name').click()
+    await page
+      .locator('.top-values')
+      .getByRole('button', { name: `v${index}`, exact: true })
+      .waitFor()
+    await page.locator('.field-name').click()
+    await button(page, 'Table').click()
+    await page.locator('th button').last().click()
+    await counts(page, '1 record')
+  }
+})
+
+test('keys that are special in a path have their history', async () => {
+  const keys = ['.', '..', 'a/b', '%2e?#']
+  await create(
+    'keys',
+    keys.map(key => [key, { was: key }]),
+  )
+  await store(
+    'keys',
+    keys.map(key => [key, { was: 'new' }]),
+  )
+  for (const key of keys) {
+    await ask(page, { collection: 'keys', filter: JSON.stringify({ $key: key }), tab: 'history' })
+    await page.locator('.opener').click()
+    assert.equal(await page.locator('del').innerText(), JSON.stringify(key))
+  }
+})
+
+test('the histogram can use a time of the documents, and pages continue', async () => {
+  const day = index => new Date(Date.UTC(2020, 0, 1 + index)).toISOString()
+  const days = Array.from({ length: 70 }, (_, index) => [
+    `d${index}`,
+    { event: { at: day(index) } },
+  ])
+  await create('days', [...days, ['timeless', {}]])
+  await button(page, 'Show more').click()
+  await page.getByRole('cell', { name: 'd0', exact: true }).waitFor()
+  assert.equal(new Set(await cells(page, 'Key')).size, 71)
+
+  await page.getByLabel('Time of the histogram').selectOption('event.at')
+  await page.getByText('1 record without this time').waitFor()
+  for (const key of ['Home', 'ArrowRight', 'Shift+ArrowRight', 'Enter']) {
+    await page.getByRole('slider').press(key)
+  }
+  await counts(page, '2 records')
+  assert.deepEqual(await cells(page, 'Key'), ['d2', 'd1'])
+
+  await button(page, 'Time range').click()
+  await page.getByLabel('Before', { exact: true }).fill('2020-02-30')
+  await page.keyboard.press('Enter')
+  await page.getByText('"2020-02-30" is not a time').waitFor()
+  await assertAccessible(page)
+  await page.getByLabel('Before', { exact: true }).fill('2020-01-06 01:00+01:00')
+  await page.keyboard.press('Enter')
+  await counts(page, '4 records')
+})
+
+test('a filter that finds nothing names the cause', async () => {
+  await create('causes', [['a', { status: 404, user: 'old' }]])
+  await store('causes', [['a', { status: 404, user: 'ada' }]])
+  for (const [filter, cause] of [
+    ['{"user": "old"}', 'An old revision or an ended record matches'],
+    ['{"usr": "ada"}', 'No record has the field “usr”. Did you mean “user”?'],
+    ['{"status": "404"}', 'write the operand as 404'],
+    ['{"user": "a", "user": "b"}', 'the same name twice'],
+    ['user = ada', 'not valid JSON'],
+  ]) {
+    await search(page, filter)
+    await page.getByText(cause).waitFor()
+  }
+  await assertAccessible(page)
+})
+
+test('rows do not wait for counts, and Cancel aborts the requests', async () => {
+  await page.route(/\/(count|aggregate)$/, () => {})
+  await page.evaluate(() => {
+    location.hash = 'investigate?collection=days'
+  })
+  await page.getByRole('cell', { name: 'd69', exact: true }).waitFor()
+  await page.route(/\/find$/, () => {})
+  await page.getByLabel('Filter').fill('{"slow": 1}')
+  await Promise.all([page.waitForRequest(/\/find$/), page.keyboard.press('Enter')])
+  const aborted = page.waitForEvent('requestfailed', request => request.url().endsWith('/find'))
+  await button(page, 'Cancel').click()
+  await aborted
+  await page.unrouteAll()
+  await button(page, 'Search again').click()
+  await counts(page, '0 records')
+})
+
+test('a server that has stopped is reported', async () => {
+  await server.stop()
+  await search(page, '')
+  await page.getByRole('alert').getByText('The server does not answer').waitFor()
+})

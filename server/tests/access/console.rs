@@ -1,0 +1,89 @@
+//! The console and its routes on a server with tokens.
+
+use std::io::Read;
+
+use blockdb::access::{AccessRequest, NewTenant, NewToken};
+use serde_json::{Value, json};
+
+use crate::serving::{Served, wait_until};
+
+/// The status and the body. A request with a body is a POST.
+fn call(served: &Served, token: &str, path: &str, body: &str) -> (u16, String) {
+    let headers = format!("authorization: Bearer {token}\r\ncontent-type: application/json\r\n");
+    let (status, mut rest) =
+        served.ask(if body.is_empty() { "GET" } else { "POST" }, path, &headers, body);
+    let mut text = String::new();
+    rest.read_to_string(&mut text).unwrap();
+    (status, text.split_once("\r\n\r\n").unwrap().1.to_owned())
+}
+
+fn get(served: &Served, token: &str, path: &str) -> Value {
+    let (status, body) = call(served, token, path, "");
+    assert_eq!(status, 200, "{body}");
+    serde_json::from_str(&body).unwrap()
+}
+
+#[test]
+fn only_the_files_need_no_token_and_a_browser_is_led_to_them() {
+    let served = Served::new(|_| {});
+    let status = |path: &str, headers: &str| served.ask("GET", path, headers, "").0;
+    assert_eq!((status("/console/", ""), status("/console/console.js", "")), (200, 200));
+    assert_eq!((status("/", "accept: text/html,*/*\r\n"), status("/", "")), (303, 401));
+    for path in ["/consoles", "/v1/access/self", "/v1/collections/events/trust", "/health/groups"] {
+        assert_eq!(status(path, ""), 401, "{path}");
+    }
+}
+
+#[test]
+fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
+    let served = Served::new(|_| {});
+    let tenant = NewTenant { name: "acme".to_owned(), ..NewTenant::default() };
+    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
+    served.db.create_collection("acme.orders", Default::default()).unwrap();
+    let (roles, tenant) = (vec!["reader".to_owned()], Some("acme".to_owned()));
+    let reader =
+        served.issue(NewToken { name: "ada".into(), roles, tenant, ..NewToken::default() });
+    let auditor = served.token("eve", "auditor", "*");
+    let operator = served.token("ole", "operator", "*");
+
+    let ada = get(&served, &reader, "/v1/access/self");
+    assert_eq!(
+        (&ada["name"], &ada["tenant"], &ada["may"]),
+        (&json!("ada"), &json!("acme"), &json!([]))
+    );
+    let orders = json!({ "name": "acme.orders", "may": ["read", "follow", "prove"] });
+    assert_eq!(ada["collections"], json!([orders]));
+    let eve = get(&served, &auditor, "/v1/access/self");
+    assert_eq!(eve["may"], json!(["follow", "prove", "verify", "audit"]));
+    let audit = json!({ "name": "_audit", "may": ["read", "follow", "prove", "verify"] });
+    assert_eq!(eve["collections"][2], audit);
+
+    for (path, body, statuses) in [
+        ("/v1/collections/events/trust", "", [403, 200, 200]),
+        ("/v1/collections/events/inclusion?seq=1", "", [403, 200, 403]),
+        ("/v1/collections/events/export", "{}", [403, 403, 403]),
+        ("/v1/collections/events/export", r#"{"all_revisions": true}"#, [403, 200, 403]),
+        ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 403, 403]),
+        ("/health/groups", "", [403, 403, 404]),
+    ] {
+        let found = [&reader, &auditor, &operator].map(|token| call(&served, token, path, body).0);
+        assert_eq!(found, statuses, "{path} {body}");
+    }
+}
+
+#[test]
+fn the_jobs_of_a_server_become_facts() {
+    let dir = tempfile::tempdir().unwrap();
+    let served = Served::new(|config| {
+        config.publish.place = dir.path().join("audit").to_str().unwrap().to_owned();
+        config.publish.interval_ms = 50;
+        config.backup.place = dir.path().join("backup").to_str().unwrap().to_owned();
+    });
+    let auditor = served.token("eve", "auditor", "*");
+    wait_until("a job has not covered the collection", || {
+        let facts = &get(&served, &auditor, "/v1/collections/events/trust")["facts"];
+        [0, 2, 3, 4]
+            .iter()
+            .all(|&at| facts[at]["state"] == "complete" && facts[at]["at"].is_string())
+    });
+}
