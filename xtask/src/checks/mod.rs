@@ -12,6 +12,7 @@ pub mod foreign;
 pub mod leftovers;
 pub mod network;
 pub mod openapi;
+pub mod otlp;
 pub mod schema;
 pub mod skipped;
 pub mod soak;
@@ -27,7 +28,7 @@ use std::time::Instant;
 use clap::ValueEnum;
 
 use self::table::{Outcome, Spent, spend};
-use crate::languages::{kotlin, node, python, verifier};
+use crate::languages::{console, kotlin, node, python, verifier};
 use crate::parallel::each;
 use crate::step::Step;
 use crate::{products, terminal, tools, workspace};
@@ -73,8 +74,12 @@ pub enum Part {
     Python,
     /// The npm package: tested, packed, installed and used in another project
     Node,
-    /// The npm package for browsers, with all receipts of the test vectors
+    /// The npm package for browsers, the page of evidence files and the checker, with all receipts of the test vectors
     Verifier,
+    /// The console: linted, built and used in Chromium
+    Console,
+    /// Logs and spans from the SDKs of OpenTelemetry, while the server is killed
+    Otlp,
     /// The Kotlin SDK: built, tested, installed and used in another project
     Kotlin,
     /// Copies of checkpoints and backups in buckets of an S3-compatible server
@@ -96,13 +101,15 @@ const IN_BACKGROUND: [Part; 2] = [Part::Sql, Part::Cross];
 const ALONE: [Part; 2] = [Part::Tests, Part::Doctest];
 
 /// The next parts of a full run, of which two run at a time. They are sorted by duration.
-const IN_PAIRS: [Part; 9] = [
-    Part::Kotlin,
+const IN_PAIRS: [Part; 11] = [
     Part::Python,
+    Part::Kotlin,
+    Part::Console,
     Part::Openapi,
     Part::Node,
     Part::Storage,
     Part::Verifier,
+    Part::Otlp,
     Part::Foreign,
     Part::Clients,
     Part::Deny,
@@ -222,14 +229,15 @@ fn install_packages() -> anyhow::Result<()> {
     foreign::node()?;
     clients::python()?;
     node::tools()?;
+    console::packages()?;
+    otlp::packages()?;
     openapi::packages()?;
     storage::python()?;
     foreign::go()?;
     foreign::witness()?;
     kotlin::packages()?;
     types::packages()?;
-    // One after the other, because rustup cannot install two at once. A part without its library reports this.
-    verifier::library().and(types::library())
+    types::library()
 }
 
 fn run_part(part: Part) -> anyhow::Result<()> {
@@ -277,6 +285,8 @@ fn run_part(part: Part) -> anyhow::Result<()> {
         Part::Python => python::steps()?.iter().try_for_each(Step::run),
         Part::Node => node::run(),
         Part::Verifier => verifier::run(),
+        Part::Console => console::run(),
+        Part::Otlp => otlp::run(),
         Part::Kotlin => kotlin::run(),
         Part::Storage => storage::run(),
         Part::Network => network::run(),
@@ -293,7 +303,7 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
     .compiles()
     .run()?;
     let nextest = tools::tool("cargo-nextest")?;
-    note_missing_rights();
+    note_what_is_missing();
     // This includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
     // of the Python and Node packages, which have no tests.
     let threads = tests_at_once().to_string();
@@ -305,7 +315,13 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
 }
 
 /// Notes the checks that Rust tests leave out on this machine. The output of a test that passes is not shown.
-fn note_missing_rights() {
+fn note_what_is_missing() {
+    if !has_postgres() {
+        skipped::note(
+            "postgres",
+            "the tests of `follow` and `compare` need a server of PostgreSQL",
+        );
+    }
     if !network::has_namespaces() {
         skipped::note("cut links", "faults of links between real nodes need root and iproute2");
     }
@@ -317,6 +333,16 @@ fn note_missing_rights() {
             "the import into a full disk needs `unshare` and private mounts",
         );
     }
+}
+
+/// Looks in the same places as `libs/postgres/tests/postgres/server.rs`.
+fn has_postgres() -> bool {
+    let debian = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut folders = std::env::split_paths(&path).chain(debian.map(|it| it.path().join("bin")));
+    std::env::var_os("BLOCKDB_POSTGRES_BIN").is_some()
+        || folders
+            .any(|it| ["postgres", "initdb", "psql"].iter().all(|name| it.join(name).exists()))
 }
 
 /// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use crate::checks::skipped;
-use crate::languages::{node, verifier};
+use crate::languages::verifier;
 use crate::packages::npm_program;
 use crate::step::Step;
 use crate::workspace::word;

@@ -51,7 +51,7 @@ pub fn checker(out: &Path) -> anyhow::Result<()> {
 
 /// Compiles the native part and the pages, and writes them to `libs/evidence/pages`.
 pub fn write_pages() -> anyhow::Result<()> {
-    library()?;
+    tools::add_library(TARGET)?;
     // Messages of panics contain the paths of dependencies, which must not name this machine.
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
@@ -67,18 +67,14 @@ pub fn write_pages() -> anyhow::Result<()> {
     pages("verifier pages")?.arg("--write").arg("--wasm").arg(word(&built)).run()
 }
 
-/// Installs the standard library for WebAssembly, unless it is installed.
-pub fn library() -> anyhow::Result<()> {
-    tools::add_library(TARGET)
-}
-
 /// Runs the script that builds the pages. Without `--write`, it fails if a committed file is out of date.
 fn pages(name: &str) -> anyhow::Result<Step> {
     node::tools()?;
     Ok(Step::cargo(name, []).program("node").arg(word(&source().join("page").join("build.mjs"))))
 }
 
-fn chromium() -> Option<PathBuf> {
+/// The browser of the tests, if this machine has one.
+pub fn chromium() -> Option<PathBuf> {
     if let Some(given) = std::env::var_os("CHROMIUM") {
         return Some(given.into());
     }
@@ -87,7 +83,7 @@ fn chromium() -> Option<PathBuf> {
 }
 
 /// Runs the tests in the subfolder `test` of `folder`.
-fn tests(name: &str, folder: &Path) -> anyhow::Result<Step> {
+pub fn tests(name: &str, folder: &Path) -> anyhow::Result<Step> {
     let options = ["--test", "--test-reporter=spec", "--test-timeout=300000"];
     Ok(Step::cargo(name, options).program("node").args(node::test_files(folder)?))
 }
