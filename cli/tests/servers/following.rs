@@ -78,7 +78,7 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
 }
 
 #[test]
-fn another_node_continues_when_the_leader_is_killed_also_over_several_groups() {
+fn another_node_continues_when_the_leader_is_killed_and_the_command_after_groups_are_added() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.psql(TABLES);
     let shell = Shell::new();
@@ -112,6 +112,11 @@ fn another_node_continues_when_the_leader_is_killed_also_over_several_groups() {
     write(3);
     shell.ok(&format!("{blockdb} cluster move payments --to 1"));
     write(4);
+    let sources = format!("{}/health/sources", cluster.url(cluster.leader()));
+    wait_for(&shell, &sources, "several groups");
+    let follow =
+        format!("--db {} follow {} --tables orders,payments", cluster.urls(), postgres.url());
+    let _follower = Server::spawn(shell.blockdb(&follow));
     wait_until_stored(&cluster, 4);
 
     let db = Db::connect(&cluster.urls()).unwrap();

@@ -133,11 +133,6 @@ impl Groups {
         self.app.engine.shard.current().groups().is_some()
     }
 
-    /// The database of all groups without access checks, if the cluster has further groups.
-    pub fn whole(&self) -> Option<Db> {
-        self.exist().then(|| self.whole.db.clone())
-    }
-
     /// Hands over the lead of all further groups. The node must be drained already.
     pub async fn drain(&self) -> Result<()> {
         let replicas = self.replicas.load_full();
