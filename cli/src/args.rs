@@ -285,10 +285,10 @@ To keep this database, name a new folder with --db.")]
     Checkpoint(checkpoint::Checkpoint),
     /// Write a receipt, which proves that a record is in the log
     Prove(prove::Prove),
-    /// Write records and their proofs into one HTML file that checks itself
+    /// Write records and their proofs into one self-checking HTML file
     #[cfg(feature = "server")]
     Evidence(crate::commands::proofs::evidence::Evidence),
-    /// Check a receipt or an evidence file offline, with only the verifier key
+    /// Check a receipt or evidence offline, with only the verifier key
     Check(check::Check),
     /// Show a receipt, or split it into files for third-party tools
     Receipt(receipt::Receipt),

@@ -159,7 +159,7 @@ test('the console loads at most 300 KB compressed, all from its server', async (
 
 test('a used address of the command explains how to get a new one', async () => {
   const second = await open(demo.url)
-  await second.getByText(/press Enter in the terminal/i).waitFor()
+  await second.getByText(/open the newest address/i).waitFor()
   await second.close()
 })
 

@@ -22,13 +22,15 @@ import type { Narrow } from './Value'
 
 export function Investigate(): JSX.Element {
   const { access } = useSession()
-  const { parameters } = useAddress()
+  const { view, parameters } = useAddress()
   const names = access.collections.map(it => it.name).filter(name => mayInvestigate(access, name))
   const question = readQuestion(parameters)
   const first = names.find(name => !name.startsWith('_')) ?? names[0]
   const collection = question.collection || first
   useLayoutEffect(() => {
-    if (!question.collection && first)
+    // This view sees the address of the next one before it is removed.
+    const isLeaving = view === 'trust' || view === 'operate'
+    if (!question.collection && first && !isLeaving)
       navigate(linkTo({ ...question, collection }), { replace: true })
   }, [parameters, first])
 

@@ -86,7 +86,8 @@ fn personal_keys_are_shown_and_erased_records_are_left_out() {
     let people =
         shop.db.create_collection("people", CollectionOptions::new().personal_keys(true)).unwrap();
     people.insert_many([("ada", doc! {}), ("bob", doc! {})]).unwrap();
-    people.erase(&["ada"], &blockdb::EraseOptions::new("requested")).unwrap();
+    let options = blockdb::EraseOptions { reason: "requested".to_owned(), ..Default::default() };
+    people.erase(&["ada"], &options).unwrap();
     let evidence = collect(&shop.db, "people", &Selection::default(), Timestamp::from_micros(0));
     assert_eq!(shop.records(evidence.unwrap().html), [people.get("bob").unwrap().unwrap()]);
 }

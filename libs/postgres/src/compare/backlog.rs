@@ -105,6 +105,6 @@ impl Backlog {
 }
 
 fn too_many() -> Error {
-    let detail = "follow does not run, and too many changes wait in the slot; start follow, and compare again";
+    let detail = "follow does not run, and too many changes or a TRUNCATE wait in the slot; start follow, and compare again";
     Error::new(Code::PreconditionFailed, detail)
 }

@@ -173,7 +173,8 @@ impl Moment {
         refuse(&missing.collect::<Vec<_>>())?;
         let not_ready = |sql: &mut Connection| {
             if !server::is_locked(sql, &name)? {
-                let detail = "a table was altered or is not copied completely; start follow, and compare again";
+                let detail = "a table was altered or is not copied completely; start follow, and compare again. \
+                              If follow reports a gap, only its --resync can read the table";
                 return Err(Error::new(Code::PreconditionFailed, detail));
             }
             progress.hold(Phase::Waiting, "waiting until follow has copied a table");

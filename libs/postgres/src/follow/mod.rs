@@ -79,11 +79,11 @@ impl<'a> Follower<'a> {
     fn session(self, resync: &mut bool) -> Result<()> {
         let mut sql = connect(&self.settings.address, Mode::Sql)?;
         let name = self.settings.slot();
+        let advice =
+            if *resync { "stop it, so that --resync can begin" } else { "waiting for its end" };
         while !server::try_lock(&mut sql, &name)? {
-            self.progress.hold(
-                Phase::Standby,
-                &format!("another follower has the slot {name}; waiting for its end"),
-            );
+            self.progress
+                .hold(Phase::Standby, &format!("another follower has the slot {name}; {advice}"));
             self.pause(5 * PAUSE_MS_MIN);
             self.check_stop()?;
         }

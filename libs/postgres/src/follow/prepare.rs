@@ -141,7 +141,7 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
     if slot.as_ref().is_some_and(|slot| known.is_none() || !slot.is_suitable) {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \
-             --name, or remove it with --remove"
+             --name, or remove it with --remove, which causes a gap in that history"
         ));
     }
     if publication.as_ref().is_some_and(|publication| publication.is_wide) {

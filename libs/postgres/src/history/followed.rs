@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::layout::name_problem;
 use crate::pgoutput::Relation;
 use crate::source::table::{Column, Drift, Table};
 
@@ -29,7 +30,7 @@ pub(crate) struct Followed {
 pub(crate) enum Rows {
     /// The first snapshot is not complete, and changes are not stored yet.
     Absent,
-    /// Changes are missing, so a previous revision is no source for an unchanged value.
+    /// Changes are missing, so a previous revision is not a source for an unchanged value.
     AfterGap,
     /// The table's definition has changed.
     Altered,
@@ -41,7 +42,8 @@ pub(crate) enum Rows {
 pub(crate) enum Verdict {
     Stored,
     Excluded,
-    /// It could be an excluded column under another name. It is left out, and a snapshot adds it if it is not one.
+    /// It could be an excluded column under another name, or it had a reserved name for a while. It is left out, and a
+    /// snapshot adds it if it may be stored.
     Doubtful,
 }
 
@@ -130,6 +132,11 @@ impl Followed {
                 || current.is_some_and(|t| t.columns.iter().any(is_same))
             {
                 *verdict = Verdict::Excluded;
+            } else if *verdict == Verdict::Stored
+                && name_problem(&self.table.name, &sent.name).is_some()
+                && current.is_some_and(|t| t.columns.iter().all(|now| now.name != sent.name))
+            {
+                *verdict = Verdict::Doubtful;
             }
         }
         verdicts

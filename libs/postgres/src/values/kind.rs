@@ -42,7 +42,9 @@ impl Kind {
         let value = std::str::from_utf8(text).ok().and_then(|text| self.read(text));
         value.ok_or_else(|| {
             let length = text.len();
-            Error::invalid(format!("PostgreSQL has sent {length} bytes that are no {self:?} value"))
+            Error::invalid(format!(
+                "PostgreSQL has sent {length} bytes that are an invalid {self:?} value"
+            ))
         })
     }
 

@@ -119,7 +119,7 @@ impl<'a> Job<'a> {
                 true => Err(Error::new(Code::Unsupported, SEVERAL_GROUPS)),
                 false => self.attempt(running.app.db.clone(), is_wanted).await,
             };
-            // A node that has lost the lead cannot write, which is no failure of the source.
+            // A node that has lost the lead cannot write, which is not a failure of the source.
             let Some(error) = ended.err().filter(|_| is_wanted()) else { continue };
             if self.failure.replace(error.detail().to_owned()).as_deref() != Some(error.detail()) {
                 tracing::error!(source = self.settings.slot(), %error, "the follower has stopped");

@@ -91,3 +91,16 @@ fn an_excluded_column_is_never_stored_whatever_its_name_becomes() {
         );
     }
 }
+
+#[test]
+fn a_reserved_name_stops_the_follower_only_until_the_column_is_renamed() {
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 1)";
+    let Some(pair) = Pair::with(schema) else { return };
+    drop(pair.follow("t"));
+    pair.sql(r#"ALTER TABLE t ADD "$x" int; UPDATE t SET a = 2, "$x" = 3"#);
+    assert_has(&pair.refusal(pair.settings("t")), &["rename it"]);
+    pair.sql(r#"ALTER TABLE t RENAME "$x" TO x"#);
+    let _running = pair.follow("t");
+    pair.assert_equal();
+    assert_eq!(pair.row("t", "1"), json!({"id": 1, "a": 2, "x": 3}));
+}
