@@ -116,6 +116,7 @@ function TopValues({
     const groups = await inquiry.source.aggregate(body, signal)
     return groups.map(group => ({ value: groupValue(group.by, by), count: group.count }))
   })
+  if (!inquiry.answer) return null
   return (
     <Loaded load={load}>
       {groups => (

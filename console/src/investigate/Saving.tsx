@@ -33,7 +33,8 @@ export function useSaving(
       (async signal => {
         const isEvidence = format === 'evidence'
         const data = await source.client.blob(source.path(isEvidence ? 'evidence' : 'export'), {
-          body: { ...answer.selection, sort: answer.sort },
+          // An export is always in the order of storing.
+          body: { ...answer.selection, sort: isEvidence ? answer.sort : undefined },
           query: isEvidence ? {} : { format },
           accept: '*/*',
           signal,
