@@ -20,13 +20,13 @@ let server
 before(async () => {
   const folder = join(temporaryFolder(), 'db')
   const run = (...args) => blockdb('--db', folder, ...args)
+  for (const name of ['orders', 'salaries']) run('create', name)
   run('role', 'set', 'looker', 'read@orders')
   for (const role of ['writer', 'auditor', 'looker']) {
     tokens[role] = run('token', 'create', `the-${role}`, '--role', role)
   }
   server = await serve(folder, '--auth')
   const write = (path, body) => server.call('POST', path, body, { token: tokens.writer })
-  for (const name of ['orders', 'salaries']) await write('/v1/collections', { name })
   const insert = (_, n) => ({ op: 'insert', collection: 'orders', key: `o-${n}`, document: { n } })
   await write('/v1/transactions', Array.from({ length: 300 }, insert))
 })
