@@ -175,7 +175,7 @@ def test_a_refused_token_is_reported_and_a_lost_answer_doubles_nothing(
     server = Server(folder, certs=folder / "certs")
     try:
         with relay_to(server) as relay, blockdb.connect(server.url, token=reader, ca=ca) as db:
-            log, handler = logger(relay.url, token=str(token), ca=ca)
+            log, handler = logger(relay.url, token=token, ca=ca)
             log.info("first")
             until(lambda: "permission_denied" in capfd.readouterr().err)
             token.write_text(appender)

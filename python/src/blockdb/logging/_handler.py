@@ -46,7 +46,7 @@ class Handler(logging.Handler):
         level: int | str = logging.NOTSET,
         wait: bool | None = None,
         buffer_mb: float = 64,
-        token: str | None = None,
+        token: str | os.PathLike[str] | None = None,
         ca: str | os.PathLike[str] | None = None,
         master_key: str | None = None,
     ) -> None:
@@ -54,6 +54,7 @@ class Handler(logging.Handler):
             raise InvalidArgument(f"buffer_mb must be a number above 0, got {buffer_mb!r}")
         if not isinstance(wait, bool | None):
             raise InvalidArgument(f"wait must be True, False or None, got {wait!r}")
+        token = None if token is None else os.fspath(token)
         self._target = Target(_place(db), collection, token, ca, master_key)
         self._wait = wait
         self._bytes_max = int(buffer_mb * (1 << 20))
