@@ -1,4 +1,4 @@
-//! `follow` and `compare` as processes, with a real PostgreSQL. `BLOCKDB_FOLLOW_KILLS=50` kills each side fifty times.
+//! `follow` and `compare` as processes, with a real PostgreSQL. `BLOCKDB_KILLS=50` kills each side fifty times.
 #![cfg(unix)]
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real processes")]
 
@@ -100,8 +100,7 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
 #[test]
 fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_killed() {
     let Some(mut postgres) = Postgres::start() else { return };
-    let kills: u64 =
-        std::env::var("BLOCKDB_FOLLOW_KILLS").map_or(2, |count| count.parse().unwrap());
+    let kills: u64 = std::env::var("BLOCKDB_KILLS").map_or(2, |count| count.parse().unwrap());
     postgres.pgbench(&["-i", "-I", "dtp"]);
     postgres.psql(
         "ALTER TABLE pgbench_history ADD id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;
