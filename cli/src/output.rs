@@ -295,12 +295,16 @@ fn flatten(name: &str, value: &Value, human: bool, rows: &mut Vec<Vec<String>>) 
 
 /// Escapes control characters, so that text cannot move the cursor or break lines and columns.
 pub fn printable(text: &str) -> String {
-    if !text.chars().any(char::is_control) {
+    // The second kind changes the direction of the text that follows.
+    let is_control = |char: char| {
+        char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !text.chars().any(is_control) {
         return text.to_owned();
     }
     let mut shown = String::with_capacity(text.len() + 8);
     for char in text.chars() {
-        match char.is_control() {
+        match is_control(char) {
             true => write!(shown, "{}", char.escape_default()).expect("a String takes all"),
             false => shown.push(char),
         }
@@ -331,6 +335,7 @@ mod tests {
     #[test]
     fn control_characters_of_a_key_never_reach_the_terminal() {
         assert_eq!(printable("a\u{1b}[2Jb\tc\n"), "a\\u{1b}[2Jb\\tc\\n");
+        assert_eq!(printable("pay \u{202e}001"), "pay \\u{202e}001");
         assert_eq!(printable("Zürich 東京"), "Zürich 東京");
     }
 

@@ -209,9 +209,11 @@ def test_a_line_whose_notice_is_refused_too_is_printed(
     db: blockdb.Database, capfd: pytest.CaptureFixture[str]
 ) -> None:
     db.create_collection("logs", schema={"required": ["user"]})
-    log, _ = logger(db, wait=True)
+    log, handler = logger(db, wait=True)
     log.info("anonymous")
+    assert not handler.drain(PATIENCE_S)
     log.info("named", extra={"user": "ada"})
+    assert handler.drain(PATIENCE_S)
     assert [it["message"] for it in documents(db)] == ["named"]
     assert re.search('this line is not stored .*"anonymous"', capfd.readouterr().err)
 

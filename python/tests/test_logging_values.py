@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import builtins
 import doctest
 import enum
 import json
 import logging
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -119,6 +121,14 @@ def test_a_message_that_cannot_be_formatted_keeps_its_arguments(log: Log) -> Non
     first, second = log.stored()
     assert (first["message"], first["arguments"]) == ("%d items", ["three"])
     assert "Broken object" in second["message"]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="groups of exceptions need Python 3.11")
+def test_a_group_that_was_never_raised_keeps_its_exceptions(log: Log) -> None:
+    group = vars(builtins)["ExceptionGroup"]("both failed", [KeyError("card"), OSError("bank")])
+    log.error("not paid", extra={"error": group})
+    text = log.stored()[0]["error"]["traceback"]
+    assert "KeyError: 'card'" in text and "OSError: bank" in text
 
 
 def test_a_line_has_the_values_of_the_moment_of_its_call(log: Log) -> None:

@@ -14,6 +14,7 @@ folder of PostgreSQL's programs.
    between its commit times in PostgreSQL and in BlockDB. It lacks BlockDB's last sync.
 2. Both read the same backlog of `pgbench`, one after the other.
 3. Both read the same single large transaction.
+4. Both read the same transactions of the largest size that `follow` stores as a whole.
 
 A time ends when the slot confirms the last change, which both do only after it is durable.
 `follow` confirms four times a second. The subscriber keeps only the newest rows, and does not wait
@@ -49,6 +50,7 @@ SCHEMA = """
 # PostgreSQL refuses to run as root.
 OWNER = 65534 if os.geteuid() == 0 else None
 PATIENCE_S = 3600
+WHOLE_ROWS, WHOLE_TRANSACTIONS = 50_000, 20
 ACTIVE = "SELECT count(*) FROM pg_replication_slots WHERE active"
 
 
@@ -168,6 +170,11 @@ class Source:
 
         wait(has_reached)
 
+    def insert(self, first: int, rows: int) -> None:
+        """Commits one transaction."""
+        series = f"generate_series({first}, {first + rows - 1}) n"
+        sql(self.url, f"INSERT INTO bulk SELECT n, n / 100.0, md5(n::text) FROM {series}")
+
     def pgbench(self, seconds: int) -> int:
         """Returns the number of transactions."""
         report = run(
@@ -254,9 +261,15 @@ def measure(source: Source, subscriber: str, seconds: int, rows: int) -> None:
         *race(source, subscriber, 4 * source.pgbench(seconds)),
     ]
     wait(lambda: sql(source.url, ACTIVE) == "0")
-    series = f"SELECT n, n / 100.0, md5(n::text) FROM generate_series(1, {rows}) n"
-    sql(source.url, f"INSERT INTO bulk {series}")
+    source.insert(1, rows)
     large = ["one transaction", *race(source, subscriber, rows)]
+    wait(lambda: sql(source.url, ACTIVE) == "0")
+    for number in range(WHOLE_TRANSACTIONS):
+        source.insert(rows + 1 + number * WHOLE_ROWS, WHOLE_ROWS)
+    whole = [
+        f"transactions of {WHOLE_ROWS:,} rows",
+        *race(source, subscriber, WHOLE_ROWS * WHOLE_TRANSACTIONS),
+    ]
 
     print(run(*source.blockdb, "compare", source.url, "--name", "blockdb"))
     counts = (
@@ -275,7 +288,7 @@ def measure(source: Source, subscriber: str, seconds: int, rows: int) -> None:
         "subscriber, changes/s",
         "peak memory",
     ]
-    table(head, [backlog, large])
+    table(head, [backlog, large, whole])
 
 
 def main() -> None:

@@ -78,7 +78,7 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
 }
 
 #[test]
-fn another_node_continues_when_the_leader_is_killed_and_the_command_after_groups_are_added() {
+fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.psql(TABLES);
     let shell = Shell::new();
@@ -112,18 +112,22 @@ fn another_node_continues_when_the_leader_is_killed_and_the_command_after_groups
     write(3);
     shell.ok(&format!("{blockdb} cluster move payments --to 1"));
     write(4);
-    let sources = format!("{}/health/sources", cluster.url(cluster.leader()));
-    wait_for(&shell, &sources, "several groups");
-    let follow =
-        format!("--db {} follow {} --tables orders,payments", cluster.urls(), postgres.url());
-    let _follower = Server::spawn(shell.blockdb(&follow));
     wait_until_stored(&cluster, 4);
 
+    // A new column with a default makes the follower read the collection of the other group.
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    write(5);
+    postgres.psql("ALTER TABLE payments ADD currency text DEFAULT 'EUR'");
+    let url = cluster.url(cluster.leader());
+    wait_for(&shell, &format!("{url}/v1/collections/payments/records/5"), "EUR");
+    cluster.start_node(leader);
+
     let db = Db::connect(&cluster.urls()).unwrap();
-    for table in ["orders", "payments"] {
+    for (table, revision) in [("orders", 1), ("payments", 2)] {
         let records = db.collection(table).scan(..).all().unwrap();
         let revisions: Vec<_> = records.iter().map(|record| record.revision).collect();
-        assert_eq!(revisions, [1; 5], "{table}: {}", cluster.logs());
+        assert_eq!(revisions, [revision; 6], "{table}: {}", cluster.logs());
     }
     shell.ok(&format!("{blockdb} compare {}", postgres.url()));
 }

@@ -25,6 +25,21 @@ pub(super) fn decode_object(bytes: &[u8]) -> Result<Object> {
     Ok(object)
 }
 
+/// The top-level fields whose names `is_wanted` accepts. The others are skipped without a check.
+pub(super) fn decode_fields(mut rest: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Result<Object> {
+    let (MAP, count) = take_head(&mut rest).map_err(cut_off)? else { return Err(cut_off(CutOff)) };
+    let mut object = Object::new();
+    for _ in 0..count {
+        let mut field = Decoder::new(rest);
+        let (_, length) = take_head(&mut rest).map_err(cut_off)?;
+        if is_wanted(take(&mut rest, length).map_err(cut_off)?) {
+            read_field(&mut field, &mut object, 1).map_err(corrupt)?;
+        }
+        skip(&mut rest).map_err(cut_off)?;
+    }
+    Ok(object)
+}
+
 /// The value at the dotted `path`. Nothing else is decoded.
 pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     let Some((value, depth)) = find(bytes, path).map_err(cut_off)? else { return Ok(None) };
@@ -209,13 +224,21 @@ fn read_object(decoder: &mut Decoder<'_>, depth: usize) -> Result<Object, Malfor
     let count = definite(decoder.map()?)?;
     let mut object = Object::with_capacity(capacity(decoder, count, 2));
     for _ in 0..count {
-        let name = decoder.str()?;
-        let value = read_value(decoder, depth)?;
-        if !object.push(name, value) {
-            return Err(Malformed::message("fields out of order"));
-        }
+        read_field(decoder, &mut object, depth)?;
     }
     Ok(object)
+}
+
+/// Appends the next field to `object`, which is at nesting level `depth`.
+#[inline]
+fn read_field(
+    decoder: &mut Decoder<'_>,
+    object: &mut Object,
+    depth: usize,
+) -> Result<(), Malformed> {
+    let name = decoder.str()?;
+    let value = read_value(decoder, depth)?;
+    if object.push(name, value) { Ok(()) } else { Err(Malformed::message("fields out of order")) }
 }
 
 /// Reads the tag, the map of two entries, and its parts in their fixed order.

@@ -209,6 +209,11 @@ impl Document {
         decode::decode_object(&self.0)
     }
 
+    /// Like [`Document::try_to_object`], but only with the top-level fields whose names `is_wanted` accepts.
+    pub(crate) fn fields_named(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Object> {
+        decode::decode_fields(&self.0, is_wanted)
+    }
+
     /// The document as compact JSON with fields in canonical order.
     pub fn to_json(&self) -> String {
         let mut out = Vec::with_capacity(self.0.len() + self.0.len() / 2);

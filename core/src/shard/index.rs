@@ -239,7 +239,7 @@ pub fn record_keys(
     if indexes.is_empty() {
         return Ok(Vec::new());
     }
-    let object = document.try_to_object()?;
+    let object = document.fields_named(|name| indexes.iter().any(|it| it.fields.reads(name)))?;
     let mut keys = Vec::with_capacity(indexes.len());
     for index in indexes {
         let found = index.keys(&object, actor).map_err(|error| of_index(&index.name, error))?;

@@ -7,7 +7,7 @@ use blockdb::host::supervision::LargeMemory;
 use blockdb::limits::DOCUMENT_BYTES_MAX;
 use blockdb::text::hex;
 use blockdb::{Code, Document, Error, Result};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::fields::{Fields, Origin};
 use crate::limits::{DOCUMENTS_BYTES_MAX, RECORDS_MAX};
@@ -78,8 +78,12 @@ impl Batch {
         if count == 0 && request.is_empty() && body.trim_ascii().len() > "{}".len() {
             batch.warning = Some("the request has no records; check its path".to_owned());
         }
-        let hash = Sha256::new().chain_update(signal.collection()).chain_update(request).finalize();
-        batch.prefix = format!("{:016x}-{}-", batch.newest_ns, hex(&hash[..HASH_BYTES]));
+        // On processors without instructions for SHA-256, `ring` is about twice as fast as `sha2`.
+        let mut hash = Context::new(&SHA256);
+        hash.update(signal.collection().as_bytes());
+        hash.update(request);
+        let hash = hash.finish();
+        batch.prefix = format!("{:016x}-{}-", batch.newest_ns, hex(&hash.as_ref()[..HASH_BYTES]));
         Ok(batch)
     }
 

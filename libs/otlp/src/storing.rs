@@ -22,24 +22,28 @@ pub struct Stored {
 
 /// Creates the collection `name` and its index of trace ids, with the rights of `db`. `engine` is the database of `db`.
 ///
-/// Does nothing if the collection has records. So an index that was dropped stays dropped, and one that is missing after a
-/// crash is created with the next request.
+/// An existing collection gets the index too, unless it has lost an index. So one that was dropped stays dropped.
 pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
-    match engine.shard.snapshot().by_name(name) {
+    let background = match engine.shard.snapshot().by_name(name) {
         Ok(view) => {
             let mut indexes = view.descriptor.indexes.iter();
             let has_index =
                 indexes.any(|index| index.name == TRACE_INDEX || index.fields == [TRACE_ID]);
-            if has_index || view.records > 0 {
+            let has_lost_one =
+                view.descriptor.next_index_id as usize > view.descriptor.indexes.len();
+            if has_index || has_lost_one {
                 return Ok(());
             }
+            view.records > 0
         }
         Err(error) if error.code() == Code::CollectionNotFound => {
             db.create_collection(name, CollectionOptions::new().if_not_exists(true))?;
+            false
         }
         Err(error) => return Err(error),
-    }
-    let options = IndexOptions { sparse: true, if_not_exists: true, ..IndexOptions::default() };
+    };
+    let options =
+        IndexOptions { sparse: true, background, if_not_exists: true, ..IndexOptions::default() };
     db.collection(name).create_index(TRACE_INDEX, &[TRACE_ID], options).map(drop)
 }
 

@@ -17,7 +17,7 @@
 //!
 //! let db = blockdb::Db::open("history")?;
 //! let settings = Settings::new(Address::parse("postgres://audit@localhost/shop")?, vec!["orders".into()]);
-//! follow(&db, &settings, &Progress::new(|note| eprintln!("{note}")), &AtomicBool::new(false))?;
+//! follow(&db, &settings, &Progress::new(|_, note| eprintln!("{note}")), &AtomicBool::new(false))?;
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
@@ -35,5 +35,5 @@ pub mod values;
 
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
 pub use follow::{Removed, check, follow, remove};
-pub use progress::{Phase, Progress, Status};
-pub use settings::Settings;
+pub use progress::{Phase, Progress, Status, Weight};
+pub use settings::{Settings, split_names};

@@ -57,7 +57,18 @@ pub struct Status {
 pub struct Progress {
     clock: RealClock,
     measures: Mutex<Measures>,
-    note: Box<dyn Fn(&str) + Send + Sync>,
+    note: Box<Notes>,
+}
+
+type Notes = dyn Fn(Weight, &str) + Send + Sync;
+
+/// How much a note matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Weight {
+    /// A step of normal work.
+    Routine,
+    /// Something is not stored, for now or at all.
+    Warning,
 }
 
 #[derive(Default)]
@@ -72,7 +83,7 @@ struct Measures {
 
 impl Progress {
     /// `note` receives sentences for a log, such as the cause of an outage or a column that is left out.
-    pub fn new(note: impl Fn(&str) + Send + Sync + 'static) -> Self {
+    pub fn new(note: impl Fn(Weight, &str) + Send + Sync + 'static) -> Self {
         Progress { clock: RealClock::new(), measures: Mutex::default(), note: Box::new(note) }
     }
 
@@ -91,7 +102,11 @@ impl Progress {
     }
 
     pub(crate) fn note(&self, sentence: &str) {
-        (self.note)(sentence);
+        (self.note)(Weight::Warning, sentence);
+    }
+
+    pub(crate) fn inform(&self, sentence: &str) {
+        (self.note)(Weight::Routine, sentence);
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Status)) {

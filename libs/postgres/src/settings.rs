@@ -95,6 +95,16 @@ impl Settings {
     }
 }
 
+/// Cuts a list of tables or columns at the commas that are outside of double quotes.
+pub fn split_names(list: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let separates = |c: char| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    };
+    list.split(separates).map(str::to_owned).collect()
+}
+
 fn is_in_slot(c: char) -> bool {
     c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'
 }
@@ -167,4 +177,17 @@ fn identifiers(text: &str) -> Option<Vec<String>> {
     }
     words.push(word);
     (!is_quoted && words.iter().all(|word| !word.is_empty())).then_some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comma_in_quotes_belongs_to_the_name() {
+        let names = split_names(r#"a, s."b,""c,",d"#);
+        let tables: Vec<_> =
+            names.iter().map(|name| TableName::parse(name).unwrap().table).collect();
+        assert_eq!(tables, ["a", r#"b,"c,"#, "d"]);
+    }
 }

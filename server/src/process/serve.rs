@@ -212,13 +212,13 @@ impl Server {
         let mut monitor = Monitor::default();
         monitor.round(&running).await;
         let further = groups.clone();
-        let has_groups = move || further.as_ref().is_some_and(|groups| groups.exist());
+        let whole = move || further.as_ref().and_then(|groups| groups.whole_database());
         let watching = [
             tokio::spawn(monitor.run(running.clone())),
             tokio::spawn(monitor::end_abandoned(running.clone())),
             tokio::spawn(running.attesting.clone().run()),
             tokio::spawn(backups::run(running.clone())),
-            tokio::spawn(following::run(running.clone(), has_groups)),
+            tokio::spawn(following::run(running.clone(), whole)),
         ];
         let identity = Identity::of(running.database());
         let front =

@@ -49,11 +49,16 @@ impl Source {
         if cli.reads.is_some() {
             return Err(Error::invalid("this command must read the newest state; remove --reads"));
         }
-        let mut settings = Settings::new(Address::parse(&self.url)?, tables.to_vec());
+        let mut settings = Settings::new(Address::parse(&self.url)?, names(tables));
         settings.name = self.name.clone();
         settings.prefix = self.prefix.clone().unwrap_or_default();
         Ok(settings)
     }
+}
+
+/// The names in all occurrences of an option.
+fn names(lists: &[String]) -> Vec<String> {
+    lists.iter().flat_map(|list| blockdb_postgres::split_names(list)).collect()
 }
 
 #[derive(Args, Debug)]
@@ -74,10 +79,10 @@ pub struct Follow {
     #[command(flatten)]
     source: Source,
     /// Tables to follow, with commas between them
-    #[arg(long, value_name = "TABLES", value_delimiter = ',', required_unless_present = "remove")]
+    #[arg(long, value_name = "TABLES", required_unless_present = "remove")]
     tables: Vec<String>,
     /// Columns that are never stored, as table.column. They stay excluded in later runs
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    #[arg(long, value_name = "COLUMNS")]
     exclude: Vec<String>,
     /// Record a gap, store the differences from a new snapshot, and continue
     #[arg(long)]
@@ -93,7 +98,7 @@ impl Follow {
         if self.remove {
             return remove(cli, &settings, output);
         }
-        (settings.exclude, settings.resync) = (self.exclude.clone(), self.resync);
+        (settings.exclude, settings.resync) = (names(&self.exclude), self.resync);
         settings.validate()?;
         let format = output.format();
         // A mistyped address must not leave an empty database, or an endless wait.
@@ -141,6 +146,11 @@ fn remove(cli: &Cli, settings: &Settings, output: &mut Output) -> Outcome {
             return Err(Error::new(Code::NotFound, detail).into());
         }
     };
+    if !removed.recorded {
+        let sentence = "this database does not have the history of the slot, so its end is not recorded; \
+                        in the one that has it, follow reports a gap";
+        note(output.format(), sentence);
+    }
     match output.is_json() {
         true => Ok(output.object(&removed)?),
         false => Ok(output.line(&format!("removed {what} {name}"))?),
@@ -160,7 +170,7 @@ pub struct Compare {
     #[command(flatten)]
     source: Source,
     /// Tables to compare, with commas between them [default: all followed tables]
-    #[arg(long, value_name = "TABLES", value_delimiter = ',')]
+    #[arg(long, value_name = "TABLES")]
     tables: Vec<String>,
 }
 
@@ -240,7 +250,7 @@ fn shown<T>(
         progress_bar(0, "{spinner} {wide_msg}")
     };
     let noting = bar.clone();
-    let progress = Progress::new(move |sentence| noting.suspend(|| note(format, sentence)));
+    let progress = Progress::new(move |_, sentence| noting.suspend(|| note(format, sentence)));
     let result = std::thread::scope(|scope| {
         // Nothing is sent. The channel closes when `work` has ended.
         let (_running, ended) = channel::<()>();

@@ -133,6 +133,11 @@ impl IndexFields {
         self.0.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
+    /// Whether the keys of a document can depend on its top-level field `name`.
+    pub(crate) fn reads(&self, name: &[u8]) -> bool {
+        self.0.iter().filter_map(|field| field.target.field()).any(|path| path.can_begin_with(name))
+    }
+
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
     /// exceeds its limit, and `invalid_argument` if two fields are arrays. Both errors name the
     /// fields. Values in the objects of an array, and values behind names with dots, are never the reason
@@ -295,6 +300,26 @@ mod tests {
 
     fn keys(fields: &[&str], document: crate::Document) -> Result<IndexKeys> {
         IndexFields::parse(fields).unwrap().keys(&document.to_object())
+    }
+
+    #[test]
+    fn the_fields_that_an_index_reads_give_the_keys_of_the_whole_document() {
+        let documents = [
+            doc! { "": 1, "a": { "b": { "c": 2 }, "b.c": 3 }, "ab": 4, "z": [{ "a": 5 }] },
+            doc! { "$a": 1, "a.b": { "c": [2, 3] }, "a\\.b": 4, "b": "5.0" },
+            doc! { "a": [{ "b": 1 }, { "b": { "c": 2 } }], "a.b.c": 3 },
+            doc! { "a": null, "a.b": 1, "a.b.c": 2 },
+        ];
+        for path in ["$empty", "a", "a.b", "a.b.c", r"a\.b", r"a\.b.c", r"\$a", "$number(b)", "z.a"]
+        {
+            let fields = IndexFields::parse(&[path]).unwrap();
+            for document in &documents {
+                let read = document.fields_named(|name| fields.reads(name)).unwrap();
+                assert!(!read.contains("ab"));
+                let whole = fields.keys(&document.to_object()).unwrap();
+                assert_eq!(fields.keys(&read).unwrap(), whole, "{path} in {document:?}");
+            }
+        }
     }
 
     #[test]

@@ -177,6 +177,11 @@ impl FieldPath {
         self.unescaped.as_deref().map_or_else(|| self.written_route(), Unescaped::route)
     }
 
+    /// Whether the path can lead to the top-level field `name`, or into it.
+    pub(crate) fn can_begin_with(&self, name: &[u8]) -> bool {
+        self.routes().any(|route| route.ends_at(name) || route.inside(name).is_some())
+    }
+
     /// Whether this path can name the same field as `other` or a field in it, in any spelling and with any reading.
     pub(crate) fn is_or_passes(&self, other: &FieldPath) -> bool {
         let passes = |route: Route<'_>, name: &str| route.steps().any(|(step, _)| step == name);

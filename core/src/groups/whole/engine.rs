@@ -1,7 +1,7 @@
 //! The whole database of a cluster with several groups, as an [`Engine`].
 //!
 //! A server uses it for the requests that do not concern exactly one collection. It sends the others to the engine of their group, so
-//! most calls on one collection are not offered here.
+//! most calls on one collection are not offered here. `get` and `scan` are, for jobs inside of the server.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -162,6 +162,25 @@ impl Engine for Spread {
         self.hub.get(name, key, revision)
     }
 
+    /// Reads in a transaction of its own, which ends with the iterator.
+    fn scan(
+        &self,
+        name: &str,
+        range: &KeyRange,
+        limit: Option<u64>,
+        as_of: LogBound,
+    ) -> Result<Records> {
+        if as_of != LogBound::Open {
+            return misdirected(name);
+        }
+        let session = self.begin(TransactionOptions { read_only: true, ..Default::default() })?;
+        let records = session.scan(name, range, limit)?;
+        Ok(Box::new(records.chain(std::iter::from_fn(move || {
+            session.rollback();
+            None
+        }))))
+    }
+
     of_groups! {
         fn insert(Keyed, Option<&RequestId>) -> Record;
         fn put(&str, Document, Option<u64>, Option<&RequestId>) -> Record;
@@ -169,7 +188,6 @@ impl Engine for Spread {
         fn get_as_of(&str, LogBound) -> Option<Record>;
         fn get_many(&[&str]) -> Vec<Option<Record>>;
         fn history(&str) -> Vec<Record>;
-        fn scan(&KeyRange, Option<u64>, LogBound) -> Records;
         fn find(&FindQuery) -> Records;
         fn page(&FindQuery, u64, Option<&str>) -> Page;
         fn explain(&FindQuery) -> Explain;

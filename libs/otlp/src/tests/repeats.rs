@@ -89,3 +89,14 @@ fn records_that_the_rules_of_a_collection_refuse_are_counted_each_time() {
         }
     }
 }
+
+#[test]
+fn a_collection_with_earlier_records_gets_the_index_of_traces_once() {
+    let (db, _dir) = open();
+    let collection = db.create_collection("logs", CollectionOptions::new()).unwrap();
+    collection.insert(blockdb::doc! { "message": "earlier" }).unwrap();
+    send_logs(&db, &logs(Vec::new(), vec![line("a")]));
+    collection.drop_index(crate::trace::TRACE_INDEX).unwrap();
+    send_logs(&db, &logs(Vec::new(), vec![line("b")]));
+    assert!(collection.indexes().unwrap().is_empty());
+}

@@ -11,16 +11,17 @@ use blockdb::{Code, Collection, Db, Error, Record, Result, Value};
 use serde::Serialize;
 
 use crate::client::{Connection, Mode};
-use crate::history::followed::Followed;
+use crate::history::followed::{Followed, Rows};
+use crate::history::gaps::Replication;
 use crate::history::journal::{Journal, Source};
 use crate::history::merge::{Pair, differing, merge};
-use crate::history::{CHANGE, ENDED, MISSING};
+use crate::history::{CHANGE, ENDED, MISSING, target};
 use crate::lsn::Lsn;
 use crate::progress::{Phase, Progress};
 use crate::settings::{Settings, TableName};
 use crate::source::server::{self, Server};
 use crate::source::snapshot::{Snapshot, Supervisor};
-use crate::source::table::Drift;
+use crate::source::table::{Drift, Table};
 use crate::source::{catalog, connect, passing, refuse};
 use crate::threads::pause_ms;
 use backlog::Backlog;
@@ -106,6 +107,7 @@ pub fn compare(
     };
     for ((followed, size), described) in tables.iter().zip(&snapshot.tables) {
         let collection = db.collection(&followed.collection);
+        let mut may_be_erased = 0;
         let past = Past { collection: &collection, size: *size, lsn: snapshot.lsn };
         merge(
             &mut snapshot.sql,
@@ -125,6 +127,8 @@ pub fn compare(
                 match past.difference(pair, &mut totals.erased) {
                     Ok(Some(difference)) => {
                         totals.differences += 1;
+                        let is_absent = difference.revision.is_none();
+                        may_be_erased += u64::from(is_absent && followed.has_personal_keys);
                         return report(difference);
                     }
                     Err(error) if error.code() == Code::Erased => totals.erased += 1,
@@ -133,6 +137,13 @@ pub fn compare(
                 Ok(())
             },
         )?;
+        if may_be_erased > 0 {
+            let name = &followed.collection;
+            progress.note(&format!(
+                "{name} has personal keys, so an erased row that PostgreSQL still has counts as inserted. \
+                 --resync would store it again; delete it in PostgreSQL first"
+            ));
+        }
     }
     Ok(totals)
 }
@@ -156,31 +167,35 @@ impl Moment {
     ) -> Result<Option<Moment>> {
         let (db, server, name) = (db.refreshed()?, Server::read(sql)?, settings.slot());
         refuse(&server.problems(1))?;
-        let source = Journal::load(&db, settings.journal())?.source;
-        let mut tables = Vec::new();
-        for followed in chosen(&source, settings)? {
+        let journal = Journal::load(&db, settings.journal())?;
+        let (source, mut tables) = (&journal.source, Vec::new());
+        for followed in chosen(source, settings)? {
             tables.push((followed.clone(), db.collection(&followed.collection).describe()?.size));
         }
         let names: Vec<TableName> =
             tables.iter().map(|(followed, _)| followed.table.name.clone()).collect();
-        let missing = names
-            .iter()
-            .zip(catalog::by_names(sql, &server, &names)?)
-            .filter(|(_, found)| found.is_none());
-        let missing = missing.map(|(name, _)| {
-            format!("the table {name} does not exist; name the others with --tables")
-        });
-        refuse(&missing.collect::<Vec<_>>())?;
+        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        for (name, described) in names.iter().zip(catalog::by_names(sql, &server, &names)?) {
+            match described {
+                Some(described) => found.push(described.table),
+                None => missing.push(format!(
+                    "the table {name} does not exist; name the others with --tables"
+                )),
+            }
+        }
+        refuse(&missing)?;
+        // After a gap, no follower adapts to a table until the gap is recorded, and the comparison has to precede that.
+        let is_final =
+            !server::is_locked(sql, &name)? && has_gap(sql, &server, &name, &journal, &found)?;
         let not_ready = |sql: &mut Connection| {
             if !server::is_locked(sql, &name)? {
-                let detail = "a table was altered or is not copied completely; start follow, and compare again. \
-                              If follow reports a gap, only its --resync can read the table";
+                let detail = "a table was altered or is not copied completely; start follow, and compare again";
                 return Err(Error::new(Code::PreconditionFailed, detail));
             }
             progress.hold(Phase::Waiting, "waiting until follow has copied a table");
             Ok(None)
         };
-        if source.needs_snapshot() {
+        if source.needs_snapshot() && !is_final {
             return not_ready(sql);
         }
 
@@ -190,8 +205,16 @@ impl Moment {
         for ((followed, _), described) in tables.iter_mut().zip(&snapshot.tables) {
             if source.identity != server.identity || followed.table.oid != described.table.oid {
                 followed.excluded_numbers.clear();
-            } else if followed.drift(&described.table) == Drift::Rows {
-                return not_ready(sql);
+            } else if followed.rows != Rows::Current
+                || followed.drift(&described.table) == Drift::Rows
+            {
+                if !is_final {
+                    return not_ready(sql);
+                }
+                let table = &followed.table.name;
+                progress.note(&format!(
+                    "the table {table} was altered or is not copied completely, which can explain differences"
+                ));
             }
         }
 
@@ -202,7 +225,7 @@ impl Moment {
             let is_running = server::is_locked(sql, &name)?;
             let db = db.refreshed()?;
             let journal = Journal::load(&db, settings.journal())?;
-            if journal.source.needs_snapshot() {
+            if journal.source.needs_snapshot() && !is_final {
                 return not_ready(sql);
             }
             let backlog = if journal.source.identity == server.identity
@@ -232,6 +255,26 @@ impl Moment {
             pause_ms(POLL_MS);
         }
     }
+}
+
+/// Whether `follow` would stop with a gap. `tables` are the current definitions of some followed tables.
+fn has_gap(
+    sql: &mut Connection,
+    server: &Server,
+    name: &str,
+    journal: &Journal<'_>,
+    tables: &[Table],
+) -> Result<bool> {
+    let replication = Replication::read(sql, name.to_owned())?;
+    let mut has_gap = replication.slot_gap(server, journal).is_some();
+    for followed in journal.source.active() {
+        if let Some(table) = tables.iter().find(|table| table.name == followed.table.name) {
+            let collection = target::describe(journal.db, &followed.collection)?;
+            has_gap |=
+                replication.table_gap(journal, followed, table, collection.as_ref()).is_some();
+        }
+    }
+    Ok(has_gap)
 }
 
 fn chosen<'s>(source: &'s Source, settings: &Settings) -> Result<Vec<&'s Followed>> {

@@ -4,10 +4,10 @@
 //! 2. `refresh` stores the differences from a snapshot, for tables that are new, altered or have a gap.
 //! 3. `stream` stores changes. `reader` converts them on one thread while `writer` commits on another.
 
-mod gaps;
 mod prepare;
 mod reader;
 mod refresh;
+mod standby;
 mod stream;
 mod transaction;
 mod writer;
@@ -25,6 +25,7 @@ use crate::source::server::{self, Server};
 use crate::source::snapshot::Supervisor;
 use crate::source::{connect, passing, slot};
 use crate::threads::pause_ms;
+use standby::Resync;
 
 const PAUSE_MS_MIN: u64 = 100;
 const PAUSE_MS_MAX: u64 = 3200;
@@ -58,7 +59,8 @@ pub fn follow(db: &Db, settings: &Settings, progress: &Progress, stop: &AtomicBo
 
 impl<'a> Follower<'a> {
     fn run(self) -> Result<()> {
-        let (mut resync, mut delay_ms) = (self.settings.resync, PAUSE_MS_MIN);
+        let mut resync = if self.settings.resync { Resync::Wanted } else { Resync::No };
+        let mut delay_ms = PAUSE_MS_MIN;
         loop {
             let error = match self.session(&mut resync) {
                 Err(error) if !self.is_stopped() => error,
@@ -76,21 +78,13 @@ impl<'a> Follower<'a> {
     }
 
     /// Returns `Ok` only after a request to stop.
-    fn session(self, resync: &mut bool) -> Result<()> {
+    fn session(self, resync: &mut Resync) -> Result<()> {
         let mut sql = connect(&self.settings.address, Mode::Sql)?;
-        let name = self.settings.slot();
-        let advice =
-            if *resync { "stop it, so that --resync can begin" } else { "waiting for its end" };
-        while !server::try_lock(&mut sql, &name)? {
-            self.progress
-                .hold(Phase::Standby, &format!("another follower has the slot {name}; {advice}"));
-            self.pause(5 * PAUSE_MS_MIN);
-            self.check_stop()?;
-        }
+        standby::wait(self, &mut sql, resync)?;
         let mut notes = Vec::new();
         while !self.is_stopped() {
-            let mut prepared = prepare::prepare(self, &mut sql, *resync)?;
-            *resync = false;
+            let mut prepared = prepare::prepare(self, &mut sql, *resync != Resync::No)?;
+            *resync = Resync::No;
             prepared
                 .notes
                 .iter()
@@ -140,6 +134,8 @@ pub struct Removed {
     pub slot: bool,
     /// The publication.
     pub publication: bool,
+    /// Whether the database has the history of this slot, and has recorded its end.
+    pub recorded: bool,
 }
 
 /// Removes the slot and the publication, so that PostgreSQL keeps no more WAL for them. The history stays, and its journal
@@ -159,6 +155,7 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
     let slot = slot::remove(&mut sql, &name)?;
     let journal = db.map(|db| Journal::load(db, settings.journal())).transpose()?;
     let is_open = |j: &Journal<'_>| j.source.identity == identity && j.source.publication.is_some();
+    let recorded = journal.as_ref().is_some_and(|journal| journal.source.identity == identity);
     if let Some(mut journal) = journal.filter(is_open) {
         let mut source = journal.source.clone();
         source.publication = None;
@@ -170,5 +167,5 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
         let advice = format!("the slot is removed; the publication's owner can run `{statement}`");
         sql.query(&statement).map_err(|error| error.note(advice))?;
     }
-    Ok(Removed { slot, publication })
+    Ok(Removed { slot, publication, recorded })
 }

@@ -4,17 +4,17 @@
 use blockdb::{Code, CollectionInfo, Error, Result};
 
 use super::Follower;
-use super::gaps::Replication;
+use super::standby::REQUESTED;
 use crate::client::Connection;
 use crate::history::followed::{Followed, Rows};
+use crate::history::gaps::Replication;
 use crate::history::journal::{Event, Journal, Position, Source, texts};
 use crate::history::layout::name_problem;
 use crate::history::target;
 use crate::settings::{Settings, TableName, shown};
 use crate::source::catalog::{self, Described};
 use crate::source::publication::{self, Publication};
-use crate::source::server::{self, Server};
-use crate::source::slot::Slot;
+use crate::source::server::Server;
 use crate::source::table::Table;
 use crate::source::{passing, refuse};
 
@@ -72,11 +72,17 @@ pub(super) fn prepare<'a>(
         gaps.push(slot_gap.clone().or(own));
     }
     if let Some(reason) = gaps.iter().flatten().next().filter(|_| !resync) {
+        let warning = match replication.is_ahead_of(&journal) {
+            true => {
+                ". Do not do this in a trial restore, because it takes the slot from the original"
+            }
+            false => "",
+        };
         return Err(Error::new(
             Code::PreconditionFailed,
             format!(
                 "changes may be missing, because {reason}; `blockdb compare` lists the rows that differ. To record the \
-                 gap and store the differences from a new snapshot, run follow once with --resync"
+                 gap and store the differences from a new snapshot, run follow once with --resync{warning}"
             ),
         ));
     }
@@ -86,6 +92,8 @@ pub(super) fn prepare<'a>(
     for (wanted, found) in wanted.iter_mut().zip(&collections) {
         wanted.followed.collection_id =
             target::prepare(db, &wanted.followed.collection, found.as_ref())?;
+        wanted.followed.has_personal_keys =
+            found.as_ref().is_some_and(|it| it.settings.personal_keys);
     }
     let publication = match replication.publication {
         Some(publication) if statements.is_empty() => publication,
@@ -116,6 +124,14 @@ pub(super) fn prepare<'a>(
             );
         }
         notes.extend(omissions(&followed, &described.table));
+        let is_followed =
+            |heir: &TableName| wanted.iter().any(|it| it.followed.table.name == *heir);
+        notes.extend(described.heirs.iter().filter(|heir| !is_followed(heir)).map(|heir| {
+            let parent = &followed.table.name;
+            format!(
+                "the table {heir} inherits from {parent}, but is not followed; add it to the tables"
+            )
+        }));
         let membership = publication.membership(followed.table.oid);
         followed.membership =
             Some(membership.ok_or_else(|| passing("a table was changed while it was published"))?);
@@ -135,7 +151,8 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
     if server.is_standby {
         refuse(&server.problems(0))?;
     }
-    let (slot, publication) = (Slot::read(sql, &name)?, Publication::read(sql, &name)?);
+    let replication = Replication::read(sql, name.clone())?;
+    let Replication { slot, publication, .. } = &replication;
     // The second slot is for later snapshots.
     let mut problems = server.problems(if slot.is_some() { 0 } else { 2 });
     if slot.as_ref().is_some_and(|slot| known.is_none() || !slot.is_suitable) {
@@ -173,7 +190,10 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
             ));
         }
         if let Err(error) = blockdb::collection::name::validate_name(&followed.collection) {
-            problems.push(format!("{}; use another --prefix", error.detail()));
+            let cause = error.detail();
+            problems.push(format!(
+                "the table {name} cannot be stored: {cause}; add a --prefix, such as pg."
+            ));
         }
         wanted.push(Wanted { described, followed });
     }
@@ -197,7 +217,6 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
         ));
     }
     refuse(&problems)?;
-    let replication = Replication { name, slot, publication, wal_end: server::wal_end(sql)? };
     Ok(Survey { server, replication, wanted, statements })
 }
 
@@ -214,6 +233,7 @@ fn entry(settings: &Settings, known: Option<&Source>, server: &Server, table: &T
             table: table.clone(),
             collection,
             collection_id: String::new(),
+            has_personal_keys: false,
             membership: None,
             rows: earlier.map_or(Rows::Absent, |earlier| earlier.rows),
             excluded_names: earlier
@@ -346,7 +366,7 @@ fn expected_gap(known: &Source, earlier: &Followed, resync: bool) -> Option<&'st
     } else if earlier.membership.is_none() {
         Some("the table was not followed for a while")
     } else {
-        resync.then_some("a new snapshot was requested")
+        resync.then_some(REQUESTED)
     }
 }
 

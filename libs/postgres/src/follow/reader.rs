@@ -244,7 +244,8 @@ impl<'a> Reader<'a> {
             self.types.insert(types),
         )?;
         let replaced = followed.replaced(relation, current.as_ref());
-        Ok(Target { index, name: followed.table.name.clone(), layout, replaced })
+        let (name, links_keys) = (followed.table.name.clone(), !followed.has_personal_keys);
+        Ok(Target { index, name, layout, links_keys, replaced })
     }
 }
 

@@ -162,7 +162,7 @@ fn copy(
     );
     source.tables[index].rows = Rows::Current;
     journal.record(source, journal.position, vec![event])?;
-    follower.progress.note(&note);
+    follower.progress.inform(&note);
     Ok(())
 }
 
@@ -213,6 +213,11 @@ impl Copier<'_> {
     fn is_erased(&self, key: &str) -> Result<bool> {
         if self.followed.rows == Rows::Absent {
             return Ok(false);
+        }
+        // Such a collection does not know its erased keys. But if it has received all keys, only an erasure explains one
+        // that it lacks.
+        if self.followed.has_personal_keys && self.followed.rows == Rows::OtherColumns {
+            return Ok(true);
         }
         match self.collection.get(key) {
             Err(error) if error.code() == Code::Erased => Ok(true),

@@ -58,6 +58,8 @@ pub(super) struct Target {
     pub index: usize,
     pub name: TableName,
     pub layout: Layout,
+    /// Whether the revisions of a changed key name the other key.
+    pub links_keys: bool,
     /// Columns whose stored values have another type, or belong to another column with the same name.
     pub replaced: Vec<String>,
 }
@@ -136,7 +138,7 @@ impl Transaction {
         old: Option<&[Cell<'_>]>,
         new: Option<&[Cell<'_>]>,
     ) -> Result<Item> {
-        let Target { index, name, layout, replaced } = target;
+        let Target { index, name, layout, links_keys, replaced } = target;
         let new_key = new.map(|new| layout.key(new, old)).transpose()?;
         let old_key = old
             .map(|old| layout.key(old, None))
@@ -146,7 +148,7 @@ impl Transaction {
         if let (Some(old), Some(key)) = (old, &old_key) {
             let mut change = self.change("delete");
             change.insert("ended", true);
-            if let Some(new_key) = &new_key {
+            if let Some(new_key) = new_key.as_ref().filter(|_| *links_keys) {
                 change.insert("new_key", new_key.as_str());
             }
             ended = Some((key.clone(), document(name, key, layout.key_fields(old)?, change)?));
@@ -154,7 +156,7 @@ impl Transaction {
         let mut row = None;
         if let (Some(new), Some(key)) = (new, new_key) {
             let mut change = self.change(op);
-            if let Some(old_key) = &old_key {
+            if let Some(old_key) = old_key.as_ref().filter(|_| *links_keys) {
                 change.insert("old_key", old_key.as_str());
             }
             let content = match layout.fields(new, old)? {

@@ -22,8 +22,8 @@ use crate::lsn::Lsn;
 /// Whole transactions are committed at this size, or after this time since the previous commit.
 const BATCH: Size = Size { rows: 10_000, bytes: 4 << 20 };
 const BATCH_US: u64 = 50_000;
-/// A transaction is cut at this size.
-const PART: Size = Size { rows: 50_000, bytes: 16 << 20 };
+/// A transaction of this size is cut into parts of the size of a batch. A commit needs several times the memory of its rows.
+const WHOLE_MAX: Size = Size { rows: 50_000, bytes: 16 << 20 };
 /// While the tables are idle, the position is stored after this much WAL or time, so that the slot releases the WAL.
 const IDLE_BYTES: u64 = 8 << 20;
 const IDLE_US: u64 = 60_000_000;
@@ -56,6 +56,8 @@ pub(super) struct Writer<'a, 'j> {
     pending: Vec<Revision>,
     whole: Size,
     open: Size,
+    /// Where the open transaction can be cut: after how many of its pending revisions, and at which position.
+    cuts: Vec<(Size, Partial)>,
     /// The newest pending revision of each key among the first `indexed`. Most batches never need it.
     newest: HashMap<(usize, String), usize>,
     indexed: usize,
@@ -82,6 +84,7 @@ impl<'a, 'j> Writer<'a, 'j> {
             pending: Vec::new(),
             whole: Size::default(),
             open: Size::default(),
+            cuts: Vec::new(),
             newest: HashMap::new(),
             indexed: 0,
             oldest_us: None,
@@ -131,6 +134,7 @@ impl<'a, 'j> Writer<'a, 'j> {
             }
             Item::Boundary { end, committed_us, is_urgent } => {
                 let open = std::mem::take(&mut self.open);
+                self.cuts.clear();
                 self.whole =
                     Size { rows: self.pending.len(), bytes: self.whole.bytes + open.bytes };
                 self.oldest_us = self.oldest_us.or(committed_us.filter(|_| open.rows > 0));
@@ -149,7 +153,7 @@ impl<'a, 'j> Writer<'a, 'j> {
                     Event::about("table_altered", followed).with("columns", texts(columns.clone()));
                 followed.former_names.extend(columns);
                 if followed.rows == Rows::Current {
-                    followed.rows = Rows::Altered;
+                    followed.rows = Rows::OtherColumns;
                 }
                 if source != self.journal.source {
                     self.journal.record(source, self.journal.position, vec![event])?;
@@ -250,13 +254,24 @@ impl<'a, 'j> Writer<'a, 'j> {
         Ok(())
     }
 
-    /// Commits the open transaction up to `before`, if it has reached the size of a part.
+    /// Commits the open transaction up to `before` in parts, once it is known to be too large for one commit.
     fn cut_if_full(&mut self, before: Partial) -> Result<()> {
-        if self.open.reaches(PART) {
+        let is_cut = self.journal.position.partial.is_some_and(|it| it.lsn == before.lsn);
+        let must_cut = self.open.reaches(if is_cut { BATCH } else { WHOLE_MAX });
+        let last = self.cuts.last().map(|(size, _)| *size).unwrap_or_default();
+        let part = Size { rows: self.open.rows - last.rows, bytes: self.open.bytes - last.bytes };
+        if must_cut || part.reaches(BATCH) {
+            self.cuts.push((self.open, before));
+        }
+        if must_cut {
             if self.whole.rows > 0 {
                 self.commit_whole()?;
             }
-            self.commit(self.pending.len(), Some(before))?;
+            let mut stored = 0;
+            for (end, position) in std::mem::take(&mut self.cuts) {
+                self.commit(end.rows - stored, Some(position))?;
+                stored = end.rows;
+            }
             self.open = Size::default();
         }
         Ok(())

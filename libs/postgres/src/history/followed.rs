@@ -14,6 +14,9 @@ pub(crate) struct Followed {
     pub table: Table,
     pub collection: String,
     pub collection_id: String,
+    /// Whether the collection forgets an erased key. Then no record may name the key of another one.
+    #[serde(default)]
+    pub has_personal_keys: bool,
     /// The OID of its entry in the publication. `None` if it is not followed any more. Changes from before are still stored.
     pub membership: Option<u32>,
     pub rows: Rows,
@@ -32,8 +35,10 @@ pub(crate) enum Rows {
     Absent,
     /// Changes are missing, so a previous revision is not a source for an unchanged value.
     AfterGap,
-    /// The table's definition has changed.
+    /// The table's definition has changed, so that it can have other keys.
     Altered,
+    /// Only columns outside of the key have changed, so the collection has received all keys.
+    OtherColumns,
     Current,
 }
 
@@ -68,8 +73,10 @@ impl Followed {
 
     /// Continues with a later definition, which the stream has passed.
     pub fn adopt(&mut self, new: &Table) {
-        if self.drift(new) == Drift::Rows && self.rows == Rows::Current {
-            self.rows = Rows::Altered;
+        if self.drift(new) == Drift::Rows && matches!(self.rows, Rows::Current | Rows::OtherColumns)
+        {
+            self.rows =
+                if self.table.has_keys_of(new) { Rows::OtherColumns } else { Rows::Altered };
         }
         let is_gone = |old: &&Column| new.column(old.number).is_none_or(|new| new.name != old.name);
         self.former_names

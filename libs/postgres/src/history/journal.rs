@@ -4,13 +4,14 @@
 //! are stored together, and a follower that has missed a write of another one cannot commit.
 
 use blockdb::{
-    Code, CollectionOptions, Db, Document, Error, Object, OperationList, Result,
+    Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result,
     TransactionOptions, Value,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::followed::{Followed, Rows};
+use super::target;
 use crate::lsn::Lsn;
 use crate::settings::TableName;
 
@@ -103,24 +104,23 @@ impl<'a> Journal<'a> {
     pub fn load(db: &'a Db, name: String) -> Result<Self> {
         let (position, source) = Default::default();
         let mut journal = Journal { db, name, revision: 0, position, source };
-        let records = match db.collection(&journal.name).get_many(&[POSITION, SOURCE]) {
-            Err(error) if error.code() == Code::CollectionNotFound => return Ok(journal),
-            records => records?,
-        };
-        match records.as_slice() {
-            [Some(position), Some(source)] => {
-                journal.revision = position.revision;
-                journal.position = journal.read(&position.document)?;
-                journal.source = journal.read(&source.document)?;
-            }
-            [None, None] if db.collection(&journal.name).describe()?.records == 0 => {}
-            _ => {
-                return Err(
-                    journal.unreadable(&"the record position or source is missing or erased")
-                );
-            }
+        if target::describe(db, &journal.name)?.is_none_or(|info| info.records == 0) {
+            return Ok(journal);
         }
+        // The first commit has both records. If another one comes between these reads, the position's revision is outdated.
+        let position = journal.get(POSITION)?;
+        journal.revision = position.revision;
+        journal.position = journal.read(&position.document)?;
+        journal.source = journal.read(&journal.get(SOURCE)?.document)?;
         Ok(journal)
+    }
+
+    fn get(&self, key: &str) -> Result<Record> {
+        let found = match self.db.collection(&self.name).get(key) {
+            Err(error) if error.code() == Code::Erased => None,
+            found => found?,
+        };
+        found.ok_or_else(|| self.unreadable(&format!("the record {key} is missing or erased")))
     }
 
     fn read<T: DeserializeOwned>(&self, document: &Document) -> Result<T> {
@@ -151,7 +151,7 @@ impl<'a> Journal<'a> {
         let options = TransactionOptions { timeout_ms: COMMIT_MS_MAX, ..Default::default() };
         self.db.run(&writes, options).map_err(|error| match error.code() {
             Code::PreconditionFailed => {
-                Error::new(Code::Conflict, "another follower has moved the position")
+                Error::new(Code::Conflict, "another follower or --resync has changed the journal")
             }
             _ => error,
         })?;

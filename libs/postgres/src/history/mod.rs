@@ -1,6 +1,7 @@
 //! The side of BlockDB: how rows become records, and the journal of a follower.
 
 pub(crate) mod followed;
+pub(crate) mod gaps;
 pub(crate) mod journal;
 pub(crate) mod key;
 pub(crate) mod layout;

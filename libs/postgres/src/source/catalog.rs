@@ -21,6 +21,8 @@ pub(crate) struct Described {
     /// Why it cannot be followed, with the statements that help.
     pub problems: Vec<String>,
     pub unreadable: Vec<String>,
+    /// The tables that name it in `INHERITS`. The stream has their rows under their own names.
+    pub heirs: Vec<TableName>,
     pub is_owned: bool,
     pub rows_estimated: u64,
 }
@@ -49,6 +51,7 @@ struct Member {
     filled: Vec<String>,
     columns: Vec<Column>,
     unreadable: Vec<String>,
+    heirs: Vec<TableName>,
     is_owned: bool,
     is_reachable: bool,
     hides_rows: bool,
@@ -72,6 +75,7 @@ pub(crate) fn by_names(
             table: table(root, &members),
             problems: problems(root, &members, server, has_generated),
             unreadable: root.unreadable.clone(),
+            heirs: root.heirs.clone(),
             is_owned: root.is_owned,
             rows_estimated: tree(root, &members).filter(|m| m.kind == 'r').map(|m| m.rows).sum(),
         })
@@ -106,6 +110,9 @@ fn members(sql: &mut Connection, condition: &str) -> Result<Vec<Member>> {
                 'type_name', format_type(atttypid, atttypmod), 'is_sent', attgenerated <> {unsent}, 'fills_old_rows', false)
                 {live} AND c.oid = root ORDER BY attnum) AS columns,
             ARRAY(SELECT attname {live} AND c.oid = root AND NOT has_column_privilege(c.oid, attnum, 'SELECT')) AS unreadable,
+            ARRAY(SELECT json_build_object('schema', hn.nspname, 'table', h.relname) FROM pg_inherits
+                JOIN pg_class h ON h.oid = inhrelid JOIN pg_namespace hn ON hn.oid = h.relnamespace
+                WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY h.oid) AS heirs,
             pg_has_role(relowner, 'USAGE') AS is_owned, coalesce(has_schema_privilege(n.oid, 'USAGE'), true) AS is_reachable,
             row_security_active(c.oid) AS hides_rows
         FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace

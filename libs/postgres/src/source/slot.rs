@@ -12,6 +12,8 @@ pub(crate) struct Slot {
     /// PostgreSQL does not send transactions that were committed before this position. `None` while it creates the slot.
     pub confirmed: Option<Lsn>,
     pub retained_bytes: Option<u64>,
+    /// Whether a session reads it.
+    pub is_active: bool,
     /// Whether PostgreSQL has removed WAL that the slot needs.
     pub is_lost: bool,
     /// Whether it belongs to this database, and to `pgoutput`. Names of slots are shared by all databases of a server.
@@ -22,6 +24,7 @@ impl Slot {
     pub fn read(sql: &mut Connection, name: &str) -> Result<Option<Slot>> {
         let query = format!(
             "SELECT confirmed_flush_lsn AS confirmed, abs(pg_current_wal_lsn() - restart_lsn)::int8 AS retained_bytes,
+                active AS is_active,
                 coalesce(wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL, false) AS is_lost,
                 coalesce(database = current_database() AND plugin = 'pgoutput', false) AS is_suitable
             FROM pg_replication_slots s WHERE slot_name = {}",

@@ -70,6 +70,21 @@ impl Table {
         format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name.sql())
     }
 
+    /// Whether the change to the later definition `new` can neither add a key nor spell one differently.
+    pub fn has_keys_of(&self, new: &Table) -> bool {
+        let key = |table: &Table| -> Vec<(i16, String)> {
+            let columns = table.columns.iter().filter(|column| table.key.contains(&column.name));
+            columns.map(|column| (column.number, column.type_name.clone())).collect()
+        };
+        let known: BTreeSet<_> =
+            self.partitions.iter().map(|it| (it.oid, &it.attached_by)).collect();
+        key(self) == key(new)
+            && new
+                .partitions
+                .iter()
+                .all(|it| it.was_new || known.contains(&(it.oid, &it.attached_by)))
+    }
+
     /// Compares this definition with a later one. Stored rows may have fields with the `former_names`.
     pub fn drift(&self, new: &Table, former_names: &BTreeSet<String>) -> Drift {
         let is_rewritten = self.file != new.file;

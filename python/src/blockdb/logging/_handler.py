@@ -87,8 +87,14 @@ class Handler(logging.Handler):
             self.flush()
 
     def drain(self, timeout_s: float = TIMEOUT_S) -> bool:
-        """Waits until the lines that were logged so far are written. Returns whether they are."""
-        return self._outbox.drain(timeout_s)
+        """Waits until the lines that were logged so far are written. Returns whether they are.
+
+        The result is also false if the collection has refused a line, even as text, since the
+        previous call.
+        """
+        has_passed = self._outbox.drain(timeout_s)
+        known, self._lost = self._lost, self._outbox.store.lost
+        return has_passed and known == self._lost
 
     def flush(self) -> None:
         """Like `drain`, but returns at once if an earlier call has waited in vain."""
@@ -106,6 +112,7 @@ class Handler(logging.Handler):
     def _start(self) -> None:
         """Begins with an empty buffer. After a fork, the parent writes the earlier lines."""
         self._is_ending = False
+        self._lost = 0
         self._outbox = Outbox(Store(self._target), self._bytes_max)
         self._stop = weakref.finalize(self, self._outbox.stop)
         self._stop.atexit = False
@@ -116,7 +123,7 @@ class Handler(logging.Handler):
             return
         self._is_ending = True
         # A long buffer can need more than one timeout. Waiting ends when nothing is stored.
-        while (before := self._outbox.unstored) and not self.drain():
+        while (before := self._outbox.unstored) and not self._outbox.drain(TIMEOUT_S):
             if self._outbox.unstored >= before:
                 warn(f"the process ends, and {self._outbox.unstored} lines are not stored")
                 return

@@ -57,6 +57,8 @@ class Store:
     def __init__(self, target: Target) -> None:
         self.target = target
         self._db: Database | None = None
+        self.lost = 0
+        """The number of lines that the collection has refused even as text."""
         self._has_warned = False
         # These are held during native calls. A child that is forked in the middle of one can
         # inherit a held lock, such as that of a value which is initialised at its first use.
@@ -76,6 +78,7 @@ class Store:
         notices = [(key, refused_notice(*original)) for key, original in originals.items()]
         for (key, _), _ in self._insert(notices, is_repeat):
             line, reason = originals[key]
+            self.lost += 1
             warn(f"this line is not stored ({reason}): {as_text(line)}")
 
     def close(self) -> None:

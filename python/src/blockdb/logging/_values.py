@@ -248,6 +248,7 @@ def _simplify(value: Any) -> Any:
 
 def _exception(error: BaseException) -> dict[str, str]:
     fields = {"type": type(error).__qualname__, "message": describe(error)}
-    if error.__traceback__ is not None:
+    # An exception that was never raised can still contain others.
+    if error.__traceback__ or error.__cause__ or hasattr(type(error), "exceptions"):
         fields["traceback"] = "".join(traceback.format_exception(error))
     return fields

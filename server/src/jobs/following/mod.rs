@@ -1,5 +1,5 @@
 //! Follows the PostgreSQL tables of the section `[follow]`, and keeps the state for the alert, the metrics and
-//! `/health/sources`. In a cluster the leader follows, and the other nodes stand by. `postgres.rs` runs the
+//! `/health/sources`. In a cluster the leader of group 0 follows, and the other nodes stand by. `postgres.rs` runs the
 //! follower of the crate `blockdb-postgres`.
 
 #[cfg(feature = "postgres")]
@@ -72,7 +72,7 @@ impl SourceState {
 mod absent {
     use std::sync::Arc;
 
-    use blockdb::{Error, Result};
+    use blockdb::{Db, Error, Result};
 
     use crate::config::FollowSettings;
     use crate::running::Running;
@@ -88,7 +88,7 @@ mod absent {
         !address.is_empty()
     }
 
-    pub async fn run(_: Arc<Running>, _: impl Fn() -> bool) {}
+    pub async fn run(_: Arc<Running>, _: impl Fn() -> Option<Db>) {}
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use blockdb::{Code, Db, Error, Result};
 use blockdb_postgres::client::Address;
-use blockdb_postgres::{Phase, Progress, Settings, Status, follow};
+use blockdb_postgres::{Phase, Progress, Settings, Status, Weight, follow};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -18,9 +18,6 @@ use crate::running::{self, Running};
 const LOOK: Duration = Duration::from_millis(250);
 /// Pause after an error that needs an operator. The server then tries again, so that a remedy needs no restart.
 const PAUSE: Duration = Duration::from_secs(10);
-/// A node reads only its own replicas. A client reaches the collections of all groups.
-const SEVERAL_GROUPS: &str = "[follow] does not work in a cluster with several groups; remove the section, and run \
-                              `blockdb --db URL follow` with the same settings, which continues the history";
 
 /// Refuses settings with which nothing can be followed.
 pub fn check(section: &FollowSettings) -> Result<()> {
@@ -53,15 +50,15 @@ fn read(section: &FollowSettings) -> Result<Option<Settings>> {
     Ok(Some(settings))
 }
 
-/// Follows the configured source until the server stops. `has_groups` says whether the cluster has more than one group.
-pub async fn run(running: Arc<Running>, has_groups: impl Fn() -> bool) {
+/// Follows the configured source until the server stops. `whole` returns the database of all groups, if there are several.
+pub async fn run(running: Arc<Running>, whole: impl Fn() -> Option<Db>) {
     while running.phase() == running::Phase::Serving {
         let section = running.config.load().follow.clone();
         let is_current = || {
             running.phase() == running::Phase::Serving && running.config.load().follow == section
         };
         match read(&section) {
-            Ok(Some(settings)) => Job::new(&running, settings).run(&has_groups, &is_current).await,
+            Ok(Some(settings)) => Job::new(&running, settings).run(&whole, &is_current).await,
             off => {
                 if let Err(error) = off {
                     tracing::error!(%error, "no tables are followed");
@@ -98,11 +95,14 @@ impl Drop for Stop {
 impl<'a> Job<'a> {
     fn new(running: &'a Running, settings: Settings) -> Self {
         let source = settings.slot();
-        let progress = Arc::new(Progress::new(move |note| tracing::warn!(source, "{note}")));
+        let progress = Arc::new(Progress::new(move |weight, note| match weight {
+            Weight::Routine => tracing::info!(source, "{note}"),
+            Weight::Warning => tracing::warn!(source, "{note}"),
+        }));
         Job { running, settings: Arc::new(settings), progress, failure: None, stalled_since: None }
     }
 
-    async fn run(mut self, has_groups: &impl Fn() -> bool, is_current: &impl Fn() -> bool) {
+    async fn run(mut self, whole: &impl Fn() -> Option<Db>, is_current: &impl Fn() -> bool) {
         let running = self.running;
         let leads = || running.database().shard.leads();
         while is_current() {
@@ -113,12 +113,11 @@ impl<'a> Job<'a> {
                 sleep(LOOK).await;
                 continue;
             }
-            let is_divided = has_groups();
-            let is_wanted = || is_current() && leads() && has_groups() == is_divided;
-            let ended = match is_divided {
-                true => Err(Error::new(Code::Unsupported, SEVERAL_GROUPS)),
-                false => self.attempt(running.app.db.clone(), is_wanted).await,
-            };
+            let divided = whole();
+            let is_divided = divided.is_some();
+            let is_wanted = || is_current() && leads() && whole().is_some() == is_divided;
+            let db = divided.unwrap_or_else(|| running.app.db.clone());
+            let ended = self.attempt(db, is_wanted).await;
             // A node that has lost the lead cannot write, which is not a failure of the source.
             let Some(error) = ended.err().filter(|_| is_wanted()) else { continue };
             if self.failure.replace(error.detail().to_owned()).as_deref() != Some(error.detail()) {

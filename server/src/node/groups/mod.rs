@@ -133,6 +133,11 @@ impl Groups {
         self.app.engine.shard.current().groups().is_some()
     }
 
+    /// The collections of all groups, if the cluster has further groups.
+    pub fn whole_database(&self) -> Option<Db> {
+        self.exist().then(|| self.whole.db.clone())
+    }
+
     /// Hands over the lead of all further groups. The node must be drained already.
     pub async fn drain(&self) -> Result<()> {
         let replicas = self.replicas.load_full();

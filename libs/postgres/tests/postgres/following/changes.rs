@@ -1,6 +1,6 @@
 //! What a revision contains.
 
-use blockdb::{EraseOptions, ErasedRevisions};
+use blockdb::{CollectionOptions, EraseOptions, ErasedRevisions};
 use serde_json::json;
 
 use super::{LARGE, Pair};
@@ -144,4 +144,30 @@ fn large_values_keys_and_types_are_the_same_from_snapshot_and_stream() {
     drop(running);
     let _running = pair.resync(tables);
     assert_eq!(pair.db.collection("files").count().unwrap(), 1);
+}
+
+#[test]
+fn an_erased_personal_key_stays_in_no_record_and_does_not_return_with_a_migration() {
+    let schema = "CREATE TABLE users (mail text PRIMARY KEY); INSERT INTO users VALUES ('ada@old'), ('bob@x')";
+    let Some(pair) = Pair::with(schema) else { return };
+    let options = CollectionOptions::new().revisions(true).set("personal_keys", true);
+    let users = pair.db.create_collection("users", options).unwrap();
+    let running = &mut pair.follow("users");
+    pair.change(running, "UPDATE users SET mail = 'ada@new' WHERE mail = 'ada@old'");
+    let all = EraseOptions {
+        revisions: ErasedRevisions::All,
+        reason: "r-1".into(),
+        ..Default::default()
+    };
+    users.erase(&["ada@old", "bob@x"], &all).unwrap();
+
+    pair.sql("ALTER TABLE users ADD plan text DEFAULT 'free'");
+    running.until(|_| pair.events("snapshot").len() == 2);
+    assert_eq!(pair.ops("users", "ada@new"), "update snapshot");
+    let left = format!(
+        "{:?}",
+        users.history("ada@new").unwrap().iter().map(super::json).collect::<Vec<_>>()
+    );
+    assert!(!left.contains("ada@old"), "{left}");
+    assert_eq!(pair.compare().0, ["Inserted users bob@x"]);
 }

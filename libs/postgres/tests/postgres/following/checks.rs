@@ -68,6 +68,7 @@ fn nothing_is_published_that_would_make_writes_of_the_application_fail() {
         0,
         "rows of an heir are not the table's"
     );
+    assert_has(&running.notes(), &["heir inherits from nothing, but is not followed"]);
     pair.change(&mut running, &deletes.collect::<String>());
     assert_eq!(pair.ops("keyless", "1") + &pair.ops("guarded", "1"), "snapshot delete".repeat(2));
 }

@@ -1,7 +1,7 @@
 //! A follower stops at each gap, and continues only after it has recorded it.
 
 use blockdb::{Code, Db};
-use blockdb_postgres::remove;
+use blockdb_postgres::{Phase, Settings, remove};
 
 use super::{JOURNAL, Pair, SLOT, assert_has, wait};
 use crate::server::Server;
@@ -64,7 +64,16 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     drop(running);
     pair.released();
     blockdb::restore(&backup, &restored, &[]).unwrap();
+    let original = pair.follow("t");
     pair.db = Db::open(&restored).unwrap();
+    let resync = Settings { resync: true, ..pair.settings("t") };
+    assert_has(&pair.refusal(resync), &["for another history"]);
+    drop(original);
+    pair.released();
+    assert_has(&pair.refusal(pair.settings("t")), &["trial restore"]);
+    // An altered table must not prevent the comparison that the message advises.
+    pair.sql("ALTER TABLE t ADD w int DEFAULT 1");
+    assert_eq!(pair.compare().0, ["Changed t 1 v,w", "Changed t 3 v,w"]);
     assert_gap(&pair, "restored from a backup");
 
     // The copies of the tests' data folder have one system identifier, so the database differs by its OID.
@@ -113,7 +122,7 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     assert_eq!(remove(Some(&pair.db), &pair.settings("")).unwrap_err().code(), Code::Unavailable);
     drop(running);
     pair.released();
-    remove(Some(&pair.db), &pair.settings("")).unwrap();
+    assert!(remove(Some(&pair.db), &pair.settings("")).unwrap().recorded);
     assert_eq!(
         pair.sql(
             "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"
@@ -123,5 +132,25 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     pair.sql("DELETE FROM t");
     let _running = pair.follow("t,other");
     assert_eq!((pair.events("removed").len(), pair.events("gap").len()), (1, gaps + 3));
+    pair.assert_equal();
+}
+
+#[test]
+fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
+    let Some(pair) = Pair::with(SCHEMA) else { return };
+    let mut running = pair.follow("t");
+    pair.sql("ALTER TABLE t ALTER v TYPE int USING CASE id WHEN 2 THEN 9 ELSE v END");
+    let mut asking = pair.start(Settings { resync: true, ..pair.settings("t") });
+    wait(|| asking.notes().contains("has stored the differences"));
+    assert_eq!(
+        (pair.ops("t", "1"), pair.ops("t", "2")),
+        ("snapshot".into(), "snapshot snapshot".into())
+    );
+
+    // Either of them may have the source now. The one that is left does not repeat the request.
+    pair.change(&mut running, "UPDATE t SET v = 1");
+    drop(running);
+    asking.reach(Phase::Following);
+    assert_eq!(pair.events("gap").len(), 1);
     pair.assert_equal();
 }

@@ -60,7 +60,7 @@ impl Pair {
     fn start(&self, settings: Settings) -> Running {
         let notes = Arc::new(Mutex::new(String::new()));
         let (noted, db) = (notes.clone(), self.db.clone());
-        let progress = Progress::new(move |note| *noted.lock().unwrap() += &format!("{note}\n"));
+        let progress = Progress::new(move |_, note| *noted.lock().unwrap() += &format!("{note}\n"));
         let shared = Arc::new((progress, AtomicBool::new(false)));
         let own = shared.clone();
         let thread =
@@ -141,13 +141,17 @@ impl Pair {
 
     fn compare(&self) -> (Vec<String>, Comparison) {
         let mut found = Vec::new();
-        let totals =
-            blockdb_postgres::compare(&self.db, &self.settings(""), &Progress::new(|_| {}), |it| {
+        let totals = blockdb_postgres::compare(
+            &self.db,
+            &self.settings(""),
+            &Progress::new(|_, _| {}),
+            |it| {
                 let line =
                     format!("{:?} {} {} {}", it.kind, it.collection, it.key, it.columns.join(","));
                 found.push(line.trim_end().to_owned());
                 Ok(())
-            });
+            },
+        );
         (found, totals.unwrap())
     }
 

@@ -59,7 +59,7 @@ fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
 
 #[test]
 fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
-    // A part has 16 MiB, and a batch of the snapshot 4 MiB.
+    // A transaction of more than 16 MiB is cut. Its parts have 4 MiB, like the batches of a snapshot.
     let schema = "CREATE TABLE t (id int PRIMARY KEY, n int, v text);
         INSERT INTO t SELECT id, 0, repeat('x', 100000) FROM generate_series(1, 400) id";
     let Some(pair) = Pair::with(schema) else { return };
@@ -89,7 +89,7 @@ fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
     drop(pair.follow("t"));
     assert_eq!((records(), pair.ops("t", "1")), (401, "snapshot snapshot".into()));
 
-    // The last row is too large, so the follower stops after two parts.
+    // The last row is too large, so the follower stops after nine parts.
     pair.sql(
         "BEGIN; SELECT pg_logical_emit_message(true, 'blockdb', '{\"user\": \"ada\"}');
          UPDATE t SET n = 1, v = repeat('y', 100000); ALTER TABLE t ADD big text;
@@ -97,7 +97,7 @@ fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
     );
     assert_has(&pair.refusal(pair.settings("t")), &["--exclude 't.big'"]);
     let partial = pair.document(JOURNAL, "position")["partial"].clone();
-    assert_eq!((partial["changes"].as_u64(), records()), (Some(336), 401 + 336));
+    assert_eq!((partial["changes"].as_u64(), records()), (Some(378), 401 + 378));
     let _running = pair.follow_with(blockdb_postgres::Settings {
         exclude: vec!["t.big".into()],
         ..pair.settings("t")

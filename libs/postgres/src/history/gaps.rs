@@ -1,17 +1,18 @@
 //! Finds the reasons why changes may be missing between the stored position and the stream.
 
-use blockdb::CollectionInfo;
+use blockdb::{CollectionInfo, Result};
 
-use crate::history::followed::Followed;
-use crate::history::journal::Journal;
+use super::followed::Followed;
+use super::journal::Journal;
+use crate::client::Connection;
 use crate::lsn::Lsn;
 use crate::source::publication::Publication;
-use crate::source::server::Server;
+use crate::source::server::{self, Server};
 use crate::source::slot::Slot;
 use crate::source::table::Table;
 
 /// The state of PostgreSQL's side.
-pub(super) struct Replication {
+pub(crate) struct Replication {
     pub name: String,
     pub slot: Option<Slot>,
     pub publication: Option<Publication>,
@@ -19,6 +20,18 @@ pub(super) struct Replication {
 }
 
 impl Replication {
+    /// Reads the slot and the publication with this name.
+    pub fn read(sql: &mut Connection, name: String) -> Result<Replication> {
+        let (slot, publication) = (Slot::read(sql, &name)?, Publication::read(sql, &name)?);
+        Ok(Replication { name, slot, publication, wal_end: server::wal_end(sql)? })
+    }
+
+    /// Whether the slot has passed the history, so that it may serve another one.
+    pub fn is_ahead_of(&self, journal: &Journal<'_>) -> bool {
+        let confirmed = self.slot.as_ref().and_then(|slot| slot.confirmed);
+        journal.position.lsn.is_some() && confirmed > journal.position.lsn
+    }
+
     /// Why the slot cannot continue the history.
     pub fn slot_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
         let (name, source) = (&self.name, &journal.source);
