@@ -53,7 +53,7 @@ fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
     let journal = pair.db.collection(JOURNAL);
     journal.put("position", journal.get("position").unwrap().unwrap().document, None).unwrap();
     pair.change(&mut second, "INSERT INTO t VALUES (6)");
-    assert_has(&second.notes(), &["another follower has moved the position"]);
+    assert_has(&second.notes(), &["has changed the journal"]);
     assert_eq!(pair.revisions("t").len(), 6);
 }
 
