@@ -94,17 +94,37 @@ pub fn usage(error: &clap::Error) -> ExitCode {
         return tell(&not_utf8(std::env::args_os(), std::env::vars_os()), None, format);
     }
     let help = matches!(error.kind(), UsageKind::DisplayHelp | UsageKind::DisplayVersion);
+    let rendered = error.render().to_string();
+    let text = without_passwords(&rendered, words());
     if help || !is_json {
         // Help is written to stdout and errors to stderr. A closed pipe is not reported.
-        let _ = error.print();
+        let _ = match help || text == rendered {
+            true => error.print(),
+            false => write!(std::io::stderr(), "{text}"),
+        };
         if let Some(tip) = tip(error.kind(), words()) {
             let _ = writeln!(std::io::stderr(), "\n  {tip}");
         }
         return ExitCode::from(if help { 0 } else { Code::InvalidArgument.exit_status() });
     }
-    let text = error.render().to_string();
     let detail = text.trim().strip_prefix("error: ").unwrap_or(text.trim()).to_owned();
     tell(&Error::new(Code::InvalidArgument, detail), None, Format::Json)
+}
+
+/// The parser quotes the arguments that it refuses. Those that can contain a password are replaced.
+fn without_passwords(text: &str, words: impl Iterator<Item = String>) -> String {
+    let may_have_password = |word: &&str| {
+        let user = word.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+        user.is_some_and(|(user, _)| user.contains(':')) || word.contains("password=")
+    };
+    words.fold(text.to_owned(), |text, word| {
+        let value = word.strip_prefix("--").and_then(|option| option.split_once('='));
+        let secret = Some(value.map_or(&*word, |(_, value)| value)).filter(may_have_password);
+        secret.map_or_else(
+            || text.clone(),
+            |secret| text.replace(secret, "<address with a password>"),
+        )
+    })
 }
 
 /// The error for an argument or an environment variable that is not valid UTF-8. Such text usually comes from a file

@@ -1,6 +1,6 @@
 // Writes batches of lines to a collection. Writing a batch again stores none of its lines twice.
 
-import { writeSync } from 'node:fs'
+import { existsSync, writeSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import type { Database } from './database.js'
@@ -45,6 +45,10 @@ export function settingsOf(options: Options): Settings {
   }
   if (typeof db !== 'string' || db === '' || db === ':memory:') {
     throw invalid(`db must be a folder or the address of a server, got ${JSON.stringify(db)}`)
+  }
+  if (/^[^/\\]+:\d{1,5}$/.test(db) && !existsSync(db)) {
+    const advice = `write http://${db}, or ./${db} for a folder`
+    throw invalid(`${db} looks like the address of a server; ${advice}`)
   }
   if (typeof bufferMb !== 'number' || !(bufferMb > 0)) {
     throw invalid(`bufferMb must be a number above 0, got ${JSON.stringify(bufferMb)}`)

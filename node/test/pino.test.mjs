@@ -255,6 +255,7 @@ test('a refused token and the lines that it costs are reported', async t => {
 test('a wrong option is refused at once', () => {
   for (const create of [transport, durable]) {
     assert.throws(() => create({}), /db must be a folder/)
+    assert.throws(() => create({ db: 'localhost:7420' }), /write http:\/\/localhost:7420/)
     assert.throws(() => create({ db: 'data', bufferMb: '1' }), /bufferMb must be a number/)
     assert.throws(() => create({ db: 'data', url: '' }), /no option url/)
   }

@@ -218,6 +218,11 @@ def test_a_line_whose_notice_is_refused_too_is_printed(
     assert re.search('this line is not stored .*"anonymous"', capfd.readouterr().err)
 
 
+def test_an_address_without_a_scheme_does_not_become_a_folder() -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="write http://localhost:7420"):
+        Handler("localhost:7420")
+
+
 @pytest.mark.parametrize("wrong", [{"db": ""}, {"db": None}, {"buffer_mb": 0}, {"wait": "no"}])
 def test_a_wrong_option_is_refused_at_once(folder: Path, wrong: dict[str, Any]) -> None:
     options: dict[str, Any] = {"db": folder, **wrong}

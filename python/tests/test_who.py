@@ -173,7 +173,8 @@ def test_django_names_the_user_of_bulk_changes_and_raw_sql_in_autocommit_mode(
         with pytest.raises(IntegrityError):
             cursor.execute("UPDATE orders SET id = NULL")
         site.objects.create(note="j")
-        assert postgres.authors() == [(note, "job") for note in "abcbdefghij"]
+        cursor.execute("VALUES (place('v'))")
+        assert postgres.authors() == [(note, "job") for note in "abcbdefghijv"]
 
         # These would fail or end differently inside another transaction.
         cursor.execute("VACUUM orders")
@@ -181,7 +182,7 @@ def test_django_names_the_user_of_bulk_changes_and_raw_sql_in_autocommit_mode(
         for sql in ("BEGIN", INSERT + "('never')", "ROLLBACK"):
             cursor.execute(sql)
         connections["other"].cursor().execute("CREATE TABLE t (a)").execute("DELETE FROM t")
-        assert site.objects.count() == 8
+        assert site.objects.count() == 9
         with transaction.atomic():
             assert site.objects.filter(note="UPDATE").count() == 0
             cursor.execute("SELECT pg_current_xact_id_if_assigned()")

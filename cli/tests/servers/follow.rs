@@ -75,6 +75,9 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         .run(&format!("blockdb follow {} --tables orders", url.replace(PASSWORD, "wrong-horse")));
     assert!(denied.status == 1 && !shell.path("data").exists(), "{denied:?}");
 
+    let surplus = shell.run(&format!("blockdb follow {url} {url} --tables orders"));
+    assert!(surplus.stderr.contains("unexpected argument"), "{surplus:?}");
+
     let follower = start(&shell, follow);
     wait(&shell, || log(&shell).contains("following"));
     postgres.psql("\\c shop\nUPDATE orders SET total = 12.50");
@@ -87,12 +90,17 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         (3, Some("changed orders 42: total")),
         "{compared:?}"
     );
-    assert!(follower.terminate().success());
+    let asking = start(&shell, &format!("follow {url} --resync"));
+    wait(&shell, || log(&shell).contains("has stored the differences"));
+    shell.ok(&format!("blockdb {compare}"));
+    assert!(asking.terminate().success() && follower.terminate().success());
 
     let removed = shell.ok(&format!("blockdb follow {url} --remove"));
     assert_eq!(removed, "removed the slot and the publication blockdb_shop\n");
     let journal = shell.ok("blockdb --output json history");
-    for text in [refused.stderr, denied.stderr, compared.stderr, log(&shell), journal] {
+    for text in
+        [refused.stderr, denied.stderr, surplus.stderr, compared.stderr, log(&shell), journal]
+    {
         assert!(!text.contains("horse"), "{text}");
     }
 }

@@ -39,8 +39,8 @@ pub struct Batch {
 
 /// The fields that all records of a resource or of a scope get.
 #[derive(Default)]
-struct Inherited {
-    fields: Fields,
+struct Inherited<'a> {
+    fields: Fields<'a>,
     /// Their cost in each record.
     bytes: u64,
 }
@@ -101,18 +101,18 @@ impl Batch {
         &mut self,
         signal: Signal,
         record: &[u8],
-        resource: &Inherited,
-        scope: &Inherited,
+        resource: &Inherited<'_>,
+        scope: &Inherited<'_>,
     ) -> Result<()> {
         let position = self.documents.len() as u64 + self.rejected;
         let mut reader = RecordReader::default();
         let fields = Fields::inheriting(&resource.fields, &scope.fields);
-        let object = check_part(record).and_then(|()| match signal {
+        let document = check_part(record).and_then(|()| match signal {
             Signal::Logs => reader.log(record, fields),
             Signal::Traces => reader.span(record, fields),
         });
         let mut bytes = resource.bytes + scope.bytes;
-        match object.and_then(|object| Document::from_value(&object)) {
+        match document {
             Ok(document) => {
                 bytes = bytes.max(document.len_bytes() as u64);
                 self.documents.push((position, document));
@@ -132,9 +132,9 @@ impl Batch {
     }
 }
 
-impl Inherited {
+impl<'a> Inherited<'a> {
     /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for spans.
-    fn of(parent: &[u8], origin: Origin) -> Result<Inherited> {
+    fn of(parent: &'a [u8], origin: Origin) -> Result<Self> {
         let (mut inherited, mut values) = (Inherited::default(), Values::default());
         let is_scope = origin == Origin::Scope;
         let (mut name, mut version, mut schema_url, mut dropped) = Default::default();
@@ -165,9 +165,9 @@ impl Inherited {
             true => ["otel.scope.schema_url", "otel.scope.dropped_attributes_count"],
             false => ["otel.resource.schema_url", "otel.resource.dropped_attributes_count"],
         };
-        inherited.fields.own_if_set("otel.scope.name", name);
-        inherited.fields.own_if_set("otel.scope.version", version);
-        inherited.fields.own_if_set(url_name, schema_url);
+        inherited.fields.own_text("otel.scope.name", name);
+        inherited.fields.own_text("otel.scope.version", version);
+        inherited.fields.own_text(url_name, schema_url);
         inherited.fields.own_if_set(dropped_name, dropped);
         inherited.bytes += values.count * COPY_BYTES;
         Ok(inherited)

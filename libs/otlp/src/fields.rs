@@ -3,8 +3,11 @@
 //! If several have the same name, the first [`Origin`] keeps it. The others get their origin as a prefix, as in
 //! `resource.service.name`. If this name is taken too, the attribute is listed in [`DUPLICATES`]. No value is dropped.
 
-use blockdb::{Object, Value};
+use std::borrow::Cow;
 
+use blockdb::{Document, Object, Result, Value};
+
+use crate::held::{self, Held};
 use crate::values::{TYPE_MARKS, list_of};
 
 /// The field that lists the attributes for which no name is left.
@@ -26,51 +29,67 @@ pub enum Origin {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
-    name: String,
-    value: Value,
+struct Entry<'a> {
+    name: Cow<'a, str>,
+    value: Held<'a>,
     origin: Origin,
 }
 
 /// The fields of an object, whose names can still collide.
 #[derive(Clone, Debug, Default)]
-pub struct Fields(Vec<Entry>);
+pub struct Fields<'a>(Vec<Entry<'a>>);
 
-impl Fields {
+impl<'a> Fields<'a> {
     /// The fields of a record so far: those of its resource and its scope.
-    pub fn inheriting(resource: &Fields, scope: &Fields) -> Fields {
+    pub fn inheriting(resource: &'a Fields<'_>, scope: &'a Fields<'_>) -> Self {
         /// Most records have fewer fields of their own.
         const OWN_FIELDS: usize = 20;
         let mut entries = Vec::with_capacity(resource.0.len() + scope.0.len() + OWN_FIELDS);
-        entries.extend_from_slice(&resource.0);
-        entries.extend_from_slice(&scope.0);
+        entries.extend(resource.0.iter().map(Entry::share));
+        entries.extend(scope.0.iter().map(Entry::share));
         Fields(entries)
     }
 
     /// Adds an attribute.
-    pub fn attribute(&mut self, origin: Origin, (name, value): (String, Value)) {
+    pub fn attribute(&mut self, origin: Origin, (name, value): (Cow<'a, str>, Held<'a>)) {
         self.0.push(Entry { name, value, origin });
     }
 
     /// Adds a field that OTLP defines.
-    pub fn own(&mut self, name: &str, value: impl Into<Value>) {
-        self.attribute(Origin::Own, (name.to_owned(), value.into()));
+    pub fn own(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Value>) {
+        self.attribute(Origin::Own, (name.into(), Held::Own(value.into())));
     }
 
-    /// Like [`Fields::own`], but leaves out an empty text and the number 0. In Protobuf they mean that the field is not set.
-    pub fn own_if_set(&mut self, name: &str, value: impl Into<Value>) {
+    /// Like [`Fields::own`], but leaves out the number 0. In Protobuf it means that the field is not set.
+    pub fn own_if_set(&mut self, name: &'a str, value: impl Into<Value>) {
         match value.into() {
             Value::Int(0) => {}
-            Value::String(text) if text.is_empty() => {}
             value => self.own(name, value),
         }
     }
 
-    /// Returns the object. No attribute gets one of the `reserved` names, even if the record lacks this field. Otherwise an
+    /// Like [`Fields::own_if_set`], for a text, which is not set if it is empty.
+    pub fn own_text(&mut self, name: &'a str, text: Cow<'a, str>) {
+        if !text.is_empty() {
+            self.attribute(Origin::Own, (name.into(), text.into()));
+        }
+    }
+
+    /// Returns the document. No attribute gets one of the `reserved` names, even if the record lacks this field. Otherwise an
     /// attribute `trace_id` could put a record into a trace.
+    pub fn into_document(self, reserved: &[&str]) -> Result<Document> {
+        held::document(self.settle(reserved).into_iter().map(|entry| (entry.name, entry.value)))
+    }
+
+    /// Like [`Fields::into_document`], for a part of a document.
     pub fn into_object(self, reserved: &[&str]) -> Object {
-        let is_reserved = |entry: &Entry| {
-            let name = entry.name.as_str();
+        self.settle(reserved).into_iter().map(Entry::into_pair).collect()
+    }
+
+    /// The entries in canonical order, each with a name of its own.
+    fn settle(self, reserved: &[&str]) -> Vec<Entry<'a>> {
+        let is_reserved = |entry: &Entry<'_>| {
+            let name = &*entry.name;
             entry.origin != Origin::Own
                 && (reserved.contains(&name) || TYPE_MARKS.contains(&name) || name == DUPLICATES)
         };
@@ -80,40 +99,51 @@ impl Fields {
             entries.extend(displaced.into_iter().map(Entry::renamed));
             let left = take_displaced(&mut entries, |_| false);
             if !left.is_empty() {
-                let value = list_of(left.into_iter().map(|entry| (entry.name, entry.value)));
-                entries.push(Entry { name: DUPLICATES.to_owned(), value, origin: Origin::Own });
+                let value = Held::Own(list_of(left.into_iter().map(Entry::into_pair)));
+                entries.push(Entry { name: DUPLICATES.into(), value, origin: Origin::Own });
+                entries.sort_by(|a, b| a.order().cmp(&b.order()));
             }
         }
-        let mut object = Object::with_capacity(entries.len());
-        object.extend(entries.into_iter().map(|entry| (entry.name, entry.value)));
-        object
+        entries
     }
 }
 
-impl Entry {
-    fn renamed(self) -> Entry {
+impl Entry<'_> {
+    fn share(&self) -> Entry<'_> {
+        Entry { name: Cow::Borrowed(&self.name), value: self.value.share(), origin: self.origin }
+    }
+
+    fn into_pair(self) -> (String, Value) {
+        (self.name.into_owned(), self.value.into_value())
+    }
+
+    fn renamed(self) -> Self {
         let prefix = match self.origin {
             Origin::Resource => "resource",
             Origin::Scope => "scope",
             Origin::Own | Origin::Record | Origin::Renamed => "attributes",
         };
-        Entry { name: format!("{prefix}.{}", self.name), origin: Origin::Renamed, ..self }
+        Entry { name: format!("{prefix}.{}", self.name).into(), origin: Origin::Renamed, ..self }
     }
 
-    /// Objects keep shorter names first. In this order, each field is appended to the object without a search.
+    /// Documents have shorter names first.
     fn order(&self) -> (usize, &str, Origin) {
         (self.name.len(), &self.name, self.origin)
     }
 }
 
 /// Sorts `entries`. Removes and returns those that cannot keep their names.
-fn take_displaced(entries: &mut Vec<Entry>, is_reserved: impl Fn(&Entry) -> bool) -> Vec<Entry> {
-    let mut displaced: Vec<Entry> = entries.extract_if(.., |entry| is_reserved(entry)).collect();
+fn take_displaced<'a>(
+    entries: &mut Vec<Entry<'a>>,
+    is_reserved: impl Fn(&Entry<'a>) -> bool,
+) -> Vec<Entry<'a>> {
+    let mut displaced: Vec<_> = entries.extract_if(.., |entry| is_reserved(entry)).collect();
     entries.sort_by(|a, b| a.order().cmp(&b.order()));
     entries.dedup_by(|later, kept| {
         let is_taken = later.name == kept.name;
         if is_taken {
-            let (name, value) = (std::mem::take(&mut later.name), std::mem::take(&mut later.value));
+            let name = std::mem::take(&mut later.name);
+            let value = std::mem::replace(&mut later.value, Held::Own(Value::Null));
             displaced.push(Entry { name, value, origin: later.origin });
         }
         is_taken

@@ -31,6 +31,7 @@
 mod batch;
 mod fields;
 pub mod framing;
+mod held;
 mod json;
 pub mod limits;
 mod protocol;

@@ -1,8 +1,10 @@
 //! The documents of log records and spans. The numbers of fields are those of `logs.proto` and `trace.proto` in
 //! <https://github.com/open-telemetry/opentelemetry-proto>. Fields with other numbers are ignored, as Protobuf demands.
 
+use std::borrow::Cow;
+
 use blockdb::text::hex;
-use blockdb::{Object, Result, Timestamp, Value};
+use blockdb::{Document, Object, Result, Timestamp, Value};
 
 use crate::fields::{Fields, Origin};
 use crate::values::Values;
@@ -67,8 +69,8 @@ pub struct RecordReader {
 
 impl RecordReader {
     /// Reads a `LogRecord`. `fields` are those of its resource and scope.
-    pub fn log(&mut self, message: &[u8], mut fields: Fields) -> Result<Object> {
-        let (mut time_ns, mut observed_ns, mut level, mut severity) = (0, 0, 0, String::new());
+    pub fn log<'a>(&mut self, message: &'a [u8], mut fields: Fields<'a>) -> Result<Document> {
+        let (mut time_ns, mut observed_ns, mut level, mut severity) = (0, 0, 0, Cow::default());
         for field in wire::fields(message) {
             let field = field?;
             self.values.count_one()?;
@@ -76,31 +78,32 @@ impl RecordReader {
                 1 => time_ns = field.fixed64()?,
                 2 => level = field.varint()? as i32,
                 3 => severity = field.text()?,
-                5 => fields.own("body", self.values.any(field.bytes()?, 0)?),
+                5 => fields
+                    .attribute(Origin::Own, ("body".into(), self.values.any(field.bytes()?, 0)?)),
                 6 => self.attribute(&mut fields, field)?,
                 7 => fields.own_if_set(DROPPED_ATTRIBUTES, field.varint()? as u32),
                 8 => fields.own_if_set("flags", field.fixed32()?),
                 9 => self.id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 10 => self.id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
                 11 => observed_ns = field.fixed64()?,
-                12 => fields.own_if_set("event_name", field.text()?),
+                12 => fields.own_text("event_name", field.text()?),
                 _ => {}
             }
         }
         if severity.is_empty() && (1..=24).contains(&level) {
-            severity = SEVERITIES[(level as usize - 1) / 4].to_owned();
+            severity = SEVERITIES[(level as usize - 1) / 4].into();
         }
-        fields.own_if_set("severity", severity);
+        fields.own_text("severity", severity);
         fields.own_if_set("severity_number", level);
         fields.own_if_set("time_unix_nano", exact(time_ns));
         fields.own_if_set("observed_time_unix_nano", exact(observed_ns));
         add_time(&mut fields, if time_ns == 0 { observed_ns } else { time_ns });
         self.ended_ns = if observed_ns == 0 { time_ns } else { observed_ns };
-        Ok(fields.into_object(LOG_NAMES))
+        fields.into_document(LOG_NAMES)
     }
 
     /// Reads a `Span`. `fields` are those of its resource and scope.
-    pub fn span(&mut self, message: &[u8], mut fields: Fields) -> Result<Object> {
+    pub fn span<'a>(&mut self, message: &'a [u8], mut fields: Fields<'a>) -> Result<Document> {
         let (mut start_ns, mut end_ns, mut kind, mut status) = (0, 0, 0, &[][..]);
         let (mut events, mut links) = (Vec::new(), Vec::new());
         for field in wire::fields(message) {
@@ -109,9 +112,9 @@ impl RecordReader {
             match field.number {
                 1 => self.id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 2 => self.id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
-                3 => fields.own_if_set("trace_state", field.text()?),
+                3 => fields.own_text("trace_state", field.text()?),
                 4 => self.id(&mut fields, "parent_span_id", field, SPAN_ID_BYTES)?,
-                5 => fields.own_if_set("name", field.text()?),
+                5 => fields.own_text("name", field.text()?),
                 6 => kind = field.varint()? as i32,
                 7 => start_ns = field.fixed64()?,
                 8 => end_ns = field.fixed64()?,
@@ -140,7 +143,7 @@ impl RecordReader {
             }
         }
         self.ended_ns = end_ns.max(start_ns);
-        Ok(fields.into_object(SPAN_NAMES))
+        fields.into_document(SPAN_NAMES)
     }
 
     fn event(&mut self, message: &[u8]) -> Result<Object> {
@@ -150,7 +153,7 @@ impl RecordReader {
             self.values.count_one()?;
             match field.number {
                 1 => time_ns = field.fixed64()?,
-                2 => fields.own_if_set("name", field.text()?),
+                2 => fields.own_text("name", field.text()?),
                 3 => self.attribute(&mut fields, field)?,
                 4 => fields.own_if_set(DROPPED_ATTRIBUTES, field.varint()? as u32),
                 _ => {}
@@ -169,7 +172,7 @@ impl RecordReader {
             match field.number {
                 1 => self.id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 2 => self.id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
-                3 => fields.own_if_set("trace_state", field.text()?),
+                3 => fields.own_text("trace_state", field.text()?),
                 4 => self.attribute(&mut fields, field)?,
                 5 => fields.own_if_set(DROPPED_ATTRIBUTES, field.varint()? as u32),
                 6 => fields.own_if_set("flags", field.fixed32()?),
@@ -179,7 +182,7 @@ impl RecordReader {
         Ok(fields.into_object(LINK_NAMES))
     }
 
-    fn attribute(&mut self, fields: &mut Fields, field: Field<'_>) -> Result<()> {
+    fn attribute<'a>(&mut self, fields: &mut Fields<'a>, field: Field<'a>) -> Result<()> {
         // The caller has counted the field, and its value is counted next.
         self.values.count -= 1;
         fields.attribute(Origin::Record, self.values.pair(field.bytes()?, 0)?);
@@ -189,8 +192,8 @@ impl RecordReader {
     /// Adds an id in hexadecimal. An id that is empty or has only zeros means that there is none.
     fn id(
         &mut self,
-        fields: &mut Fields,
-        name: &str,
+        fields: &mut Fields<'_>,
+        name: &'static str,
         field: Field<'_>,
         bytes: usize,
     ) -> Result<()> {
@@ -199,15 +202,15 @@ impl RecordReader {
             id if id.len() == bytes => fields.own(name, hex(id)),
             id => {
                 self.has_invalid_id = true;
-                fields.own(&format!("{INVALID}{name}"), hex(id));
+                fields.own(format!("{INVALID}{name}"), hex(id));
             }
         }
         Ok(())
     }
 }
 
-fn add_status(fields: &mut Fields, message: &[u8]) -> Result<()> {
-    let (mut code, mut text) = (0, String::new());
+fn add_status<'a>(fields: &mut Fields<'a>, message: &'a [u8]) -> Result<()> {
+    let (mut code, mut text) = (0, Cow::default());
     for field in wire::fields(message) {
         let field = field?;
         match field.number {
@@ -217,12 +220,12 @@ fn add_status(fields: &mut Fields, message: &[u8]) -> Result<()> {
         }
     }
     fields.own("status", named(&STATUSES, code));
-    fields.own_if_set("status_message", text);
+    fields.own_text("status_message", text);
     Ok(())
 }
 
 /// Adds the time for queries. It has microseconds. All times of OTLP are before the year 2555, so documents accept them.
-fn add_time(fields: &mut Fields, time_ns: u64) {
+fn add_time(fields: &mut Fields<'_>, time_ns: u64) {
     if time_ns > 0 {
         fields.own("time", Timestamp::from_micros((time_ns / 1000) as i64));
     }

@@ -1,7 +1,10 @@
 //! Converts the values of attributes and bodies (`AnyValue` in `common.proto`). Each has a form that a document can contain.
 
+use std::borrow::Cow;
+
 use blockdb::{Error, Object, Result, Value};
 
+use crate::held::Held;
 use crate::limits::{DEPTH_MAX, VALUES_MAX};
 use crate::wire;
 
@@ -28,8 +31,12 @@ impl Values {
     }
 
     /// Reads a `KeyValue` inside `depth` arrays and maps.
-    pub fn pair(&mut self, message: &[u8], depth: usize) -> Result<(String, Value)> {
-        let (mut name, mut value) = (String::new(), &[][..]);
+    pub fn pair<'a>(
+        &mut self,
+        message: &'a [u8],
+        depth: usize,
+    ) -> Result<(Cow<'a, str>, Held<'a>)> {
+        let (mut name, mut value) = (Cow::default(), &[][..]);
         for field in wire::fields(message) {
             let field = field?;
             match field.number {
@@ -42,31 +49,36 @@ impl Values {
     }
 
     /// Reads an `AnyValue` inside `depth` arrays and maps.
-    pub fn any(&mut self, message: &[u8], depth: usize) -> Result<Value> {
+    pub fn any<'a>(&mut self, message: &'a [u8], depth: usize) -> Result<Held<'a>> {
         self.count_one()?;
-        let mut value = Value::Null;
+        let mut value = Held::Own(Value::Null);
         for field in wire::fields(message) {
             let field = field?;
             value = match field.number {
-                1 => Value::String(field.text()?),
-                2 => Value::Bool(field.varint()? != 0),
-                3 => Value::Int(field.varint()? as i64),
-                4 => float(f64::from_bits(field.fixed64()?)),
-                5 if depth < DEPTH_MAX => {
-                    let items = wire::repeated(field.bytes()?, 1);
-                    Value::Array(
-                        items.map(|item| self.any(item?, depth + 1)).collect::<Result<_>>()?,
-                    )
-                }
-                6 if depth < DEPTH_MAX => {
-                    let pairs = wire::repeated(field.bytes()?, 1);
-                    map(pairs.map(|pair| self.pair(pair?, depth + 1)).collect::<Result<_>>()?)
-                }
-                5..=7 => Value::Binary(field.bytes()?.to_vec()),
+                1 => field.text()?.into(),
+                2 => Held::Own(Value::Bool(field.varint()? != 0)),
+                3 => Held::Own(Value::Int(field.varint()? as i64)),
+                4 => Held::Own(float(f64::from_bits(field.fixed64()?))),
+                5 if depth < DEPTH_MAX => Held::Own(self.array(field.bytes()?, depth + 1)?),
+                6 if depth < DEPTH_MAX => Held::Own(self.map(field.bytes()?, depth + 1)?),
+                5..=7 => Held::Own(Value::Binary(field.bytes()?.to_vec())),
                 _ => continue,
             };
         }
         Ok(value)
+    }
+
+    fn array(&mut self, message: &[u8], depth: usize) -> Result<Value> {
+        let items = wire::repeated(message, 1).map(|item| Ok(self.any(item?, depth)?.into_value()));
+        items.collect::<Result<_>>().map(Value::Array)
+    }
+
+    fn map(&mut self, message: &[u8], depth: usize) -> Result<Value> {
+        let pairs = wire::repeated(message, 1).map(|pair| {
+            let (name, value) = self.pair(pair?, depth)?;
+            Ok((name.into_owned(), value.into_value()))
+        });
+        pairs.collect::<Result<_>>().map(map)
     }
 }
 

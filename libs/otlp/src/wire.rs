@@ -1,5 +1,6 @@
 //! Reads the fields of a Protobuf message without copying them (<https://protobuf.dev/programming-guides/encoding>).
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use blockdb::{Error, Result};
@@ -88,17 +89,17 @@ impl<'a> Field<'a> {
     }
 
     /// The value of a `string`. A byte that is not UTF-8 becomes `\xNN`.
-    pub fn text(self) -> Result<String> {
+    pub fn text(self) -> Result<Cow<'a, str>> {
         let bytes = self.bytes()?;
         if let Ok(text) = str::from_utf8(bytes) {
-            return Ok(text.to_owned());
+            return Ok(Cow::Borrowed(text));
         }
         let mut text = String::with_capacity(bytes.len());
         for chunk in bytes.utf8_chunks() {
             text.push_str(chunk.valid());
             text.extend(chunk.invalid().escape_ascii().map(char::from));
         }
-        Ok(text)
+        Ok(Cow::Owned(text))
     }
 
     fn wrong_type(self) -> Error {

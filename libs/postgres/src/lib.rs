@@ -34,6 +34,6 @@ mod threads;
 pub mod values;
 
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
-pub use follow::{Removed, check, follow, remove};
+pub use follow::{Removed, check, follow, followed_tables, remove};
 pub use progress::{Phase, Progress, Status, Weight};
 pub use settings::{Settings, split_names};

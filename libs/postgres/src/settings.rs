@@ -1,6 +1,8 @@
 //! What to follow, and the names that result from it.
 
+use blockdb::text::hex;
 use blockdb::{Error, Result};
+use ring::digest::{SHA256, digest};
 
 use crate::client::Address;
 
@@ -135,15 +137,21 @@ impl TableName {
         format!("{}.{}", identifier(&self.schema), identifier(&self.table))
     }
 
-    /// The name of its collection. Characters that a collection's name cannot have become `_`.
+    /// The name of its collection. Characters that a collection's name cannot have become `_`. Names in other scripts
+    /// would then differ only in their lengths, so they end with a hash.
     pub fn collection(&self, prefix: &str) -> String {
         let name = match self.schema.as_str() {
             "public" => self.table.clone(),
             schema => format!("{schema}.{}", self.table),
         };
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        let name: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
-        format!("{prefix}{name}")
+        let plain: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
+        if name.is_ascii() {
+            return format!("{prefix}{plain}");
+        }
+        let rest = plain.trim_matches(|c: char| !c.is_ascii_alphanumeric());
+        let hash = hex(&digest(&SHA256, name.as_bytes()).as_ref()[..4]);
+        format!("{prefix}{}-{hash}", if rest.is_empty() { "table" } else { rest })
     }
 }
 
@@ -182,6 +190,13 @@ fn identifiers(text: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tables_with_names_in_other_scripts_get_collections_of_their_own() {
+        let names = ["заказы", "товары", "\"Größe\"", "sales.\"a b\""];
+        let found = names.map(|name| TableName::parse(name).unwrap().collection(""));
+        assert_eq!(found, ["table-c359203e", "table-f099f471", "Gr__e-aedc3f80", "sales.a_b"]);
+    }
 
     #[test]
     fn a_comma_in_quotes_belongs_to_the_name() {

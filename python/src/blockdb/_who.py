@@ -36,8 +36,9 @@ CONTROL = re.compile(r"\s*(BEGIN|START|COMMIT|END|ROLLBACK|ABORT|PREPARE)\b", re
 NESTED_WRITE = re.compile(
     r"\s*(WITH|EXPLAIN)\b.*\b(INSERT|UPDATE|DELETE|MERGE)\b", re.IGNORECASE | re.DOTALL
 )
-#: `SELECT f(…)` without a table, or `SELECT … FROM f(…)`.
+#: `VALUES (f(…))`, `SELECT f(…)` without a table, or `SELECT … FROM f(…)`.
 FUNCTION = re.compile(
+    r"\s*VALUES\b|"
     r"\s*SELECT\s+(?:(?!pg_)[\w.]+\s*\((?!.*\bFROM\b)|[\w\s,.*]+\bFROM\s+(?!pg_)[\w.]+\s*\()",
     re.IGNORECASE | re.DOTALL,
 )

@@ -19,6 +19,7 @@ use blockdb::collection::name::validate_name;
 use blockdb::host::supervision;
 use blockdb::{Code, Error, Result};
 use blockdb_otlp::framing::{self, HEAD_BYTES};
+use blockdb_otlp::trace::{TRACE_ID, TRACE_INDEX};
 use blockdb_otlp::{Batch, Encoding, Signal, Stored};
 use bytes::Bytes;
 use http_body::Frame;
@@ -197,7 +198,8 @@ fn store(app: &App, name: &str, read: impl FnOnce() -> Result<Batch>) -> Result<
             format!("collection {name:?} was dropped during the request"),
         ),
         Code::CollectionNotFound => error.note(format!(
-            "this token may not create it, so run `blockdb create {name}` with one that may"
+            "this token may not create it, so run `blockdb create {name}` and \
+             `blockdb index create {name} {TRACE_INDEX} {TRACE_ID} --sparse` with one that may"
         )),
         _ => error,
     })

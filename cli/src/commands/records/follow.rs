@@ -19,7 +19,7 @@ use crate::interrupt;
 use crate::output::{Format, Output, note, printable, progress_bar};
 
 /// The budget of an embedded database. A follower mostly writes, so a larger cache would hardly help it.
-const MEMORY_MB: u64 = 48;
+const MEMORY_MB: u64 = 32;
 const DRAW_INTERVAL: Duration = Duration::from_millis(250);
 /// Without a terminal, the status is printed when the state changes, and after this many intervals.
 const DRAWS_PER_LINE: u32 = 240;
@@ -78,8 +78,8 @@ docs/guides/postgres.md describes the records, the rights and gaps.")]
 pub struct Follow {
     #[command(flatten)]
     source: Source,
-    /// Tables to follow, with commas between them
-    #[arg(long, value_name = "TABLES", required_unless_present = "remove")]
+    /// Tables to follow, with commas between them [default with --resync: those of the last run]
+    #[arg(long, value_name = "TABLES", required_unless_present_any = ["remove", "resync"])]
     tables: Vec<String>,
     /// Columns that are never stored, as table.column. They stay excluded in later runs
     #[arg(long, value_name = "COLUMNS")]
@@ -99,6 +99,9 @@ impl Follow {
             return remove(cli, &settings, output);
         }
         (settings.exclude, settings.resync) = (names(&self.exclude), self.resync);
+        if settings.tables.is_empty() && cli.has_database() {
+            settings.tables = blockdb_postgres::followed_tables(&cli.open_to_read()?, &settings)?;
+        }
         settings.validate()?;
         let format = output.format();
         // A mistyped address must not leave an empty database, or an endless wait.

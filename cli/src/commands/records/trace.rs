@@ -37,8 +37,8 @@ impl Trace {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let collections = self.collections(&cli.open_to_read()?, cli, output)?;
         let nodes = trace::read(&collections, &self.id)?;
+        let names: Vec<&str> = collections.iter().map(Collection::name).collect();
         if nodes.is_empty() {
-            let names: Vec<&str> = collections.iter().map(Collection::name).collect();
             let place = match names.is_empty() {
                 true => "because no collection has logs or spans".to_owned(),
                 false => format!("in {}", names.join(", ")),
@@ -57,10 +57,11 @@ impl Trace {
         let begin = first_ns.map(|ns| format!(" at {}", Timestamp::from_micros(ns / 1000)));
         let counts = [counted(spans, "span"), counted(nodes.len() - spans, "log record")];
         output.line(&format!(
-            "trace {}{}: {}",
+            "trace {}{}: {} in {}",
             self.id,
             begin.unwrap_or_default(),
-            counts.join(", ")
+            counts.join(" and "),
+            names.join(", ")
         ))?;
         output.line(&format!("{:>10}  {:>10}", "start", "duration"))?;
         for node in &nodes {
@@ -79,6 +80,20 @@ impl Trace {
                 .map(|name| db.collection(name).describe())
                 .collect::<Result<Vec<_>>>()?,
         };
+        if self.collection.is_empty() {
+            infos.retain(|info| match db.collection(&info.name).count() {
+                Err(error) if error.code() == Code::PermissionDenied => {
+                    let name = quoted(&info.name);
+                    note(
+                        output.format(),
+                        &format!("{name} is left out, because you may not read it"),
+                    );
+                    false
+                }
+                // The search reports any other error.
+                _ => true,
+            });
+        }
         infos.sort_by(|a, b| a.name.cmp(&b.name));
         infos.dedup_by(|a, b| a.name == b.name);
         for info in
@@ -129,7 +144,7 @@ fn line(node: &Node, first_ns: i64) -> Result<String> {
 /// The beginning of a field as text.
 fn shown(fields: &Object, name: &str) -> Result<Option<String>> {
     let mut text = match fields.get(name) {
-        None => return Ok(None),
+        None | Some(Value::Null) => return Ok(None),
         Some(Value::String(text)) => text.clone(),
         Some(other) => {
             let json = serde_json::to_string(other);

@@ -2,6 +2,9 @@
 //!
 //! A document is walked together with the parts of the schema. So a mark can be behind `$ref` and in unions, and a
 //! schema can be recursive. The document need not be valid, because it can be older or newer than the schema.
+//!
+//! As in queries, a dot in a name can also separate two names. So the marks of `{"a.b": …}` and of `{"a": {"b": …}}` apply to
+//! documents of both forms.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +18,16 @@ use crate::error::{Error, Result};
 /// The annotation.
 pub(super) const MARK: &str = "x-subject";
 
+/// A declared field whose name has matched up to a dot: the rest of its name, and its part.
+type Begun<'m> = (&'m str, PartId);
+
 /// The marks of one schema.
 pub struct SubjectMarks<'s> {
     parts: Vec<Part<'s>>,
     /// For each part, whether a mark can be reached from it. The walk skips the other parts.
     leads_to_mark: Vec<bool>,
+    /// Whether a declared name has a dot.
+    has_dotted_names: bool,
 }
 
 impl<'s> SubjectMarks<'s> {
@@ -30,12 +38,18 @@ impl<'s> SubjectMarks<'s> {
         let mut parts = parse::parse(source, false, &mut faults);
         reference::resolve(&mut parts, &mut faults);
         let leads_to_mark = leading_to_marks(&parts.list);
-        leads_to_mark[0].then_some(SubjectMarks { parts: parts.list, leads_to_mark })
+        let has_dotted_names =
+            parts.list.iter().flat_map(|part| &part.properties).any(|(name, _)| name.contains('.'));
+        leads_to_mark[0].then_some(SubjectMarks {
+            parts: parts.list,
+            leads_to_mark,
+            has_dotted_names,
+        })
     }
 
     /// Passes each value in a marked field of `document` to `visit`. The items of an array are passed one by one.
     pub fn for_each_value(&self, document: &Value, visit: &mut dyn FnMut(&Value)) {
-        self.walk(vec![0], document, visit);
+        self.walk(vec![0], &[], document, visit);
     }
 
     /// Whether a field that this dotted path can mean is marked.
@@ -60,17 +74,24 @@ impl<'s> SubjectMarks<'s> {
                         let entry = open.entry(rest.text().len()).or_insert((rest, Vec::new()));
                         entry.1.extend(children);
                     }
-                    None => self.walk(children.collect(), &text, &mut |_| is_marked = true),
+                    None => self.walk(children.collect(), &[], &text, &mut |_| is_marked = true),
                 }
             }
         }
         is_marked
     }
 
-    /// `first` are the parts that the parent value assigns to `value`. The depth of documents limits the recursion.
-    fn walk(&self, first: Vec<PartId>, value: &Value, visit: &mut dyn FnMut(&Value)) {
+    /// `first` are the parts that the parent value assigns to `value`, and `begun` the names that continue in it. The depth of
+    /// documents limits the recursion.
+    fn walk(
+        &self,
+        first: Vec<PartId>,
+        begun: &[Begun<'_>],
+        value: &Value,
+        visit: &mut dyn FnMut(&Value),
+    ) {
         let applied = self.applied(first, value);
-        if applied.is_empty() {
+        if applied.is_empty() && begun.is_empty() {
             return;
         }
         let parts = || applied.iter().map(|at| &self.parts[*at]);
@@ -78,10 +99,12 @@ impl<'s> SubjectMarks<'s> {
             Value::Object(fields) => {
                 for (name, field) in fields.iter() {
                     let children = parts().flat_map(|part| part.children(name));
-                    self.walk(children.map(|(child, _)| child).collect(), field, visit);
+                    let (mut next, inner) = self.across_dots(&applied, begun, name);
+                    next.extend(children.map(|(child, _)| child));
+                    self.walk(next, &inner, field, visit);
                     let names: Vec<PartId> = parts().filter_map(|part| part.names).collect();
                     if !names.is_empty() {
-                        self.walk(names, &Value::String(name.to_owned()), visit);
+                        self.walk(names, &[], &Value::String(name.to_owned()), visit);
                     }
                 }
             }
@@ -96,12 +119,43 @@ impl<'s> SubjectMarks<'s> {
                             next.push(*at);
                         }
                     }
-                    self.walk(next, item, visit);
+                    self.walk(next, begun, item, visit);
                 }
             }
             _ if parts().any(|part| part.is_subject) => visit(value),
             _ => {}
         }
+    }
+
+    /// Follows the declared names along the words between the dots of `name`, from an object with the parts `applied`.
+    /// Returns the parts of the names that end with it, and the names that continue in its value.
+    fn across_dots<'m>(
+        &'m self,
+        applied: &[PartId],
+        begun: &[Begun<'m>],
+        name: &str,
+    ) -> (Vec<PartId>, Vec<Begun<'m>>) {
+        if !self.has_dotted_names && !name.contains('.') {
+            return (Vec::new(), Vec::new());
+        }
+        let (mut parts, mut begun) = (applied.to_vec(), begun.to_vec());
+        for (index, word) in name.split('.').enumerate() {
+            if index > 0 {
+                parts = self.applied(parts, &Value::Object(Object::new()));
+            }
+            let declared = parts.iter().flat_map(|at| &self.parts[*at].properties);
+            let names = declared.map(|(name, part)| (&**name, *part)).chain(begun);
+            let (mut ended, mut continued) = (Vec::new(), Vec::new());
+            for (name, part) in names.filter(|(_, part)| self.leads_to_mark[*part]) {
+                match name.split_once('.') {
+                    None if name == word => ended.push(part),
+                    Some((first, rest)) if first == word => continued.push((rest, part)),
+                    _ => {}
+                }
+            }
+            (parts, begun) = (ended, continued);
+        }
+        (parts, begun)
     }
 
     /// Returns `open` with all parts that apply to the same value, as far as they lead to a mark.

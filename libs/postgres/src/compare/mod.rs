@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::client::{Connection, Mode};
 use crate::history::followed::{Followed, Rows};
-use crate::history::gaps::Replication;
+use crate::history::gaps::{Replication, check_owner};
 use crate::history::journal::{Journal, Source};
 use crate::history::merge::{Pair, differing, merge};
 use crate::history::{CHANGE, ENDED, MISSING, target};
@@ -20,6 +20,7 @@ use crate::lsn::Lsn;
 use crate::progress::{Phase, Progress};
 use crate::settings::{Settings, TableName};
 use crate::source::server::{self, Server};
+use crate::source::slot::Slot;
 use crate::source::snapshot::{Snapshot, Supervisor};
 use crate::source::table::{Drift, Table};
 use crate::source::{catalog, connect, passing, refuse};
@@ -223,8 +224,10 @@ impl Moment {
         loop {
             // The journal is read after the lock, so that a follower that has ended cannot move it any more.
             let is_running = server::is_locked(sql, &name)?;
+            let slot = Slot::read(sql, &name)?.filter(|_| is_running);
             let db = db.refreshed()?;
             let journal = Journal::load(&db, settings.journal())?;
+            check_owner(&name, slot.as_ref(), &journal)?;
             if journal.source.needs_snapshot() && !is_final {
                 return not_ready(sql);
             }

@@ -127,6 +127,13 @@ pub fn check(settings: &Settings) -> Result<()> {
     prepare::check(settings, &mut connect(&settings.address, Mode::Sql)?)
 }
 
+/// The tables that the history in `db` follows, as [`Settings::tables`] names them. Empty if it has none.
+pub fn followed_tables(db: &Db, settings: &Settings) -> Result<Vec<String>> {
+    settings.validate_names()?;
+    let names = Journal::load(db, settings.journal())?.source.names();
+    Ok(names.iter().map(ToString::to_string).collect())
+}
+
 /// What [`remove`] has found and removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Removed {

@@ -181,12 +181,22 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
         problems.extend(described.problems.iter().cloned());
         exclude(&mut followed, &described.table, &exclusions, &mut problems);
         problems.extend(column_problems(&followed, &described, &server));
-        if let Some(other) =
-            wanted.iter().find(|other| other.followed.collection == followed.collection)
-        {
+        let earlier = known.iter().flat_map(|source| &source.tables);
+        let mut others = wanted.iter().map(|other| &other.followed).chain(earlier);
+        let collides = |other: &&Followed| {
+            other.collection == followed.collection
+                && other.table.name != *name
+                && other.table.oid != described.table.oid
+        };
+        if let Some(other) = others.find(collides) {
             problems.push(format!(
                 "the tables {} and {name} would both be stored in {}; follow one with another --name and --prefix",
-                other.followed.table.name, followed.collection
+                other.table.name, followed.collection
+            ));
+        }
+        if followed.collection == settings.journal() {
+            problems.push(format!(
+                "the table {name} would be stored in the journal; choose another --name"
             ));
         }
         if let Err(error) = blockdb::collection::name::validate_name(&followed.collection) {
@@ -222,8 +232,10 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
 
 /// The journal's entry for a table. It inherits the exclusions of all entries with its name or its OID.
 fn entry(settings: &Settings, known: Option<&Source>, server: &Server, table: &Table) -> Followed {
-    let collection = table.name.collection(&settings.prefix);
     let entries = known.map_or(&[][..], |source| &source.tables);
+    let named = entries.iter().rfind(|entry| entry.table.name == table.name);
+    let collection =
+        named.map_or_else(|| table.name.collection(&settings.prefix), |it| it.collection.clone());
     let has_same_oids = known.is_some_and(|source| source.identity == server.identity);
     let is_same = |entry: &Followed| has_same_oids && entry.table.oid == table.oid;
     let earlier = entries.iter().rfind(|entry| entry.collection == collection);

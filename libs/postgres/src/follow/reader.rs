@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The memory that an item needs in addition to its message.
 const ITEM_BYTES: usize = 400;
 /// The reader waits while the writer has this much to do.
-const QUEUE_BYTES_MAX: usize = 8 << 20;
+const QUEUE_BYTES_MAX: usize = 4 << 20;
 const REPORT_INTERVAL_US: u64 = 250_000;
 /// The server answers each report, unless it is busy with a large transaction.
 const SILENCE_US_MAX: u64 = 120_000_000;

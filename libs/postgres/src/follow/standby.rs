@@ -1,15 +1,17 @@
 //! Waits while another follower has the source. A request for a new snapshot reaches that follower through the journal, so
 //! it cannot reach the follower of another history.
 
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Result};
 
 use super::{Follower, PAUSE_MS_MIN};
 use crate::client::Connection;
 use crate::history::followed::Rows;
-use crate::history::journal::{Event, Journal};
+use crate::history::gaps::check_owner;
+use crate::history::journal::{Event, Journal, Source};
 use crate::progress::Phase;
-use crate::source::server;
+use crate::settings::Settings;
 use crate::source::slot::Slot;
+use crate::source::{refuse, server};
 
 /// The reason of a gap that only `--resync` has caused.
 pub(super) const REQUESTED: &str = "a new snapshot was requested";
@@ -35,8 +37,7 @@ pub(super) fn wait(
     loop {
         follower.check_stop()?;
         let has_lock = server::try_lock(sql, &name)?;
-        // Only stored positions are confirmed. So a journal that is read after the slot cannot be behind it.
-        let slot = Slot::read(sql, &name)?.filter(|slot| slot.is_active && slot.is_suitable);
+        let slot = Slot::read(sql, &name)?;
         let mut journal = Journal::load(db, settings.journal())?;
         if *resync == Resync::Passed && !journal.source.needs_snapshot() {
             *resync = Resync::No;
@@ -45,21 +46,13 @@ pub(super) fn wait(
         if has_lock {
             return Ok(());
         }
-        let stored = journal.position.lsn;
-        if slot.is_some_and(|it| journal.is_new() || (stored.is_some() && it.confirmed > stored)) {
-            return Err(Error::new(
-                Code::PreconditionFailed,
-                format!(
-                    "a running follower uses the slot {name} for another history, and this database is a copy or \
-                     lacks it; use the --db and --prefix of that follower, or begin a new history with another --name"
-                ),
-            ));
-        }
+        check_owner(&name, slot.as_ref(), &journal)?;
         progress.hold(
             Phase::Standby,
             &format!("another follower has the slot {name}; waiting for its end"),
         );
         if *resync == Resync::Wanted && !journal.is_new() {
+            check_same_tables(settings, &journal.source)?;
             match request_snapshot(&mut journal) {
                 // The other follower has committed first.
                 Err(error) if error.code() == Code::Conflict => continue,
@@ -73,6 +66,21 @@ pub(super) fn wait(
         }
         follower.pause(5 * PAUSE_MS_MIN);
     }
+}
+
+/// The running follower would take the snapshot with its own tables and exclusions.
+fn check_same_tables(settings: &Settings, source: &Source) -> Result<()> {
+    let (wanted, known) = (settings.table_names()?, source.names());
+    let is_excluded = |(table, column): &(_, String)| {
+        source.active().any(|it| it.table.name == *table && it.excluded_names.contains(column))
+    };
+    let has_same_names = wanted.len() == known.len() && wanted.iter().all(|it| known.contains(it));
+    if has_same_names && settings.exclusions()?.iter().all(is_excluded) {
+        return Ok(());
+    }
+    let problem = "a follower with other tables or exclusions is running; start it with the new ones, \
+                   or run --resync without --tables and --exclude";
+    refuse(&[problem.to_owned()])
 }
 
 /// Records a gap in each table. The next commit of the running follower then fails, and it reads the journal again.

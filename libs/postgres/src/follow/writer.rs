@@ -125,6 +125,10 @@ impl<'a, 'j> Writer<'a, 'j> {
                 let row = row.map(|(key, row)| {
                     self.complete(table, &key, row).map(|document| (key, document))
                 });
+                let ended = match ended {
+                    Some((key, _)) if self.is_forgotten(table, &key)? => None,
+                    ended => ended,
+                };
                 for (key, document) in ended.into_iter().chain(row.transpose()?) {
                     self.push(table, key, document);
                 }
@@ -195,6 +199,12 @@ impl<'a, 'j> Writer<'a, 'j> {
             change.insert(MISSING, texts(missing));
         }
         document(&self.journal.source.tables[table].table.name, key, fields, change)
+    }
+
+    /// Whether the key is personal and has no record. Its end would bring an erased key back.
+    fn is_forgotten(&mut self, table: usize, key: &str) -> Result<bool> {
+        let is_personal = self.journal.source.tables[table].has_personal_keys;
+        Ok(is_personal && self.newest(table, key.to_owned())?.is_none())
     }
 
     fn index_pending(&mut self) {

@@ -7,6 +7,7 @@ use super::journal::Journal;
 use crate::client::Connection;
 use crate::lsn::Lsn;
 use crate::source::publication::Publication;
+use crate::source::refuse;
 use crate::source::server::{self, Server};
 use crate::source::slot::Slot;
 use crate::source::table::Table;
@@ -95,4 +96,18 @@ impl Replication {
             return None;
         })
     }
+}
+
+/// Fails if `slot` is read by the follower of another history than that of `journal`, which must be read after `slot`.
+/// A follower confirms only stored positions, so its own journal cannot be behind.
+pub(crate) fn check_owner(name: &str, slot: Option<&Slot>, journal: &Journal<'_>) -> Result<()> {
+    let stored = journal.position.lsn;
+    let is_behind = |slot: &Slot| journal.is_new() || (stored.is_some() && slot.confirmed > stored);
+    if !slot.is_some_and(|slot| slot.is_active && slot.is_suitable && is_behind(slot)) {
+        return Ok(());
+    }
+    refuse(&[format!(
+        "a running follower uses the slot {name} for another history, and this database is a copy or lacks it; \
+         use the --db and --prefix of that follower, or begin a new history with another --name"
+    )])
 }

@@ -19,12 +19,12 @@ pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
     let mut add = |fault: String, advice: String| {
         problems.push(format!("the collection {name} {fault}; {advice}"))
     };
-    let accepts_all =
-        |source: &serde_json::Value| source.as_object().is_some_and(|rules| rules.is_empty());
     if info.schema.as_ref().is_some_and(|schema| !accepts_all(&schema.source)) {
         add(
             "has a schema, which can refuse or change rows".to_owned(),
-            format!("run `echo '{{}}' | blockdb schema set {name} -`"),
+            format!(
+                "keep only its keywords properties and x-subject, or run `echo '{{}}' | blockdb schema set {name} -`"
+            ),
         );
     }
     for index in info.indexes.iter().filter(|index| index.unique) {
@@ -46,6 +46,16 @@ pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
         add(format!("takes its keys from the field {field}"), "use another --prefix".to_owned());
     }
     problems
+}
+
+/// Whether a schema only describes fields, for example to mark those that identify a person.
+fn accepts_all(schema: &serde_json::Value) -> bool {
+    schema.as_object().is_some_and(|rules| {
+        rules.iter().all(|(keyword, rule)| match keyword.as_str() {
+            "properties" => rule.as_object().is_some_and(|fields| fields.values().all(accepts_all)),
+            other => ["x-subject", "$schema", "title", "description"].contains(&other),
+        })
+    })
 }
 
 /// Creates the collection, or adds the settings that it lacks. Returns its id.

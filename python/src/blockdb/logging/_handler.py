@@ -7,6 +7,7 @@ import logging
 import multiprocessing
 import multiprocessing.util
 import os
+import re
 import threading
 import weakref
 
@@ -136,6 +137,11 @@ def _place(db: str | os.PathLike[str] | Database) -> str | Database:
     if place in ("", ":memory:"):
         raise InvalidArgument(
             f"db must be a folder, the address of a server or a blockdb.Database, got {db!r}"
+        )
+    if re.fullmatch(r"[^/\\]+:\d{1,5}", place) and not os.path.exists(place):
+        raise InvalidArgument(
+            f"{place} looks like the address of a server; write http://{place}, "
+            f"or ./{place} for a folder"
         )
     # The program may change its working directory before the first line.
     return place if "://" in place else os.path.abspath(place)

@@ -49,6 +49,36 @@ fn everything_about_a_person_is_erased_and_reported() {
 }
 
 #[test]
+fn a_mark_finds_a_field_with_dots_in_each_form_that_a_query_finds() {
+    let schemas = [
+        doc! { "properties": { "a.b.c": { "x-subject": true } } },
+        doc! { "properties": { "a": { "properties": { "b.c": { "x-subject": true } } } } },
+        doc! { "properties": { "a.b": { "properties": { "c": { "x-subject": true } } } } },
+        doc! { "properties": { "a": { "properties": { "b": { "properties": { "c": { "x-subject": true } } } } } } },
+    ];
+    let documents = [
+        doc! { "a.b.c": "ada" },
+        doc! { "a": { "b.c": "ada" } },
+        doc! { "a.b": { "c": "ada" } },
+        doc! { "a": [{ "b": { "c": ["ada"] } }] },
+        doc! { "a": "ada", "a.b": "ada", "a.b.c.d": "ada", "a.bc": "ada", "b.c": "ada", "c": "ada" },
+        doc! { "x": { "a.b.c": "ada" }, "a": { "x": { "b.c": "ada" }, "c": "ada" } },
+    ];
+    for schema in schemas {
+        let (db, _) = open();
+        let marked = CollectionOptions::new().schema(schema.try_to_object().unwrap());
+        let logs = db.create_collection("logs", marked).unwrap();
+        for document in &documents {
+            logs.insert(document.clone()).unwrap();
+        }
+        let found = || logs.find(doc! { "a.b.c": "ada" }).unwrap().iter().unwrap().count();
+        assert_eq!(found(), 4);
+        assert_eq!(db.erase_subject("ada", "request 1").unwrap().records(), 4, "{schema:?}");
+        assert_eq!(found(), 0);
+    }
+}
+
+#[test]
 fn a_subject_matches_only_the_number_that_is_written_the_same() {
     let (db, _) = open();
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };

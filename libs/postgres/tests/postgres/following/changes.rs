@@ -152,6 +152,7 @@ fn an_erased_personal_key_stays_in_no_record_and_does_not_return_with_a_migratio
     let Some(pair) = Pair::with(schema) else { return };
     let options = CollectionOptions::new().revisions(true).set("personal_keys", true);
     let users = pair.db.create_collection("users", options).unwrap();
+    users.set_schema(&blockdb::doc! { "properties": { "mail": { "x-subject": true } } }).unwrap();
     let running = &mut pair.follow("users");
     pair.change(running, "UPDATE users SET mail = 'ada@new' WHERE mail = 'ada@old'");
     let all = EraseOptions {
@@ -170,4 +171,6 @@ fn an_erased_personal_key_stays_in_no_record_and_does_not_return_with_a_migratio
     );
     assert!(!left.contains("ada@old"), "{left}");
     assert_eq!(pair.compare().0, ["Inserted users bob@x"]);
+    pair.change(running, "DELETE FROM users WHERE mail = 'bob@x'");
+    assert_eq!(users.get("bob@x").unwrap(), None);
 }

@@ -1,7 +1,7 @@
 //! A follower stops at each gap, and continues only after it has recorded it.
 
 use blockdb::{Code, Db};
-use blockdb_postgres::{Phase, Settings, remove};
+use blockdb_postgres::{Phase, Progress, Settings, compare, remove};
 
 use super::{JOURNAL, Pair, SLOT, assert_has, wait};
 use crate::server::Server;
@@ -68,6 +68,8 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     pair.db = Db::open(&restored).unwrap();
     let resync = Settings { resync: true, ..pair.settings("t") };
     assert_has(&pair.refusal(resync), &["for another history"]);
+    let compared = compare(&pair.db, &pair.settings(""), &Progress::new(|_, _| {}), |_| Ok(()));
+    assert_has(compared.unwrap_err().detail(), &["for another history"]);
     drop(original);
     pair.released();
     assert_has(&pair.refusal(pair.settings("t")), &["trial restore"]);
@@ -140,6 +142,13 @@ fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
     let Some(pair) = Pair::with(SCHEMA) else { return };
     let mut running = pair.follow("t");
     pair.sql("ALTER TABLE t ALTER v TYPE int USING CASE id WHEN 2 THEN 9 ELSE v END");
+    let excluding = Settings { exclude: vec!["t.v".into()], ..pair.settings("t") };
+    for other in [excluding, pair.settings("t,other")] {
+        assert_has(
+            &pair.refusal(Settings { resync: true, ..other }),
+            &["other tables or exclusions"],
+        );
+    }
     let mut asking = pair.start(Settings { resync: true, ..pair.settings("t") });
     wait(|| asking.notes().contains("has stored the differences"));
     assert_eq!(
@@ -153,4 +162,13 @@ fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
     asking.reach(Phase::Following);
     assert_eq!(pair.events("gap").len(), 1);
     pair.assert_equal();
+}
+
+#[test]
+fn another_table_does_not_continue_a_collection_that_has_its_name() {
+    let schema =
+        r#"CREATE TABLE "a+b" (id int PRIMARY KEY); CREATE TABLE "a b" (id int PRIMARY KEY)"#;
+    let Some(pair) = Pair::with(schema) else { return };
+    drop(pair.follow(r#""a+b""#));
+    assert_has(&pair.refusal(pair.settings(r#""a b""#)), &["would both be stored in a_b"]);
 }
