@@ -94,8 +94,7 @@ class Handler(logging.Handler):
         previous call.
         """
         has_passed = self._outbox.drain(timeout_s)
-        known, self._lost = self._lost, self._outbox.store.lost
-        return has_passed and known == self._lost
+        return self._outbox.store.take_lost() == 0 and has_passed
 
     def flush(self) -> None:
         """Like `drain`, but returns at once if an earlier call has waited in vain."""
@@ -113,7 +112,6 @@ class Handler(logging.Handler):
     def _start(self) -> None:
         """Begins with an empty buffer. After a fork, the parent writes the earlier lines."""
         self._is_ending = False
-        self._lost = 0
         self._outbox = Outbox(Store(self._target), self._bytes_max)
         self._stop = weakref.finalize(self, self._outbox.stop)
         self._stop.atexit = False

@@ -57,8 +57,7 @@ class Store:
     def __init__(self, target: Target) -> None:
         self.target = target
         self._db: Database | None = None
-        self.lost = 0
-        """The number of lines that the collection has refused even as text."""
+        self._lost = self._taken_lost = 0
         self._has_warned = False
         # These are held during native calls. A child that is forked in the middle of one can
         # inherit a held lock, such as that of a value which is initialised at its first use.
@@ -78,8 +77,13 @@ class Store:
         notices = [(key, refused_notice(*original)) for key, original in originals.items()]
         for (key, _), _ in self._insert(notices, is_repeat):
             line, reason = originals[key]
-            self.lost += 1
+            self._lost += 1
             warn(f"this line is not stored ({reason}): {as_text(line)}")
+
+    def take_lost(self) -> int:
+        """The number of lines since the previous call that were refused even as text."""
+        taken, self._taken_lost = self._taken_lost, self._lost
+        return self._taken_lost - taken
 
     def close(self) -> None:
         """Closes the database, unless it belongs to the program. The next write opens it again."""
