@@ -108,6 +108,22 @@ def test_rejected_records_are_a_partial_success(server: Server, tmp_path: Path) 
     assert server.count("logs") == 1
 
 
+def test_trace_leaves_out_a_collection_that_the_token_may_not_read(
+    serve: Callable[..., Server],
+) -> None:
+    server = serve("--auth")
+    server.token = (server.folder / "global_metadata/admin.token").read_text().strip()
+    server.run("role", "set", "mixed", "read@logs", "write@old")
+    mixed = server.run("token", "create", "mix", "--role", "mixed").strip()
+    server.token = server.run("token", "create", "app", "--role", "writer").strip()
+    for name in ("logs", "old"):
+        server.run("create", name)
+        server.run("index", "create", name, "by_trace", "trace_id", "--sparse")
+        server.run("insert", name, f'{{"trace_id": "{"ab" * 16}"}}')
+    server.token = mixed
+    assert server.run("trace", "ab" * 16).splitlines()[0].endswith("1 log record in logs")
+
+
 def test_tokens_roles_and_tenants_apply(serve: Callable[..., Server]) -> None:
     server = serve("--auth")
     server.token = (server.folder / "global_metadata/admin.token").read_text().strip()
