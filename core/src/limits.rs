@@ -168,6 +168,8 @@ pub const AGGREGATE_BYTES_MAX: u64 = 64 << 20;
 pub const AGGREGATE_PASSES_MAX: u64 = 64;
 /// Memory for the groups that an aggregation returns. They are sorted together, and returned as one list.
 pub const AGGREGATE_RESULT_BYTES_MAX: u64 = 256 << 20;
+/// Fields that the setting `columns` names or forbids, and columns that one query reads. It holds a stripe of each in memory.
+pub const NAMED_COLUMNS_MAX: usize = 32;
 /// Paths of one projection.
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
 /// Length of a text that counts as a number. With at most three digits of an exponent, it bounds the size of a sum.

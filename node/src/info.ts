@@ -33,6 +33,8 @@ export interface Settings {
   personalKeys?: boolean
   /** The field that marks ended records. `scan`, `find` and `count` leave them out. */
   endedField?: string | null
+  /** Fields that always have columns, such as `action,user`. A leading `-` forbids a field, and `-*` all others. */
+  columns?: string | null
   /** Not stored. Confirms a change that erases records at once, hides held records, or sets a minimum above ten years. */
   confirm?: boolean
 }

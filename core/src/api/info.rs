@@ -163,6 +163,9 @@ pub struct SettingsInfo {
     /// True if an erasure removes the key too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub personal_keys: bool,
+    /// Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub columns: Option<String>,
 }
 
 impl CollectionInfo {
@@ -196,6 +199,7 @@ impl CollectionInfo {
                 retain_max_days: settings.retain_max_days,
                 ended_field: settings.ended_field.clone(),
                 personal_keys: settings.personal_keys,
+                columns: settings.columns.clone(),
             },
             schema: descriptor.schema.as_ref().and_then(SchemaInfo::of),
             indexes: descriptor

@@ -1,6 +1,7 @@
 //! The settings of a collection, with their defaults and two text forms: the object in a system
 //! record, and `KEY=VALUE` arguments of the command line.
 
+use crate::collection::columns::ColumnChoice;
 use crate::collection::query::FieldPath;
 use crate::collection::query::path::argument;
 use crate::disk::compression::Compression;
@@ -41,6 +42,8 @@ pub struct Settings {
     pub personal_keys: bool,
     /// The field that marks ended records. Scans, queries and counts leave them out.
     pub ended_field: Option<String>,
+    /// The fields that always or never have columns ([`ColumnChoice`]).
+    pub columns: Option<String>,
 }
 
 /// The name of a flag among the changes of settings. It is not stored. It confirms a change that erases records at once,
@@ -83,6 +86,7 @@ impl Default for Settings {
             retain_max_days: 0,
             personal_keys: false,
             ended_field: None,
+            columns: None,
         }
     }
 }
@@ -206,6 +210,15 @@ impl Settings {
                 field.as_deref().map(FieldPath::parse).transpose()?;
                 self.ended_field = field;
             }
+            "columns" => {
+                self.columns = match value {
+                    Value::Array(_) => {
+                        return Err(wrong(key, "one text such as \"action,user\"", value));
+                    }
+                    _ => text(key, value)?.filter(|list| !list.trim().is_empty()),
+                };
+                ColumnChoice::parse(self.columns.as_deref())?;
+            }
             "compression" => {
                 self.compression = match value {
                     Value::Null => default.compression,
@@ -218,7 +231,7 @@ impl Settings {
                 return Err(Error::invalid(format!(
                     "there is no setting {key:?}; settings are block_records, seal_interval_ms, \
                      revisions, key_field, compression, flush_bytes, flush_interval_ms, description, \
-                     retain_min_days, retain_max_days, personal_keys, ended_field"
+                     retain_min_days, retain_max_days, personal_keys, ended_field, columns"
                 )));
             }
         }
@@ -250,6 +263,9 @@ impl Settings {
         }
         if let Some(field) = &self.ended_field {
             object.insert("ended_field", Value::String(field.clone()));
+        }
+        if let Some(list) = &self.columns {
+            object.insert("columns", Value::String(list.clone()));
         }
         object
     }
@@ -288,7 +304,9 @@ pub fn parse_change(word: &str) -> Result<(String, Value)> {
         "true" => Value::Bool(true),
         "false" => Value::Bool(false),
         _ => match value.parse::<i64>() {
-            Ok(number) if !matches!(key, "key_field" | "description" | "ended_field") => {
+            Ok(number)
+                if !matches!(key, "key_field" | "description" | "ended_field" | "columns") =>
+            {
                 Value::Int(number)
             }
             _ => Value::String(value.to_owned()),
@@ -344,6 +362,7 @@ mod tests {
             .revisions(true)
             .personal_keys(true)
             .set("ended_field", "left_at")
+            .set("columns", "a,-b")
             .key_field("name")
             .block_records(16)
             .set("compression", "none")

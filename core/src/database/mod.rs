@@ -76,6 +76,8 @@ pub struct Database {
     handles: Arc<Mutex<usize>>,
     /// Whether this handle belongs to the server for guests. It is not counted, and closing it does not close the folder.
     is_lent: bool,
+    /// Whether a command has opened it. Commands that only read make no columns, so one that writes completes them.
+    is_of_command: bool,
     /// The server for other processes that use the folder.
     serving: Arc<Mutex<Option<guests::Serving>>>,
     /// What guests must have, if every user can connect to the server for them.
@@ -124,6 +126,7 @@ impl Database {
             lock: Arc::new(Mutex::new(opened.lock)),
             handles: Arc::new(Mutex::new(1)),
             is_lent: false,
+            is_of_command: options.participant == guests::Participant::Command,
             serving: Arc::default(),
             guest_secret: Arc::default(),
             closed: AtomicBool::new(false),
@@ -173,6 +176,7 @@ impl Database {
             lock: self.lock.clone(),
             handles: self.handles.clone(),
             is_lent,
+            is_of_command: self.is_of_command,
             serving: self.serving.clone(),
             guest_secret: self.guest_secret.clone(),
             closed: AtomicBool::new(false),
@@ -411,6 +415,7 @@ impl Database {
         // After the signatures, because this has no time limit, and the process may be killed.
         shard.complete_removals()?;
         shard.tables.flush_at_close(shard, deadline_us())?;
+        shard.make_named_columns(if self.is_of_command { u64::MAX } else { deadline_us() })?;
         shard.rendering.render_at_close(shard.context(), deadline_us())?;
         shard.sealer.close_log(shard, deadline_us())
     }

@@ -38,6 +38,8 @@ pub enum FileKind {
     Statistics = 7,
     /// Any file in encrypted form; owner: the id of the folder's keys.
     Encrypted = 8,
+    /// The values of one field in some leaves; number: low 32 bits of the field's id.
+    Column = 9,
 }
 
 /// The identity of a file: kind, owner (collection or database id) and number.

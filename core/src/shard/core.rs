@@ -19,6 +19,7 @@ use crate::host::sync::{Mutex, RwLock};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::log::Position;
 use crate::proof::{Erasures, Hash};
+use crate::shard::columns::Columns;
 use crate::shard::environment::Environment;
 use crate::shard::erasure::removal::Waiting;
 use crate::shard::incarnation::Beginning;
@@ -129,6 +130,8 @@ pub struct Core {
     pub files: Arc<TableFiles>,
     /// The maintained indexes: those being built and those that are ready.
     pub indexes: ArcSwap<Vec<Arc<Index>>>,
+    /// The column files, and the fields that queries use.
+    pub columns: Columns,
     /// The compiled schema that new records are checked against.
     pub schema: ArcSwapOption<CompiledSchema>,
     /// The erasures in the leaves that were applied.
@@ -223,6 +226,7 @@ impl Core {
             tables: ArcSwap::from_pointee(TableSet::default()),
             unmerged_tables: AtomicUsize::new(0),
             indexes: ArcSwap::default(),
+            columns: Columns::new(&env.columns),
             schema: ArcSwapOption::empty(),
             erasures: ArcSwap::default(),
             removals: Mutex::default(),

@@ -21,6 +21,7 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::trusted::TrustedClock;
 use crate::shard::background::workers::WorkerHealth;
+use crate::shard::columns::ColumnWork;
 use crate::shard::operations::Efforts;
 use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::resources::{Resources, Usage};
@@ -124,6 +125,8 @@ pub struct Environment {
     pub pool: Arc<FilePool>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
+    /// The collections whose columns have to be made or deleted.
+    pub columns: Arc<ColumnWork>,
     /// Sizes and limits.
     pub tuning: Tuning,
     /// When acknowledged writes are durable.
@@ -201,7 +204,10 @@ impl Environment {
                 shared.memtables(),
             ),
         };
+        let work = Arc::new(work);
+        let (files, signal) = ((pool.clone(), cache.clone()), (!read_only).then(|| work.clone()));
         let env = Environment {
+            columns: Arc::new(ColumnWork::new(files, host.clock.clone(), &tuning, signal)),
             pool,
             cache,
             times: SteadyClock::new(host.clock.clone()),
@@ -234,7 +240,7 @@ impl Environment {
             poison: Mutex::new(None),
             poisoned: AtomicBool::new(false),
             progress: Signal::default(),
-            work: Arc::new(work),
+            work,
             published: Signal::default(),
         };
         env.lend_memory();

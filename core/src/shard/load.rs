@@ -14,6 +14,7 @@ use crate::host::sync::atomic::Ordering;
 use crate::ledger::{LedgerPosition, Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
+use crate::shard::columns;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
@@ -395,6 +396,9 @@ fn cut(env: &Environment, core: &Core) -> Result<Vec<DirEntry>> {
         Err(error) => return Err(Error::storage("list", &core.dir, error)),
     };
     core.folder_made.store(true, Ordering::Relaxed);
+    if entries.iter().any(|entry| entry.is_dir && entry.name == columns::FOLDER) {
+        core.columns.note_folder();
+    }
     core.ledger.cut_listed(&entries, env.is_untouched)?;
     Ok(entries)
 }

@@ -18,6 +18,7 @@
 //! | `commit/` | the path of a write, from the queue to the published state |
 //! | `read/` | reads and queries of one snapshot |
 //! | `background/` | blocks, tables, indexes and restart points |
+//! | `columns/` | files with the values of single fields, which make queries fast |
 //! | `signing/` | signed and cosigned checkpoints |
 //! | `erasure/` | retention, and removing documents from the files |
 //! | `repair/` | rebuilding derived data from the ledger |
@@ -39,6 +40,8 @@
 //! 5. a collection's `progress`
 //! 6. `sealing`, `pending` and `table_work`
 //!
+//! The turn of a collection's columns is taken after its `removal_turn`, and before its `removals`.
+//!
 //! The sealer's lock on the restart point is taken before the commit state, never after it. While a thread holds
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
 //! begun (`two_phase`). It never waits for a key lock.
@@ -46,6 +49,7 @@
 pub mod background;
 mod clock;
 pub mod collections;
+pub mod columns;
 pub mod commit;
 pub mod context;
 pub mod core;
@@ -343,6 +347,7 @@ impl Shard {
         self.write_blocks()?;
         self.signing.sign_due(self)?;
         self.removals.queue_due(&self.env);
+        self.env.columns.end_rest();
         while self.work_on_tables(&cancel)? {}
         self.purges.purge_agreed(self)?;
         self.erasure.continue_erasure(self)?;
@@ -362,7 +367,8 @@ impl Shard {
             || self.tables.build_one(self, cancel)?
             || self.tables.forget_one(self)?
             || self.removals.remove_one(self, cancel)?
-            || self.tables.compact_one(self, cancel)?)
+            || self.tables.compact_one(self, cancel)?
+            || self.make_columns(cancel)?)
     }
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
@@ -376,7 +382,8 @@ impl Shard {
     }
 
     fn tables_idle(&self) -> bool {
-        self.tables.is_idle()
+        self.env.columns.hurry()
+            && self.tables.is_idle()
             && self.heals.is_idle()
             && self.removals.is_idle()
             && !self.env.pool.damages().has_new()

@@ -29,6 +29,9 @@ class Settings(TypedDict, total=False):
     """Whether `erase` removes keys too (default: no). Only for new collections."""
     ended_field: str | None
     """The field that marks ended records. Scans, queries and counts leave them out."""
+    columns: str | None
+    """Fields that always have columns, such as `"action,user"`. A leading `-` forbids a field, and
+    `-*` all others."""
     confirm: bool
     """Not stored. Confirms a change that erases records at once, hides held records, or sets a
     minimum of more than ten years."""

@@ -191,6 +191,7 @@ pub fn settings_to_give() -> Value {
         "retain_min_days?": number(0),
         "retain_max_days?": number(0),
         "ended_field?": optional_text(),
+        "columns?": optional_text(),
         "confirm?": {
             "type": "boolean",
             "description": "Confirms a change that erases records at once, hides held records, or sets a minimum of more than ten years.",

@@ -1,5 +1,5 @@
 //! Generated filters, sorts and limits must give the same results as SQLite over the same JSON. This is tested without
-//! indexes, with every kind of index, and with several revisions of a key, of which only the newest counts. The records
+//! indexes, with every kind of index, with columns, and with several revisions of a key, of which only the newest counts. The records
 //! are Debian packages: the project's sample, or all packages of a file with `BLOCKDB_PACKAGES=FILE`. `BLOCKDB_SEED`
 //! and `BLOCKDB_IMAGES` (the number of queries) repeat a run.
 
@@ -14,8 +14,9 @@ mod provenance;
 mod upgrade;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use blockdb::{Collection, CollectionOptions, Db, Document, IndexOptions, Object, Value};
+use blockdb::{Collection, CollectionOptions, Db, Document, IndexOptions, Object, Options, Tuning, Value, doc};
 use blockdb_tests::packages::packages;
 use rusqlite::types::Value as Sql;
 use rusqlite::{Connection, params};
@@ -352,6 +353,31 @@ fn collection(db: &Db, revisions: bool) -> Collection {
     collection
 }
 
+/// Gives some packages the values of others, in further revisions.
+fn revise(packages: &Collection, seed: u64) {
+    let mut chance = Chance(seed);
+    let documents = blockdb_tests::packages::packages();
+    for _ in 0..documents.len() / 2 {
+        let (key, document) = chance.pick(&documents);
+        let mut changed = document.to_object();
+        let (_, other) = chance.pick(&documents);
+        for field in ["section", "size", "tags", "source", "multi_arch"] {
+            match other.get(field).expect("whole") {
+                Some(value) => drop(changed.insert(field, value)),
+                None => drop(changed.remove(field)),
+            }
+        }
+        let document = Document::from_value(&changed).expect("encodes");
+        packages.put(key, document, None).expect("a further revision");
+    }
+}
+
+/// Opens a database in which some hundred records are enough for several column files.
+fn with_small_columns(folder: &Path) -> Db {
+    let tuning = Tuning { ledger_segment_bytes: 32 << 10, ..Tuning::for_memory(64 << 20) };
+    Options::new().tuning(tuning).open(folder.join("db")).expect("it opens")
+}
+
 #[test]
 fn queries_answer_as_sqlite_does_with_and_without_indexes() {
     let seed = variable("BLOCKDB_SEED", 1);
@@ -377,21 +403,24 @@ fn queries_see_the_newest_revisions_alone_as_sqlite_does() {
     let db = Db::open(folder.path().join("db")).expect("it opens");
     let packages = collection(&db, true);
     make_indexes(&packages);
-    let mut chance = Chance(seed);
-    let documents = blockdb_tests::packages::packages();
-    for _ in 0..documents.len() / 2 {
-        let (key, document) = chance.pick(&documents);
-        let mut changed = document.to_object();
-        let (_, other) = chance.pick(&documents);
-        for field in ["section", "size", "tags", "source", "multi_arch"] {
-            match other.get(field).expect("whole") {
-                Some(value) => drop(changed.insert(field, value)),
-                None => drop(changed.remove(field)),
-            }
-        }
-        let document = Document::from_value(&changed).expect("encodes");
-        packages.put(key, document, None).expect("a further revision");
-    }
+    revise(&packages, seed);
     let sqlite = judge(&packages);
     compare(&packages, &sqlite, seed, "with revisions");
+}
+
+#[test]
+fn queries_answer_as_sqlite_does_with_columns() {
+    let seed = variable("BLOCKDB_SEED", 1);
+    let folder = tempfile::tempdir().expect("a folder");
+    let db = with_small_columns(folder.path());
+    let packages = collection(&db, true);
+    packages.configure(&[("columns".into(), FIELDS.join(",").into())]).expect("a setting");
+    revise(&packages, seed);
+    db.settle().expect("the columns are made");
+    let plan = packages.find(doc! { "section": "none" }).and_then(|it| it.explain()).expect("a plan");
+    assert_eq!(plan.plan["columns"], serde_json::json!(["section"]));
+    let sqlite = judge(&packages);
+    compare(&packages, &sqlite, seed, "with columns");
+    let report = db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
+    assert!(report.is_clean(), "{:?}", report.faults);
 }

@@ -17,14 +17,13 @@ const PAGE: &str = "docs/reference/benchmarks.md";
 const COMPARISON: &str = "blockdb-benchmarks";
 
 /// The programs that print the tables of the page, with their arguments.
-const PROGRAMS: [&str; 12] = [
+const PROGRAMS: [&str; 11] = [
     "blockdb-benchmarks --engines blockdb,rocksdb,fjall,sqlite --seconds 1",
     "transactions 2",
     "encryption 1000000 0.2",
     "proofs",
     "erasing",
     "imports.py --records 300000",
-    "groups",
     "server 1",
     "secured 1",
     "watched.py --clients 64 --rounds 3",

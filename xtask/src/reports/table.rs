@@ -47,7 +47,7 @@ pub const REPORTS: &[Row] = &[
         Added("holds"),
         Type("holds", Swift, "Int64"),
         Type("settings", TypeScript,
-            "Required<Omit<Settings, 'personalKeys' | 'endedField'>> &\n    Pick<Settings, 'personalKeys' | 'endedField'>"),
+            "Required<Omit<Settings, 'personalKeys' | 'endedField' | 'columns'>> &\n    Pick<Settings, 'personalKeys' | 'endedField' | 'columns'>"),
     ]),
     ("SettingsInfo", "Collection.settings", &[
         INLINE,

@@ -8,7 +8,7 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::place::LogBound;
 use crate::api::record::Record;
 use crate::collection::query::{Aggregation, Cursor, Projection, Sort, query_hash};
-use crate::document::Document;
+use crate::document::{Document, Value};
 use crate::error::{Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::shard::operations::Counted;
@@ -134,6 +134,11 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
     }
     let reads = found.reads();
     let mut plan = plan.explain();
+    let columns = found.column_reads();
+    if columns.rows > 0 {
+        plan.insert("columns", columns.fields);
+        plan.insert("column_rows", Value::try_from(columns.rows)?);
+    }
     let notes = asked.notes(records_found > 0, |newest| {
         let found = view.find(&ended.narrow(&newest.query))?;
         Ok(Box::new(Answer { found, name: target.name.to_owned(), projection: Projection::all() }))

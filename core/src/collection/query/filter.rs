@@ -6,6 +6,7 @@
 //! reading a value fails, and its recursion is bounded by the nesting limit.
 
 pub(super) mod across;
+mod columns;
 mod element;
 mod parse;
 mod render;

@@ -31,6 +31,7 @@
 //! first. `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
 
 pub mod aggregate;
+pub mod column;
 pub mod cursor;
 mod decimal;
 pub mod fields;

@@ -1,6 +1,8 @@
 //! The order of query results: fields, each ascending or descending, and finally the sequence
 //! number. The sort key of a record is a byte string with the same order.
 
+mod columns;
+
 use super::index_key::{IndexField, direction};
 use super::order;
 use super::source::{Source, time_value};

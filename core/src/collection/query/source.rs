@@ -28,6 +28,19 @@ pub trait Source {
     fn is_committed(&self) -> bool {
         true
     }
+    /// The values of a field, or one of the record's own. Missing ones are null.
+    fn values(&self, target: &Target) -> Result<Reached<'_>> {
+        Ok(Reached::One(Cow::Owned(match target {
+            Target::Key => self.key()?.into(),
+            Target::Seq | Target::Time if !self.is_committed() => Value::Null,
+            Target::Seq => seq_value(self.seq()),
+            Target::Time => time_value(self.time_us()?),
+            Target::Actor => self.actor()?,
+            Target::Revision => self.revision()?,
+            Target::Transaction => self.transaction()?,
+            Target::Field(path) => return self.field(path),
+        })))
+    }
 }
 
 /// The sequence number as a value for comparisons.

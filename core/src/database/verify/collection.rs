@@ -1,9 +1,10 @@
 //! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
-//! tables and indexes.
+//! tables, indexes and columns.
 
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
 use crate::collection::{Descriptor, Status};
 use crate::database::Database;
+use crate::database::verify::columns::ColumnCheck;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
 use crate::database::verify::pending::{HashedPending, PendingCheck};
@@ -39,6 +40,7 @@ impl Database {
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
         };
+        let mut columns = ColumnCheck::new(view)?;
         let pending = PendingCheck::begin(view);
         let position = core.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
@@ -46,6 +48,7 @@ impl Database {
         let mut each = |leaf: &StoredLeaf| {
             key_check.add_leaf(leaf);
             indexes::add_leaf(&mut index_checks, leaf);
+            columns.add_leaf(leaf);
             erasures.add_leaf(leaf);
             signatures.add_leaf(leaf);
         };
@@ -71,6 +74,7 @@ impl Database {
             let what = format!("{unlisted} more faults of the ledger, which are not listed");
             faults.push(Fault::of_file(view, core.dir.clone(), None, what));
         }
+        columns.finish(&mut faults)?;
         run.held.check_leaf(view, &mut faults)?;
         match run.held.erased_by(view) {
             Ok(erased_by) => report.erased_by = erased_by,

@@ -14,7 +14,8 @@
 
 pub(super) mod claims;
 mod collection;
-pub(super) mod erasures;
+pub(super) mod columns;
+mod erasures;
 pub(super) mod folder;
 pub(super) mod indexes;
 pub(super) mod keys;

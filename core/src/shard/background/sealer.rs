@@ -208,7 +208,7 @@ impl Sealer {
     ) -> Result<()> {
         let state = cx.current();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
-        let core = view.core.clone();
+        let (core, descriptor) = (view.core.clone(), view.descriptor.clone());
         drop(state);
         let Some(job) = core.sealing.lock().front().cloned() else { return Ok(()) };
         core.mend_end()?;
@@ -228,6 +228,7 @@ impl Sealer {
         // A failed append has no visible effect. The block is sealed again when it is retried.
         append().inspect_err(|_| core.ledger.unseal())?;
         *core.head.lock() = Some(head);
+        core.note_block(&descriptor, job.first_seq..job.first_seq + job.count + 1);
         core.sealing.lock().pop_front();
         self.note_dirty([id]);
         self.note_unsigned(cx.env, id);

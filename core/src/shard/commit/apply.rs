@@ -322,6 +322,10 @@ impl Shard {
         let expires = Descriptor::awaits_expiry;
         let had_expiring = state.collections.get(&id).is_some_and(|view| expires(&view.descriptor));
         self.expiring.note(had_expiring, expires(&descriptor));
+        let changes_columns = state.collections.get(&id).is_some_and(|view| {
+            let (old, new) = (&view.descriptor.settings, &descriptor.settings);
+            (&old.columns, old.revisions) != (&new.columns, new.revisions)
+        });
         match state.collections.get_mut(&id) {
             Some(view) => {
                 if state.names.get(&view.descriptor.name) == Some(&id) {
@@ -377,6 +381,7 @@ impl Shard {
         }
         if let Some(view) = state.collections.get(&id) {
             self.tables.queue_builds(&self.env, &view.core, &descriptor);
+            view.core.review_columns(&descriptor, changes_columns);
         }
         // This also wakes the thread that deletes a collection that has moved.
         self.rendering.note_stale(&self.env, id);

@@ -198,10 +198,11 @@ impl Purges {
         })
     }
 
-    /// Deletes the tables and memtables of a collection.
+    /// Deletes the columns, tables and memtables of a collection.
     pub(in crate::shard) fn purge_tables(&self, shard: &Shard, core: &Core) -> Result<()> {
         core.make_folder(&shard.env)?;
-
+        // The manifest shows that a purge is complete, so it comes last.
+        core.remove_columns()?;
         let mut work = core.table_work.lock();
         // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
         core.purged.store(true, Ordering::Release);

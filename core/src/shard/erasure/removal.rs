@@ -2,7 +2,7 @@
 //! of its collection. Every node then removes the documents on its own.
 //!
 //! ```text
-//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ ledger ──▶ log (`log.rs`)
+//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns ──▶ ledger ──▶ log (`log.rs`)
 //! ```
 //!
 //! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document until
@@ -322,6 +322,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     if !core.pending.is_below_floor(last) || !clean_tables(shard, view, &due, cancel)? {
         return Ok(Removed::Later);
     }
+    core.remove_erased_columns()?;
     // Records after the watermark are in memtables. A new one has no erased keys.
     if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
         shard.rotate(id)?;

@@ -179,14 +179,15 @@ impl Rebuild<'_> {
 }
 
 impl Opening {
-    /// Rebuilds tiles, tables and indexes of a collection. Called while the collection is loaded, before its ledger is
-    /// cut.
+    /// Rebuilds tiles, tables and indexes of a collection, and deletes its columns. Called while the collection is loaded,
+    /// before its ledger is cut.
     pub(in crate::shard) fn rebuild(
         &self,
         shard: &Shard,
         core: &Core,
         descriptor: &Descriptor,
     ) -> Result<()> {
+        core.remove_columns()?;
         if shard.env.repair != Some(RepairScope::Restored) {
             let mut rebuilt = core.ledger.rebuild_tiles();
             while let Err(error) = &rebuilt

@@ -169,6 +169,20 @@ fn groups_are_those_of_sqlite_with_and_without_indexes() {
 }
 
 #[test]
+fn groups_are_those_of_sqlite_with_columns() {
+    let seed = variable("BLOCKDB_SEED", 1);
+    let folder = tempfile::tempdir().expect("a folder");
+    let db = super::with_small_columns(folder.path());
+    let values = values_of(&packages());
+    let packages = collection(&db, true);
+    packages.configure(&[("columns".into(), super::FIELDS.join(",").into())]).expect("a setting");
+    super::revise(&packages, seed);
+    db.settle().expect("the columns are made");
+    let ask = |chance: &mut Chance| Question::generate(chance, &values, 1);
+    compare_groups(&packages, &judge(&packages), seed, "with columns", &ask);
+}
+
+#[test]
 fn periods_are_those_of_sqlite() {
     let seed = variable("BLOCKDB_SEED", 1);
     let mut chance = Chance(seed);

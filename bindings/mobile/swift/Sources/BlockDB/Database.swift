@@ -81,6 +81,7 @@ public final class Database: Sendable {
     /// settings have BlockDB's defaults: a block has 1,024 records and is sealed after at most one second
     /// (`sealIntervalMs` 0 disables this timer). With `personalKeys`, erasing a record removes its key too.
     /// `endedField` names the field that marks ended records, which `scan`, `find` and `count` leave out.
+    /// `columns` names the fields that always or never have columns, such as `action,-email`.
     public func createCollection(
         _ name: String,
         revisions: Bool? = nil,
@@ -94,7 +95,8 @@ public final class Database: Sendable {
         schema: Document? = nil,
         ifNotExists: Bool = false,
         personalKeys: Bool? = nil,
-        endedField: String? = nil
+        endedField: String? = nil,
+        columns: String? = nil
     ) async throws -> Collection {
         var settings: Document = [:]
         settings["revisions"] = revisions.map(Value.bool)
@@ -107,6 +109,7 @@ public final class Database: Sendable {
         settings["description"] = description.map(Value.string)
         settings["personal_keys"] = personalKeys.map(Value.bool)
         settings["ended_field"] = endedField.map(Value.string)
+        settings["columns"] = columns.map(Value.string)
         var arguments: Document = [
             "name": .string(name),
             "settings": .object(settings),

@@ -121,7 +121,8 @@ final class Play {
                 compression: a.text("compression"), flushBytes: a.number("flush_bytes"),
                 flushIntervalMs: a.number("flush_interval_ms"), description: a.text("description"),
                 schema: a.object("schema"), ifNotExists: a.flag("if_not_exists") ?? false,
-                personalKeys: a.flag("personal_keys"), endedField: a.text("ended_field"))
+                personalKeys: a.flag("personal_keys"), endedField: a.text("ended_field"),
+                columns: a.text("columns"))
             return .nothing
         case "collections":
             return .values(try await db.collections(prefix: a.text("prefix") ?? "").map(told))

@@ -1,5 +1,7 @@
 //! The groups of an aggregation in memory.
 
+mod classes;
+mod columns;
 mod passes;
 
 use std::borrow::Cow;
@@ -13,7 +15,7 @@ use super::sort::Column;
 use super::total::{Overflow, Total};
 use super::{Aggregation, Function, Measure, result_names};
 use crate::collection::query::mismatch::shown;
-use crate::collection::query::source::{Source, seq_value, time_value};
+use crate::collection::query::source::Source;
 use crate::collection::query::{Reached, Target, order};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
@@ -86,24 +88,10 @@ impl Row {
     }
 }
 
-/// The values of a record. Missing fields are null.
-fn values_of<'s>(source: &'s impl Source, target: &Target) -> Result<Reached<'s>> {
-    Ok(Reached::One(match target {
-        Target::Key => Cow::Owned(source.key()?.into()),
-        Target::Seq | Target::Time if !source.is_committed() => Cow::Owned(Value::Null),
-        Target::Seq => Cow::Owned(seq_value(source.seq())),
-        Target::Time => Cow::Owned(time_value(source.time_us()?)),
-        Target::Actor => Cow::Owned(source.actor()?),
-        Target::Revision => Cow::Owned(source.revision()?),
-        Target::Transaction => Cow::Owned(source.transaction()?),
-        Target::Field(path) => return source.field(path),
-    }))
-}
-
 /// The value of a record for the argument `list`. Refuses values in the objects of an array: a filter selects records and
 /// not elements, so a result over all elements would rarely be the intended one.
 fn value_of<'s>(source: &'s impl Source, target: &Target, list: &str) -> Result<Cow<'s, Value>> {
-    match values_of(source, target)? {
+    match source.values(target)? {
         Reached::One(value) => Ok(value),
         Reached::Many(_) => Err(Error::invalid(format!(
             "`{list}` needs one value per record, but {} leads through an array in record {:?}; exclude such records \
@@ -161,6 +149,15 @@ impl<'a> Groups<'a> {
         at
     }
 
+    /// The position of the group with the current key, which is created if necessary. `None` if it belongs to another pass.
+    #[inline]
+    fn position(&mut self) -> Option<usize> {
+        if !self.group_shares.current.has(&self.key) {
+            return None;
+        }
+        Some(self.positions.get(&self.key[..]).copied().unwrap_or_else(|| self.begin()))
+    }
+
     /// The estimated memory.
     pub fn bytes(&self) -> u64 {
         self.group_bytes + self.distinct_bytes + self.rows_bytes
@@ -171,7 +168,7 @@ impl<'a> Groups<'a> {
     pub fn add(&mut self, source: &impl Source, times: u64) -> Result<()> {
         let aggregation = self.aggregation;
         let Some(each) = aggregation.each else { return self.add_to_group(source, times, &[]) };
-        for element in elements(&values_of(source, &aggregation.by[each])?) {
+        for element in elements(&source.values(&aggregation.by[each])?) {
             self.add_to_group(source, times, &element)?;
         }
         Ok(())
@@ -180,13 +177,7 @@ impl<'a> Groups<'a> {
     /// Adds records to one group. `element` is its encoded value for `$each`.
     fn add_to_group(&mut self, source: &impl Source, times: u64, element: &[u8]) -> Result<()> {
         self.read_key(source, element)?;
-        if !self.group_shares.current.has(&self.key) {
-            return Ok(());
-        }
-        let at = match self.positions.get(&self.key[..]) {
-            Some(at) => *at,
-            None => self.begin(),
-        };
+        let Some(at) = self.position() else { return Ok(()) };
         let (group, share) = (&mut self.groups[at], self.value_shares.current);
         group.count += if self.counts_only_values { 0 } else { times };
         for (measure, measured) in self.aggregation.measures.iter().zip(&mut group.measured) {
@@ -228,13 +219,13 @@ impl<'a> Groups<'a> {
             if self.aggregation.each == Some(at) {
                 self.key.extend_from_slice(element);
             } else {
-                order::encode(&values_of(source, target)?.into_value(), false, &mut self.key);
+                order::encode(&source.values(target)?.into_value(), false, &mut self.key);
             }
         }
         let Some(times) = &self.aggregation.times else { return Ok(()) };
         let value = value_of(source, &times.target, "time")?;
         if value.is_null() {
-            order::encode(&Value::Null, false, &mut self.key);
+            put_period(None, &mut self.key);
             return Ok(());
         }
         let start = times.calendar.start_of(&value).ok_or_else(|| {
@@ -242,8 +233,7 @@ impl<'a> Groups<'a> {
             let wanted = "timestamps, texts such as 2026-01-31T12:00:00Z, or seconds or milliseconds since 1970";
             unusable(&what, wanted, &value, source)
         })?;
-        order::encode(&Value::Int(start.seconds), false, &mut self.key);
-        order::encode(&Value::Int(start.offset), false, &mut self.key);
+        put_period(Some(start), &mut self.key);
         Ok(())
     }
 
@@ -321,6 +311,17 @@ impl<'a> Groups<'a> {
     }
 }
 
+/// Appends the period of a group to its key.
+fn put_period(start: Option<Start>, key: &mut Vec<u8>) {
+    match start {
+        None => order::encode(&Value::Null, false, key),
+        Some(Start { seconds, offset }) => {
+            order::encode(&Value::Int(seconds), false, key);
+            order::encode(&Value::Int(offset), false, key);
+        }
+    }
+}
+
 /// Decodes the next value. The bytes were encoded by this module.
 fn decoded(bytes: &mut &[u8]) -> Result<Value> {
     order::decode(bytes, false)
@@ -385,22 +386,25 @@ impl Measured {
         if value.is_null() {
             return Ok(0);
         }
-        if let Measured::Total(total) = self {
+        self.add_value(measure, &value, times).ok_or_else(|| {
             let (function, field) = (measure.function.as_str(), measure.target.as_str());
-            let known = total.bytes();
-            return match (0..times).all(|_| total.add(&value)) {
-                true => Ok(total.bytes() - known),
-                false => {
-                    let wanted = "numbers or decimal text such as -12.50";
-                    Err(unusable(&format!("{function} of {field}"), wanted, &value, source))
-                }
-            };
-        }
+            let wanted = "numbers or decimal text such as -12.50";
+            unusable(&format!("{function} of {field}"), wanted, &value, source)
+        })
+    }
+
+    /// Like [`Measured::add`], for a value other than null. Returns `None` if the function cannot use it.
+    #[inline]
+    fn add_value(&mut self, measure: &Measure, value: &Value, times: u64) -> Option<u64> {
         match self {
-            Measured::Extreme(known) => {
-                Ok(known.add(measure.kind_of(&value), &value, measure.wanted()))
+            Measured::Total(total) => {
+                let known = total.bytes();
+                (0..times).all(|_| total.add(value)).then(|| total.bytes() - known)
             }
-            _ => Ok(0),
+            Measured::Extreme(known) => {
+                Some(known.add(measure.kind_of(value), value, measure.wanted()))
+            }
+            Measured::Distinct(_) => Some(0),
         }
     }
 

@@ -292,7 +292,7 @@ impl Aggregation {
     }
 
     /// The fields that are read of each record. They include its own values, such as `$key`.
-    fn targets(&self) -> impl Iterator<Item = &Target> {
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
         let measured = self.measures.iter().map(|measure| &measure.target);
         self.by.iter().chain(self.times.iter().map(|times| &times.target)).chain(measured)
     }

@@ -186,6 +186,20 @@ impl Calendar {
         Start { seconds: seconds.div_euclid(DAY_SECONDS) * DAY_SECONDS, offset: 0 }
     }
 
+    /// The first second after `seconds` that may belong to another period. `None` outside of the years that have rules.
+    pub fn next_change(&self, seconds: i64) -> Option<i64> {
+        let time = jiff::Timestamp::from_second(seconds).ok()?;
+        let length = match self.period {
+            Unit::Minute => MINUTE_SECONDS,
+            Unit::Hour => HOUR_SECONDS,
+            Unit::Day | Unit::Week | Unit::Month | Unit::Year => DAY_SECONDS,
+        };
+        let local = seconds + i64::from(self.zone.to_offset(time).seconds());
+        let end = seconds + length - local.rem_euclid(length);
+        let new_offset = self.zone.following(time).next().map(|it| it.timestamp().as_second());
+        Some(new_offset.map_or(end, |new_offset| new_offset.min(end)))
+    }
+
     /// The period as text: `2026`, `2026-01`, `2026-01-05`, or `2026-01-05T13:00:00+01:00`. A week is written as its Monday.
     pub fn text(&self, start: Start) -> String {
         let from = civil(start.seconds + start.offset);

@@ -53,6 +53,23 @@ impl Total {
         true
     }
 
+    /// Adds `count` integers with this sum.
+    pub fn add_integers(&mut self, count: u64, sum: i128) {
+        self.count += count;
+        self.whole += sum;
+    }
+
+    /// Adds `count` numbers of at most 15 digits, whose sum is given in millionths.
+    pub fn add_amounts(&mut self, count: u64, millionths: i128, has_floats: bool) {
+        self.add_integers(count, millionths / 1_000_000);
+        self.has_floats |= has_floats;
+        let fraction = (millionths % 1_000_000) as i64;
+        match self.millionths.checked_add(fraction) {
+            Some(sum) => self.millionths = sum,
+            None => self.rest.add(-1, i128::from(fraction) * (LIMB / 1_000_000)),
+        }
+    }
+
     /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this float.
     fn add_millionths(&mut self, float: f64) -> bool {
         let millionths = (float * 1e6 + 0.5_f64.copysign(float)) as i64;

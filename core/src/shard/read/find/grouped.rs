@@ -1,7 +1,8 @@
-//! Aggregation: reads the records that match a filter, or index entries that have all needed values, and groups them.
-//! Records are read in the order of the plan, which for most filters is that of the ledger.
+//! Aggregation: reads the records that match a filter, or index entries or columns that have all needed values, and
+//! groups them. Records are read in the order of the plan, which for most filters is that of the ledger.
 
 use super::matches::{Matches, encoded};
+use super::sweep::Part;
 use super::{Found, Query, note_use};
 use crate::collection::query::aggregate::Kind;
 use crate::collection::query::{self, Aggregation, Filter, Groups, IndexFields, Sort, Target};
@@ -104,16 +105,32 @@ impl View {
             is_covered = covered;
             plan
         })?;
+        let values: Vec<Target> = aggregation.targets().cloned().collect();
+        let other = || query::plan_count(filter, &[], &self.figures());
+        let (plan, index, is_covered) =
+            match self.plan_for_columns((&plan, !is_covered), &values, other)? {
+                Some(other) => (other, None, false),
+                None => (plan, index, is_covered),
+            };
         note_use(index.as_deref());
-        let mut matches = Matches::new(self, &plan, index, None, None)?;
+        let mut matches = Matches::new(self, &plan, index, (None, None), Some(&values))?;
         if is_covered {
             return matches.each_value(|entry, count| {
                 groups.add(entry, count)?;
                 memory.grow_to(groups.bytes())
             });
         }
-        while let Some(leaf) = matches.next()? {
-            with_document(&leaf, |document| groups.add(&encoded(&leaf, document)?, 1))?;
+        while let Some(part) = matches.next()? {
+            match part {
+                Part::Leaf(leaf) => {
+                    with_document(&leaf, |document| groups.add(&encoded(&leaf, document)?, 1))?;
+                }
+                Part::Rows(stripe, rows) => {
+                    if !groups.add_rows(&stripe, &rows)? {
+                        matches.read_records(&stripe, &rows);
+                    }
+                }
+            }
             memory.grow_to(groups.bytes())?;
         }
         Ok(())

@@ -2,15 +2,17 @@
 //! index entries in batches. Then the conditions that the access path does not cover are checked.
 
 use std::collections::VecDeque;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use super::places::{FieldRuns, Places};
 use super::revisions::Revisions;
+use super::sweep::{ColumnReads, Part, Sweep};
 use super::{BATCH_MAX, Reads};
+use crate::collection::query::column::{Row, Stripe};
 use crate::collection::query::plan::LedgerRange;
 use crate::collection::query::{
-    Access, Encoded, Filter, IndexEntry, Plan, Provenance, TransactionId,
+    Access, Encoded, Filter, IndexEntry, Plan, Provenance, Target, TransactionId,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -22,7 +24,7 @@ use crate::shard::read::backward::Backward;
 use crate::shard::read::{KeyRange, Records};
 use crate::shard::state::View;
 
-type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
+pub(super) type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
 
 enum Source {
     Nothing,
@@ -30,6 +32,7 @@ enum Source {
     Keyed(Box<Records>),
     Points(std::vec::IntoIter<String>),
     Leaves(Leaves),
+    Sweep(Box<Sweep>),
 }
 
 impl Source {
@@ -40,6 +43,7 @@ impl Source {
         index: Option<Arc<Index>>,
         runs: Option<FieldRuns>,
         after: Option<&StoredLeaf>,
+        values: Option<&[Target]>,
     ) -> Result<Self> {
         Ok(match &plan.access {
             Access::Nothing => Source::Nothing,
@@ -62,7 +66,11 @@ impl Source {
                 }
             }
             Access::Ledger { range, reverse } => {
-                Source::Leaves(leaves(view, range, *reverse, after)?)
+                let seqs = stretch(view, range, *reverse, after)?;
+                match Sweep::new(view, (seqs.clone(), *reverse), &plan.residual, values)? {
+                    Some(sweep) => Source::Sweep(Box::new(sweep)),
+                    None => Source::Leaves(between(view, seqs, *reverse)),
+                }
             }
             Access::Index { ranges, reverse, distinct, .. } => {
                 let index = index.ok_or_else(|| missing_index(plan))?;
@@ -76,12 +84,13 @@ impl Source {
     }
 }
 
-fn leaves(
+/// The leaves of `range`, from those with the commit time of `after` on.
+fn stretch(
     view: &View,
     range: &LedgerRange,
     reverse: bool,
     after: Option<&StoredLeaf>,
-) -> Result<Leaves> {
+) -> Result<Range<u64>> {
     let (mut from_seq, mut end_seq) = view.stretch(range)?;
     if let Some(leaf) = after {
         match reverse {
@@ -90,15 +99,21 @@ fn leaves(
             true => end_seq = end_seq.min(view.seq_at(leaf.time_us.saturating_add(1))?),
         }
     }
-    Ok(match reverse {
+    Ok(from_seq..end_seq)
+}
+
+/// Iterates over the leaves `seqs`.
+pub(super) fn between(view: &View, seqs: Range<u64>, reverse: bool) -> Leaves {
+    match reverse {
+        _ if seqs.is_empty() => Box::new(std::iter::empty()),
         false => {
             let below = move |leaf: &Result<StoredLeaf>| {
-                leaf.as_ref().map_or(true, |leaf| leaf.seq < end_seq)
+                leaf.as_ref().map_or(true, |leaf| leaf.seq < seqs.end)
             };
-            Box::new(view.leaves(from_seq).take_while(below))
+            Box::new(view.leaves(seqs.start).take_while(below))
         }
-        true => Box::new(Backward::new(view, from_seq, end_seq)),
-    })
+        true => Box::new(Backward::new(view, seqs.start, seqs.end)),
+    }
 }
 
 fn missing_index(plan: &Plan) -> Error {
@@ -169,12 +184,14 @@ pub(super) struct Matches {
 impl Matches {
     /// Prepares the matches of `plan`. If they come in the requested order, reading starts at the position of the
     /// record `after`. This record itself may be among the results.
+    ///
+    /// A caller that needs only some `values` of the matches, in any order, may get rows of columns instead of records.
     pub fn new(
         view: &View,
         plan: &Plan,
         index: Option<Arc<Index>>,
-        after: Option<&StoredLeaf>,
-        limit: Option<u64>,
+        (after, limit): (Option<&StoredLeaf>, Option<u64>),
+        values: Option<&[Target]>,
     ) -> Result<Self> {
         let runs = FieldRuns::of(plan);
         let in_order = plan.sorted || runs.is_some();
@@ -186,7 +203,7 @@ impl Matches {
             newest: meets_revisions && view.hides_old_revisions(),
         };
         Ok(Matches {
-            source: Source::new(view, plan, index, runs, after.filter(|_| in_order))?,
+            source: Source::new(view, plan, index, runs, after.filter(|_| in_order), values)?,
             reader: view.core.ledger.reader(),
             view: view.clone(),
             wanted,
@@ -198,11 +215,39 @@ impl Matches {
         })
     }
 
-    /// Returns the next matching record.
-    pub fn next(&mut self) -> Result<Option<StoredLeaf>> {
+    /// Returns the next matching record. Only for matches that were prepared without `values`.
+    #[inline]
+    pub fn next_record(&mut self) -> Result<Option<StoredLeaf>> {
+        match self.next()? {
+            Some(Part::Leaf(leaf)) => Ok(Some(leaf)),
+            Some(Part::Rows(..)) => {
+                Err(Error::new(Code::Internal, "rows were returned instead of records"))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the rows that `next` has just returned again, as records.
+    pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
+        if let Source::Sweep(sweep) = &mut self.source {
+            sweep.read_records(stripe, rows);
+        }
+    }
+
+    /// Returns what was read from columns so far.
+    pub fn column_reads(&self) -> ColumnReads {
+        if let Source::Sweep(sweep) = &self.source {
+            sweep.reads.clone()
+        } else {
+            ColumnReads::default()
+        }
+    }
+
+    /// Returns the next matching record, or several ones as rows of columns.
+    pub fn next(&mut self) -> Result<Option<Part>> {
         loop {
             if let Some(leaf) = self.ready.pop_front() {
-                return Ok(Some(leaf));
+                return Ok(Some(Part::Leaf(leaf)));
             }
             self.view.check_live()?;
             supervision::check()?;
@@ -216,6 +261,10 @@ impl Matches {
                 }
                 Source::Keyed(records) => records.next().transpose()?,
                 Source::Leaves(leaves) => leaves.next().transpose()?,
+                Source::Sweep(sweep) => match sweep.next()? {
+                    Some(Part::Leaf(leaf)) => Some(leaf),
+                    rows => return Ok(rows),
+                },
                 Source::Points(points) => match points.next() {
                     None => None,
                     Some(key) => match self.view.get(key.as_bytes(), None)? {
@@ -227,7 +276,7 @@ impl Matches {
             let Some(leaf) = leaf else { return Ok(None) };
             self.reads.records += 1;
             if self.wanted.accepts(&self.view, &leaf, false)? {
-                return Ok(Some(leaf));
+                return Ok(Some(Part::Leaf(leaf)));
             }
         }
     }
@@ -280,8 +329,8 @@ impl Matches {
             }
             return Ok(count);
         }
-        while self.next()?.is_some() {
-            count += 1;
+        while let Some(part) = self.next()? {
+            count += if let Part::Rows(_, rows) = part { rows.len() as u64 } else { 1 };
         }
         Ok(count)
     }

@@ -7,14 +7,17 @@
 //! ```text
 //!   Plan ──► places (index entries) ──► records in batches, by place ──► newest? ──► filter ─┐
 //!            or records themselves  ─────────────────────────────────────────────────────────┤
+//!            or columns (`sweep.rs`) ──► rows that match, and records that may ──────────────┤
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
 
 mod grouped;
 mod matches;
 mod places;
+mod replaced;
 mod revisions;
 mod sorted;
+mod sweep;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ use self::matches::Matches;
 pub(crate) use self::matches::encoded;
 use self::revisions::Revisions;
 use self::sorted::{Sorted, sort_key};
+pub use self::sweep::ColumnReads;
 use crate::collection::query::{self, Access, Filter, IndexStat, Plan, Sort, Statistics};
 use crate::error::Result;
 use crate::host::sync::atomic::Ordering;
@@ -106,7 +110,21 @@ impl View {
         if self.shows_all_revisions {
             revisions::correct_order(&mut plan, &query.sort);
         }
+        if !plan.sorted && plan.runs.is_none() && query.limit.is_some() {
+            let other =
+                || query::plan(&query.filter, &query.sort, query.limit, &[], &self.figures());
+            if let Some(other) =
+                self.plan_for_columns((&plan, true), &query.sort.targets(), other)?
+            {
+                return Ok((other, None));
+            }
+        }
         Ok((plan, index))
+    }
+
+    /// The estimates for a plan without indexes.
+    fn figures(&self) -> Figures<'_> {
+        Figures { view: self, indexes: &[] }
     }
 
     fn plan_with(
@@ -148,7 +166,9 @@ impl View {
         note_use(index.as_deref());
         let after = query.after_seq.map(|seq| self.core.read(seq)).transpose()?;
         let after_key = after.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
-        let matches = Matches::new(self, plan, index, after.as_ref(), query.limit)?;
+        let values = (!plan.sorted).then(|| query.sort.targets());
+        let page = (after.as_ref(), query.limit);
+        let matches = Matches::new(self, plan, index, page, values.as_deref())?;
         let order = match matches.in_order {
             true => {
                 let skip = after_key.map(|key| (query.sort.clone(), key));
@@ -178,8 +198,12 @@ impl View {
         }
         let (plan, index) =
             self.plan_with(|stats, figures| query::plan_count(filter, stats, figures))?;
+        let reads_records = !plan.covered || self.hides_old_revisions();
+        let other = || query::plan_count(filter, &[], &self.figures());
+        let other = self.plan_for_columns((&plan, reads_records), &[], other)?;
+        let (plan, index) = other.map_or((plan, index), |other| (other, None));
         note_use(index.as_deref());
-        Matches::new(self, &plan, index, None, None)?.count()
+        Matches::new(self, &plan, index, (None, None), Some(&[]))?.count()
     }
 }
 
@@ -209,6 +233,14 @@ impl Found {
         }
     }
 
+    /// Returns what was read from columns so far.
+    pub fn column_reads(&self) -> ColumnReads {
+        match &self.order {
+            InOrder::Direct { matches, .. } => matches.column_reads(),
+            InOrder::Sorted(sorted) => sorted.column_reads.clone(),
+        }
+    }
+
     fn step(&mut self) -> Result<Option<StoredLeaf>> {
         if self.left == Some(0) {
             return Ok(None);
@@ -216,7 +248,7 @@ impl Found {
         let leaf = match &mut self.order {
             InOrder::Sorted(sorted) => sorted.next()?,
             InOrder::Direct { matches, skip } => loop {
-                let leaf = matches.next()?;
+                let leaf = matches.next_record()?;
                 match (&leaf, &*skip) {
                     (Some(found), Some((sort, after))) if sort_key(sort, found)? <= *after => {}
                     _ => {

@@ -4,6 +4,7 @@
 use std::collections::{BinaryHeap, VecDeque};
 
 use super::matches::{Matches, encoded};
+use super::sweep::{ColumnReads, Part};
 use super::{BATCH_MAX, Reads};
 use crate::collection::query::Sort;
 use crate::document::Document;
@@ -34,31 +35,60 @@ fn sort_seqs(
     limit: Option<u64>,
     after_key: Option<&[u8]>,
 ) -> Result<Vec<u64>> {
-    let keep = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let mut kept: BinaryHeap<(Vec<u8>, u64)> = BinaryHeap::new();
-    let (mut bytes, mut memory) = (0, LargeMemory::default());
-    while let Some(leaf) = matches.next()? {
-        let key = sort_key(sort, &leaf)?;
-        if after_key.is_some_and(|after| &key[..] <= after) {
-            continue;
-        }
-        if kept.len() >= keep {
-            if kept.peek().is_none_or(|(last, _)| *last <= key) {
-                continue;
-            }
-            if let Some((last, _)) = kept.pop() {
-                bytes -= last.len() as u64 + SORT_ENTRY_BYTES;
+    let count = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    let mut first = First { count, after_key, ..First::default() };
+    while let Some(part) = matches.next()? {
+        match part {
+            Part::Leaf(leaf) => first.add(sort_key(sort, &leaf)?, leaf.seq)?,
+            Part::Rows(stripe, mut rows) => {
+                sort.narrow(&stripe, &mut rows, count, (after_key, first.last_key()))?;
+                for row in rows {
+                    first.add(sort.key_of(&stripe.source(row))?, stripe.seq(row))?;
+                }
             }
         }
-        bytes += key.len() as u64 + SORT_ENTRY_BYTES;
-        if bytes > SORT_BYTES_MAX {
-            let error = Error::too_large("the memory of a sort in bytes", bytes, SORT_BYTES_MAX);
+    }
+    Ok(first.kept.into_sorted_vec().into_iter().map(|(_, seq)| seq).collect())
+}
+
+/// The first `count` sort keys after `after_key`, each with its sequence number.
+#[derive(Default)]
+struct First<'a> {
+    count: usize,
+    after_key: Option<&'a [u8]>,
+    kept: BinaryHeap<(Vec<u8>, u64)>,
+    bytes: u64,
+    memory: LargeMemory,
+}
+
+impl First<'_> {
+    /// The key before which further ones must be. `None` while there are too few.
+    fn last_key(&self) -> Option<&[u8]> {
+        self.kept.peek().filter(|_| self.kept.len() >= self.count).map(|(key, _)| &key[..])
+    }
+
+    fn add(&mut self, key: Vec<u8>, seq: u64) -> Result<()> {
+        if self.after_key.is_some_and(|after| &key[..] <= after) {
+            return Ok(());
+        }
+        if self.kept.len() >= self.count {
+            if self.last_key().is_none_or(|last| last <= &key[..]) {
+                return Ok(());
+            }
+            if let Some((last, _)) = self.kept.pop() {
+                self.bytes -= last.len() as u64 + SORT_ENTRY_BYTES;
+            }
+        }
+        self.bytes += key.len() as u64 + SORT_ENTRY_BYTES;
+        if self.bytes > SORT_BYTES_MAX {
+            let error =
+                Error::too_large("the memory of a sort in bytes", self.bytes, SORT_BYTES_MAX);
             return Err(error.note("use a limit, or an index that has the order of the sort"));
         }
-        memory.grow_to(bytes)?;
-        kept.push((key, leaf.seq));
+        self.memory.grow_to(self.bytes)?;
+        self.kept.push((key, seq));
+        Ok(())
     }
-    Ok(kept.into_sorted_vec().into_iter().map(|(_, seq)| seq).collect())
 }
 
 /// Iterates over records in an order that was computed before.
@@ -68,6 +98,7 @@ pub(super) struct Sorted {
     seqs: std::vec::IntoIter<u64>,
     ready: VecDeque<StoredLeaf>,
     pub reads: Reads,
+    pub column_reads: ColumnReads,
 }
 
 impl Sorted {
@@ -86,6 +117,7 @@ impl Sorted {
             seqs: seqs.into_iter(),
             ready: VecDeque::new(),
             reads: matches.reads,
+            column_reads: matches.column_reads(),
         })
     }
 

@@ -31,7 +31,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      * collection with the same settings is returned. Omitted settings have BlockDB's defaults: a block has 1,024
      * records and is sealed after at most one second ([sealIntervalMs] 0 disables this timer). With [personalKeys],
      * erasing a record removes its key too. [endedField] names the field that marks ended records, which `scan`, `find`
-     * and `count` leave out.
+     * and `count` leave out. [columns] names the fields that always or never have columns, such as `action,-email`.
      */
     suspend fun createCollection(
         name: String,
@@ -47,12 +47,13 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         ifNotExists: Boolean = false,
         personalKeys: Boolean? = null,
         endedField: String? = null,
+        columns: String? = null,
     ): Collection = Collection(
         away {
             blocking.createCollection(
                 name, revisions, keyField, blockRecords, sealIntervalMs, compression,
                 flushBytes, flushIntervalMs, description, schema, ifNotExists, personalKeys,
-                endedField,
+                endedField, columns,
             )
         },
     )

@@ -58,6 +58,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         ifNotExists: Boolean = false,
         personalKeys: Boolean? = null,
         endedField: String? = null,
+        columns: String? = null,
     ): Collection {
         val settings = mapOf(
             "revisions" to revisions,
@@ -70,6 +71,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             "description" to description,
             "personal_keys" to personalKeys,
             "ended_field" to endedField,
+            "columns" to columns,
         )
         val given = settings.filterValues { it != null }
         perform(

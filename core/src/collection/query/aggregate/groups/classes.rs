@@ -1,0 +1,67 @@
+//! Divides rows of columns into classes of rows with equal codes. Where it can, it computes the number of a class from the
+//! codes, because a hash table would take ten times as long.
+
+use std::collections::HashMap;
+
+use crate::collection::query::column::{Column, ROWS_MAX, Row};
+
+/// The numbers of classes stay below this, so that an array with one entry for each class is small.
+const CLASSES_MAX: u64 = 2 * ROWS_MAX;
+
+/// The class of each of some rows.
+#[derive(Clone)]
+pub(super) struct Classes {
+    /// In the order of the rows.
+    pub numbers: Vec<u32>,
+    /// All numbers are below this. Not each has to occur.
+    pub end: usize,
+}
+
+/// A class that has rows.
+#[derive(Clone, Copy)]
+pub(super) struct Class {
+    pub number: usize,
+    pub count: u32,
+    /// The position of one of them among the rows.
+    pub example: usize,
+}
+
+impl Classes {
+    /// All rows in one class.
+    pub fn new(rows: usize) -> Self {
+        Classes { numbers: vec![0; rows], end: 1 }
+    }
+
+    /// Separates rows whose values in a column differ.
+    pub fn divide_by(&mut self, column: &Column, rows: &[Row]) {
+        self.divide(column.codes(rows), column.highest() + 1);
+    }
+
+    /// Separates rows whose `codes` differ, which are below `end`.
+    #[inline]
+    pub fn divide(&mut self, codes: impl Iterator<Item = u64>, end: u64) {
+        let pairs = self.numbers.iter_mut().zip(codes);
+        if end.saturating_mul(self.end as u64) <= CLASSES_MAX {
+            pairs.for_each(|(number, code)| *number = *number * end as u32 + code as u32);
+            self.end *= end as usize;
+            return;
+        }
+        let mut known = HashMap::new();
+        for (number, code) in pairs {
+            let next = known.len() as u32;
+            *number = *known.entry((*number, code)).or_insert(next);
+        }
+        self.end = known.len();
+    }
+
+    /// The classes that have rows, in the order of their numbers.
+    pub fn list(&self) -> Vec<Class> {
+        let mut found = vec![(0_u32, 0_u32); self.end];
+        for (at, number) in (0..).zip(&self.numbers) {
+            let (count, example) = &mut found[*number as usize];
+            (*count, *example) = (*count + 1, at);
+        }
+        let found = found.into_iter().enumerate().filter(|(_, (count, _))| *count > 0);
+        found.map(|(number, (count, at))| Class { number, count, example: at as usize }).collect()
+    }
+}

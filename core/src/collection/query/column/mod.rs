@@ -1,0 +1,264 @@
+//! Columns: the values of one field in a run of leaves, in a form that filters, groups and sorts read without the documents.
+//!
+//! ```text
+//!   records ── Builder ──▶ bytes ── Column::parse ──▶ Column ─┐
+//!                                                             ├─ Stripe ──▶ Filter::narrow     the rows that match
+//!                                      the columns of others ─┘             Groups::add_rows   their groups
+//!                                                                           Sort::narrow       the first of them
+//! ```
+//!
+//! Each leaf is a row, and each row has a code. Codes have the order of their values. A code stands for a number on a scale
+//! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code [`OTHER`]. Its
+//! record must be read, so a column never changes a result.
+//!
+//! Columns decide nothing themselves. They call the code for records once for each different value, or for the few values
+//! of a binary search. `docs/internals/format/columns.md` describes the bytes.
+
+mod builder;
+mod codes;
+pub(super) mod numbers;
+mod stripe;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use self::codes::Codes;
+use super::Reached;
+use super::order::{self, tag};
+use crate::disk::fields::Field;
+use crate::document::Value;
+use crate::error::{Code, Error, Result};
+
+pub use builder::Builder;
+pub use numbers::Numbers;
+pub use stripe::{Selection, Stripe};
+
+/// The position of a leaf in a column.
+pub type Row = u16;
+
+/// The rows of a column.
+pub const ROWS_MAX: u64 = 1 << Row::BITS;
+/// The code of a value that only the record has.
+pub(super) const OTHER: u64 = 0;
+/// The code of null and of a missing field.
+pub(super) const NULL: u64 = 1;
+/// The code of the lowest other value.
+pub(super) const FIRST: u64 = 2;
+/// Follows the encoding of a float without a fraction, which is that of the integer.
+const FLOAT_MARK: u8 = 0;
+
+/// The values of one field in consecutive leaves.
+#[derive(Clone, Debug)]
+pub struct Column {
+    rows: usize,
+    /// The highest code.
+    highest: u64,
+    has_others: bool,
+    /// The first and the last row of each run of leaves without a document, such as block headers and erased records.
+    gaps: Bytes,
+    values: Values,
+    codes: Codes,
+}
+
+/// What the codes from [`FIRST`] on stand for.
+#[derive(Clone, Debug)]
+enum Values {
+    Numbers(Numbers),
+    /// The encodings of the different values in ascending order, and where each begins. A last number marks the end.
+    Listed {
+        starts: Bytes,
+        entries: Bytes,
+    },
+}
+
+impl Column {
+    /// Reads what a [`Builder`] has written, without a copy. Returns `None` if the parts do not fit together. Bytes from a
+    /// file must also pass [`Column::is_sound`].
+    pub fn parse(bytes: &Bytes) -> Option<Column> {
+        let mut rest = &bytes[..];
+        let (rows, highest, has_others, gaps, numbers): (u32, u64, bool, u32, Option<Numbers>) =
+            Field::take(&mut rest)?;
+        if u64::from(rows) > ROWS_MAX || highest < NULL {
+            return None;
+        }
+        let mut take = |length: u64| {
+            let (taken, left) = rest.split_at_checked(length.try_into().ok()?)?;
+            rest = left;
+            Some(bytes.slice_ref(taken))
+        };
+        let gaps = take(u64::from(gaps) * 4)?;
+        let values = match numbers {
+            Some(numbers) => (numbers.highest() == highest).then_some(Values::Numbers(numbers))?,
+            None => {
+                let starts = take(highest.checked_mul(4)?)?;
+                let entries = take(u32::from_le_bytes(*starts.last_chunk()?).into())?;
+                Values::Listed { starts, entries }
+            }
+        };
+        let rows = rows as usize;
+        let codes = Codes::new(bytes.slice_ref(rest), rows, highest)?;
+        Some(Column { rows, highest, has_others, gaps, values, codes })
+    }
+
+    /// Whether the column has the properties on which its readers rely: no code is too high, and everything is in order.
+    pub fn is_sound(&self) -> bool {
+        let mut next = 0;
+        let are_gaps_sound = self.gaps().all(|gap| {
+            let is_sound = next <= gap.start && gap.start < gap.end && gap.end <= self.rows;
+            next = gap.end;
+            is_sound
+        });
+        let lowest = if self.has_others { OTHER } else { NULL };
+        let is_known = |row: usize| (lowest..=self.highest).contains(&self.code(row as Row));
+        are_gaps_sound && (0..self.rows).all(is_known) && self.are_entries_sound()
+    }
+
+    fn are_entries_sound(&self) -> bool {
+        let Values::Listed { starts, .. } = &self.values else { return true };
+        let starts = starts.as_chunks().0.iter().map(|start| u32::from_le_bytes(*start));
+        starts.is_sorted_by(|a, b| a < b)
+            && (FIRST..=self.highest).map(|code| self.entry(code)).is_sorted_by(|a, b| a < b)
+    }
+
+    /// The number of rows.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// The runs of rows without a document, in order.
+    pub fn gaps(&self) -> impl Iterator<Item = Range<usize>> + '_ {
+        self.gaps.as_chunks().0.iter().map(|&[a, b, c, d]| {
+            usize::from(Row::from_le_bytes([a, b]))..usize::from(Row::from_le_bytes([c, d])) + 1
+        })
+    }
+
+    /// The range of the values, if the codes of all rows stand for null or for numbers on a scale.
+    pub fn only_numbers(&self) -> Option<&Numbers> {
+        self.numbers().filter(|_| !self.has_others)
+    }
+
+    /// Whether the row has exactly these values, or leaves them to its record.
+    pub fn has(&self, row: Row, reached: &Reached<'_>) -> bool {
+        match (self.code(row), reached) {
+            (OTHER, _) => true,
+            (code, Reached::One(value)) => self.value(code).is_ok_and(|own| is_same(&own, value)),
+            (_, Reached::Many(_)) => false,
+        }
+    }
+
+    /// Calls `visit` with each row that has an integer, and with this integer. Fails if a row has another value than these
+    /// and null.
+    pub fn each_integer(&self, mut visit: impl FnMut(Row, i64)) -> Result<()> {
+        if self.highest == NULL && !self.has_others {
+            return Ok(());
+        }
+        for row in (0..self.rows).map(|row| row as Row) {
+            match self.code(row) {
+                NULL => {}
+                code => visit(row, self.value(code)?.as_i64().ok_or_else(unreadable)?),
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    pub(super) fn code(&self, row: Row) -> u64 {
+        self.codes.get(row)
+    }
+
+    /// The codes of some rows.
+    #[inline(always)]
+    pub(super) fn codes<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + 'a {
+        self.codes.of(rows)
+    }
+
+    pub(super) fn highest(&self) -> u64 {
+        self.highest
+    }
+
+    /// Whether some rows leave their values to their records.
+    pub fn has_others(&self) -> bool {
+        self.has_others
+    }
+
+    pub(super) fn numbers(&self) -> Option<&Numbers> {
+        if let Values::Numbers(numbers) = &self.values { Some(numbers) } else { None }
+    }
+
+    /// The value of a code other than [`OTHER`].
+    pub(super) fn value(&self, code: u64) -> Result<Value> {
+        match &self.values {
+            _ if code == NULL => Ok(Value::Null),
+            _ if code == OTHER => Err(unreadable()),
+            Values::Numbers(numbers) => Ok(numbers.value(code)),
+            Values::Listed { .. } => value_of(self.entry(code)).ok_or_else(unreadable),
+        }
+    }
+
+    /// Appends the ascending encoding of the value of a code.
+    pub(super) fn encode(&self, code: u64, out: &mut Vec<u8>) -> Result<()> {
+        match self.entry(code) {
+            entry @ [tag::STRING, ..] => out.extend_from_slice(entry),
+            _ => order::encode(&self.value(code)?, false, out),
+        }
+        Ok(())
+    }
+
+    /// The codes of those of `texts` that a row has. `None` if a row could also have them as elements, or if the values are
+    /// not listed.
+    pub(super) fn codes_of_texts(&self, texts: &[Value]) -> Option<Vec<u64>> {
+        if self.numbers().is_some() || self.entry(self.highest).first() >= Some(&tag::ARRAY) {
+            return None;
+        }
+        let mut codes = Vec::new();
+        for text in texts {
+            let mut wanted = Vec::new();
+            order::encode_text(text.as_str()?, false, &mut wanted);
+            let code = first_code(FIRST..self.highest + 1, |code| self.entry(code) >= &wanted[..]);
+            codes.extend((code <= self.highest && self.entry(code) == wanted).then_some(code));
+        }
+        Some(codes)
+    }
+
+    /// The listed entry of a code; nothing if it has none.
+    fn entry(&self, code: u64) -> &[u8] {
+        let Values::Listed { starts, entries } = &self.values else { return &[] };
+        let Some(at) = code.checked_sub(FIRST) else { return &[] };
+        let start = |at: u64| u32::from_le_bytes(starts.as_chunks().0[at as usize]) as usize;
+        &entries[start(at)..start(at + 1)]
+    }
+}
+
+/// The first of `codes` for which `is_reached` is true, or their end. It must be true for all higher ones, too.
+pub(super) fn first_code(mut codes: Range<u64>, mut is_reached: impl FnMut(u64) -> bool) -> u64 {
+    while codes.start < codes.end {
+        let middle = codes.start + (codes.end - codes.start) / 2;
+        if is_reached(middle) { codes.end = middle } else { codes.start = middle + 1 }
+    }
+    codes.start
+}
+
+/// The value of a listed entry.
+fn value_of(mut entry: &[u8]) -> Option<Value> {
+    match (order::decode(&mut entry, false)?, entry) {
+        (value, []) => Some(value),
+        (Value::Int(whole), [FLOAT_MARK]) => Some(Value::Float(whole as f64)),
+        _ => None,
+    }
+}
+
+/// Whether two values are equal, also in their types and in the sign of zero.
+fn is_same(a: &Value, b: &Value) -> bool {
+    match (a, b) {
+        (Value::Float(a), Value::Float(b)) => a.to_bits() == b.to_bits(),
+        _ => a == b,
+    }
+}
+
+fn unreadable() -> Error {
+    Error::new(Code::Corrupt, "a column contains an invalid value; `blockdb repair` removes it")
+}

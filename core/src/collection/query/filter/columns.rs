@@ -1,0 +1,149 @@
+//! Filters on columns. A condition is checked once for each different value, or at the few values of a binary search. Each
+//! row then costs only a comparison of its code.
+
+use std::ops::Range;
+
+use super::{Filter, Node, Side, Test};
+use crate::collection::query::Target;
+use crate::collection::query::column::{
+    Column, FIRST, NULL, Numbers, OTHER, ROWS_MAX, Row, Selection, Stripe, first_code,
+};
+use crate::document::Value;
+use crate::error::Result;
+
+impl Filter {
+    /// The different values that the conditions need, in the order in which they occur.
+    pub fn targets(&self) -> Vec<Target> {
+        self.0.targets()
+    }
+
+    /// Whether no row of a stripe can match. `range` returns the range of a column without reading it, if it is known.
+    pub fn excludes(&self, range: impl Fn(&Target) -> Option<Numbers>) -> bool {
+        self.0.conjuncts().iter().any(|node| match node {
+            Node::Is(target, test @ Test::Side(..)) => {
+                let codes = range(target).and_then(|numbers| test.interval(&numbers));
+                codes.is_some_and(|codes| codes.is_empty())
+            }
+            _ => false,
+        })
+    }
+
+    /// Returns those of `rows` that may match. The stripe need not have the columns of all conditions.
+    pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Selection> {
+        let (mut is_complete, mut undecided) = (true, Vec::new());
+        for node in self.0.conjuncts() {
+            let columns: Option<Vec<&Column>> =
+                node.targets().iter().map(|target| stripe.column(target)).collect();
+            let Some(columns) = columns else {
+                is_complete = false;
+                continue;
+            };
+            let mut accepted = node.verdicts(stripe, &rows)?;
+            for column in columns.into_iter().filter(|column| column.has_others()) {
+                for (is_accepted, code) in accepted.iter_mut().zip(column.codes(&rows)) {
+                    *is_accepted |= code == OTHER;
+                }
+                undecided.push(column);
+            }
+            keep(&mut rows, &accepted);
+        }
+        let mut selection = Selection { sure: rows, unsure: Vec::new() };
+        if !is_complete || !undecided.is_empty() {
+            selection.doubt(|row| !is_complete || undecided.iter().any(|it| it.code(row) == OTHER));
+        }
+        Ok(selection)
+    }
+}
+
+/// Keeps the accepted rows. The loop has no branch, because the processor could not predict it.
+fn keep(rows: &mut Vec<Row>, accepted: &[bool]) {
+    let mut kept = 0;
+    for (at, is_accepted) in accepted.iter().enumerate() {
+        rows[kept] = rows[at];
+        kept += usize::from(*is_accepted);
+    }
+    rows.truncate(kept);
+}
+
+impl Node {
+    fn targets(&self) -> Vec<Target> {
+        let mut found = Vec::new();
+        self.add_targets(&mut found);
+        found
+    }
+
+    fn add_targets(&self, found: &mut Vec<Target>) {
+        match self {
+            Node::And(nodes) | Node::Or(nodes) => nodes.iter().for_each(|it| it.add_targets(found)),
+            Node::Not(node) => node.add_targets(found),
+            Node::Is(target, _) if found.contains(target) => {}
+            Node::Is(target, _) => found.push(target.clone()),
+        }
+    }
+
+    /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`OTHER`].
+    fn verdicts(&self, stripe: &Stripe, rows: &[Row]) -> Result<Vec<bool>> {
+        match self {
+            Node::And(nodes) | Node::Or(nodes) => {
+                let needs_all = matches!(self, Node::And(_));
+                let mut all = vec![needs_all; rows.len()];
+                for node in nodes {
+                    for (known, verdict) in all.iter_mut().zip(node.verdicts(stripe, rows)?) {
+                        *known = if needs_all { *known & verdict } else { *known | verdict };
+                    }
+                }
+                Ok(all)
+            }
+            Node::Not(node) => Ok(node.verdicts(stripe, rows)?.into_iter().map(|it| !it).collect()),
+            Node::Is(target, test) => test.verdicts(stripe.needed(target)?, rows),
+        }
+    }
+}
+
+impl Test {
+    fn verdicts(&self, column: &Column, rows: &[Row]) -> Result<Vec<bool>> {
+        let codes = column.codes(rows);
+        let interval = match self {
+            Test::Exists(true) => Some(FIRST..column.highest() + 1),
+            Test::Exists(false) => Some(NULL..FIRST),
+            _ => column.numbers().and_then(|numbers| self.interval(numbers)),
+        };
+        if let Some(Range { start, end }) = interval {
+            return Ok(codes.map(|code| code.wrapping_sub(start) < end - start).collect());
+        }
+        let accepts = |code| Ok(code != OTHER && self.accepts(&column.value(code)?));
+        if column.highest() > 2 * ROWS_MAX {
+            return codes.map(accepts).collect();
+        }
+        let mut is_accepted = vec![false; column.highest() as usize + 1];
+        let is_list = !self.listed().is_empty();
+        match column.codes_of_texts(self.listed()).filter(|_| is_list) {
+            Some(found) => found.into_iter().for_each(|code| is_accepted[code as usize] = true),
+            None => {
+                // Only the values that these rows have are checked.
+                column.codes(rows).for_each(|code| is_accepted[code as usize] = true);
+                for (code, verdict) in (0..).zip(&mut is_accepted).filter(|(_, occurs)| **occurs) {
+                    *verdict = accepts(code)?;
+                }
+            }
+        }
+        Ok(codes.map(|code| is_accepted[code as usize]).collect())
+    }
+
+    /// The codes that are accepted, if they are consecutive. Null is never among them.
+    fn interval(&self, numbers: &Numbers) -> Option<Range<u64>> {
+        let Test::Side(side, operand) = self else { return None };
+        if !numbers.is_ordered_for(operand) || self.accepts(&Value::Null) {
+            return None;
+        }
+        let (all, accepts) =
+            (FIRST..numbers.highest() + 1, |code| self.accepts(&numbers.value(code)));
+        // Most stripes are wholly inside or outside of a range of times.
+        Some(match (accepts(all.start), accepts(all.end - 1), side) {
+            (true, true, _) => all,
+            (false, false, _) => FIRST..FIRST,
+            (.., Side::Above | Side::AtLeast) => first_code(all.clone(), accepts)..all.end,
+            (.., Side::Below | Side::AtMost) => FIRST..first_code(all, |code| !accepts(code)),
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are made.
+
+use super::Sort;
+use crate::collection::query::column::{NULL, Row, Stripe, first_code};
+use crate::collection::query::{Target, order};
+use crate::error::Result;
+
+impl Sort {
+    /// The values that a sort key needs, except for the sequence number.
+    pub fn targets(&self) -> Vec<Target> {
+        self.0.iter().map(|key| key.target.clone()).filter(|it| *it != Target::Seq).collect()
+    }
+
+    /// Removes rows that cannot be among the first `count` ones whose sort keys are after `after` and before `before`.
+    pub fn narrow(
+        &self,
+        stripe: &Stripe,
+        rows: &mut Vec<Row>,
+        count: usize,
+        (after, before): (Option<&[u8]>, Option<&[u8]>),
+    ) -> Result<()> {
+        let Some(first) = self.0.first().filter(|key| key.target != Target::Seq) else {
+            return Ok(());
+        };
+        let column = stripe.needed(&first.target)?;
+        // A rank is a code in the direction of the sort. The same function converts it back.
+        let (end, is_descending) = (column.highest() + 1, first.descending);
+        let rank = move |code: u64| if is_descending { end - code } else { code };
+        let beginning = |at: u64| -> Result<Vec<u8>> {
+            let mut key = Vec::new();
+            order::encode(&column.value(rank(at))?, is_descending, &mut key);
+            Ok(key)
+        };
+        let first_rank = |is_reached: &dyn Fn(&[u8]) -> bool| {
+            let mut failure = None;
+            let found = first_code(NULL..end, |at| match beginning(at) {
+                Ok(own) => is_reached(&own),
+                Err(error) => failure.replace(error).is_none(),
+            });
+            failure.map_or(Ok(found), Err)
+        };
+        // A key is after its own beginning. So rows that begin like a bound can be on either side of it.
+        let above = |key: &[u8]| first_rank(&|own| own > key);
+        let (from, surely_from) = match after {
+            Some(key) => (first_rank(&|own| own > key || key.starts_with(own))?, above(key)?),
+            None => (NULL, NULL),
+        };
+        let until = before.map_or(Ok(end), above)?;
+        if from >= until {
+            rows.clear();
+        }
+        rows.retain(|row| (from..until).contains(&rank(column.code(*row))));
+        let ranks = column.codes(rows).map(rank);
+        let mut ranks: Vec<u64> = ranks.filter(|at| *at >= surely_from).collect();
+        if let Some(last) = count.checked_sub(1).filter(|_| count < ranks.len()) {
+            let until = above(&beginning(*ranks.select_nth_unstable(last).1)?)?;
+            rows.retain(|row| rank(column.code(*row)) < until);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Compares the column files of a collection with its leaves. A changed column would change counts and sums, and hide
+//! records from queries, although every proof is right.
+
+use std::sync::Arc;
+
+use crate::collection::query::column::{Column, Row};
+use crate::collection::query::{Source, Target};
+use crate::database::verify::{Fault, add_error};
+use crate::document::Document;
+use crate::error::{Error, Result};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::LeafKind;
+use crate::shard::columns::{ColumnFile, REPLACES, replaced_distance};
+use crate::shard::read::find::encoded;
+use crate::shard::state::View;
+
+/// The comparison for one collection. It holds the columns of one stripe at a time.
+pub(super) struct ColumnCheck<'v> {
+    view: &'v View,
+    /// The files that were not begun, the first ones last.
+    waiting: Vec<Arc<ColumnFile>>,
+    open: Vec<Open>,
+    faults: Vec<Fault>,
+    errors: Vec<Error>,
+}
+
+/// A column that is being compared.
+struct Open {
+    file: Arc<ColumnFile>,
+    field: String,
+    /// `None` for [`REPLACES`].
+    target: Option<Target>,
+    column: Column,
+    /// Whether each row has no document.
+    is_gap: Vec<bool>,
+}
+
+impl<'v> ColumnCheck<'v> {
+    /// Begins before the leaves are read.
+    pub fn new(view: &'v View) -> Result<Self> {
+        let mut waiting: Vec<_> = view.core.column_files()?.values().cloned().collect();
+        waiting.sort_by_key(|file| std::cmp::Reverse(file.seqs.start));
+        Ok(ColumnCheck { view, waiting, open: Vec::new(), faults: Vec::new(), errors: Vec::new() })
+    }
+
+    /// Adds the next leaf.
+    pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
+        self.open.retain(|open| leaf.seq < open.file.seqs.end);
+        while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= leaf.seq) {
+            if leaf.seq < file.seqs.end
+                && let Err(error) = self.begin(&file)
+            {
+                self.view.core.discard_column(&file);
+                self.errors.push(error);
+            }
+        }
+        let core = &self.view.core;
+        for open in self.open.extract_if(.., |open| !open.agrees(self.view, leaf)) {
+            let what = format!("the column of {} differs from the record", open.field);
+            self.faults.push(Fault::of_file(
+                self.view,
+                core.column_path(&open.file),
+                Some(leaf.seq),
+                what,
+            ));
+            core.discard_column(&open.file);
+        }
+    }
+
+    fn begin(&mut self, file: &Arc<ColumnFile>) -> Result<()> {
+        let core = &self.view.core;
+        // Queries do not use such a file either.
+        let Some(content) = file.read(core)?.filter(|_| core.knows_erasures_of(file)) else {
+            return Ok(());
+        };
+        let (field, column) = (content.field, content.column);
+        let invalid =
+            |_| Error::corrupt(&core.column_path(file), 0, "the column has an invalid field");
+        let target =
+            (field != REPLACES).then(|| Target::parse(&field).map_err(invalid)).transpose()?;
+        let mut is_gap = vec![false; column.rows()];
+        column.gaps().for_each(|gap| is_gap[gap].fill(true));
+        self.open.push(Open { file: file.clone(), field, target, column, is_gap });
+        Ok(())
+    }
+
+    /// Reports the faults. A file that has one is not used any more, and a writer makes it again.
+    pub fn finish(self, faults: &mut Vec<Fault>) -> Result<()> {
+        faults.extend(self.faults);
+        let (name, dir) = (&self.view.descriptor.name, &self.view.core.dir);
+        self.errors.into_iter().try_for_each(|error| add_error(name, dir, error, faults))
+    }
+}
+
+impl Open {
+    fn agrees(&self, view: &View, leaf: &StoredLeaf) -> bool {
+        let row = (leaf.seq - self.file.seqs.start) as Row;
+        let Some(target) = &self.target else {
+            return self.column.has(row, &replaced_distance(leaf));
+        };
+        match (leaf.kind, &leaf.slot, self.is_gap[usize::from(row)]) {
+            (LeafKind::Record, Slot::Live { body, .. }, false) => {
+                let document = Document::from_trusted(body.clone());
+                let has = |record: &dyn Source| Ok(self.column.has(row, &record.values(target)?));
+                // The check of the ledger reports a document that cannot be read.
+                encoded(leaf, &document).and_then(|record| has(&record)).unwrap_or(true)
+            }
+            (LeafKind::Record, Slot::Live { .. }, true) => view.core.is_erased(leaf.seq),
+            // The record may have been erased since the file was made. The check of erasures finds out whether it was.
+            (LeafKind::Record, ..) => true,
+            (.., is_gap) => is_gap,
+        }
+    }
+}

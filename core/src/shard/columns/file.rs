@@ -1,0 +1,175 @@
+//! One column file. Its name says what it covers, so listing the folder is enough to plan a query or a removal.
+//! `docs/internals/format/columns.md` describes the bytes.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::collection::query::column::{Builder, Column, Numbers};
+use crate::disk::Access;
+use crate::disk::fields::{Field, Short};
+use crate::disk::found::{found, read_found};
+use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES, body_of, header_of, with_body};
+use crate::error::{Error, Result, Storage};
+use crate::proof::Hash;
+use crate::shard::core::Core;
+
+/// No column is longer. A longer file is not read.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+/// The next place in the cache.
+static PLACES: AtomicU64 = AtomicU64::new(0);
+
+/// The id of a field in the names of files. The name of a field could be too long, or contain any character.
+pub fn field_id(field: &str) -> u64 {
+    xxh3_64(field.as_bytes())
+}
+
+/// A file with the values of one field in some leaves.
+#[derive(Debug)]
+pub struct ColumnFile {
+    /// The id of the field.
+    pub field: u64,
+    /// The leaves.
+    pub seqs: Range<u64>,
+    /// How many of them were erased before the file was made.
+    pub erased: u64,
+    place: u64,
+    bytes: OnceLock<u64>,
+    checked: OnceLock<Checked>,
+}
+
+/// What is known of a file after it was read once.
+#[derive(Debug)]
+struct Checked {
+    /// The length and the checksum of its body.
+    sum: [u8; 8],
+    range: Option<Numbers>,
+    has_others: bool,
+}
+
+/// The content of a file.
+#[derive(Debug)]
+pub struct Content {
+    /// The name of the field.
+    pub field: String,
+    /// Its values.
+    pub column: Column,
+    /// The bytes of `column`.
+    pub(super) bytes: Bytes,
+}
+
+impl ColumnFile {
+    pub(super) fn new(field: u64, seqs: Range<u64>, erased: u64) -> Self {
+        let place = PLACES.fetch_add(1, Ordering::Relaxed);
+        ColumnFile { field, seqs, erased, place, bytes: OnceLock::new(), checked: OnceLock::new() }
+    }
+
+    /// The file with this name; `None` if it is not the name of a column file.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let mut parts = name.strip_suffix(".col")?.split('_');
+        let field = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let mut number = || parts.next()?.parse::<u64>().ok();
+        let (first_seq, rows, erased) = (number()?, number()?, number()?);
+        let file = ColumnFile::new(field, first_seq..first_seq.checked_add(rows)?, erased);
+        (rows > 0 && file.name() == name).then_some(file)
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{:016x}_{:012}_{}_{}.col", self.field, self.seqs.start, self.rows(), self.erased)
+    }
+
+    pub(super) fn key(&self) -> (u64, u64) {
+        (self.field, self.seqs.start)
+    }
+
+    pub(super) fn place(&self) -> u64 {
+        self.place
+    }
+
+    /// The number of leaves.
+    pub fn rows(&self) -> u64 {
+        self.seqs.end - self.seqs.start
+    }
+
+    /// The range of the values, if the file was read before and has only numbers or times.
+    pub fn range(&self) -> Option<Numbers> {
+        self.checked.get()?.range
+    }
+
+    /// Whether the file is known to leave some values to their records.
+    pub fn has_others(&self) -> bool {
+        self.checked.get().is_some_and(|checked| checked.has_others)
+    }
+
+    /// The length of the file. 0 if it has been deleted.
+    pub(super) fn bytes(&self, core: &Core) -> Result<u64> {
+        if let Some(bytes) = self.bytes.get() {
+            return Ok(*bytes);
+        }
+        let path = core.column_path(self);
+        let file = core.columns.work.pool.vfs().open(&path, Access::Read);
+        let bytes = found(file.and_then(|file| file.size())).during("read", &path)?;
+        Ok(*self.bytes.get_or_init(|| bytes.unwrap_or(0)))
+    }
+
+    fn header(&self, core: &Core) -> FileHeader {
+        FileHeader { kind: FileKind::Column, owner: core.id.0, number: self.field as u32 }
+    }
+
+    /// The hash of the block with the last leaf, which depends on all leaves. `None` if the ledger ends earlier.
+    pub(super) fn head(&self, core: &Core) -> Result<Option<Hash>> {
+        Ok(core.ledger.header_of_seq(self.seqs.end - 1)?.map(|(_, hash)| hash))
+    }
+
+    /// Returns the bytes of the file.
+    pub(super) fn encode(&self, core: &Core, field: &str, head: Hash, column: Builder) -> Vec<u8> {
+        let mut body = Vec::new();
+        (Short(field.as_bytes().to_vec()), self.seqs.start, self.erased, head).put(&mut body);
+        column.finish(&mut body);
+        with_body(self.header(core).encode(), &body)
+    }
+
+    /// Reads and checks the file. Returns `None` if it has been deleted, or if it was made from leaves that the ledger does
+    /// not have. That is so after a power loss in a database that does not sync.
+    pub fn read(&self, core: &Core) -> Result<Option<Content>> {
+        let path = core.column_path(self);
+        let vfs = &**core.columns.work.pool.vfs();
+        let Some(bytes) = read_found(vfs, &path, FILE_BYTES_MAX)?.map(Bytes::from) else {
+            return Ok(None);
+        };
+        self.header(core).check(header_of(&bytes, &path)?, &path)?;
+        let body = bytes.slice_ref(body_of(&bytes, &path)?);
+        let (content, head) = self.decode(&body).ok_or_else(|| invalid(&path))?;
+        let sum = *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid(&path))?;
+        if self.checked.get().is_none_or(|checked| checked.sum != sum) {
+            if !content.column.is_sound() {
+                return Err(invalid(&path));
+            }
+            if self.head(core)? != Some(head) {
+                return Ok(None);
+            }
+            let (range, has_others) = (content.column.only_numbers(), content.column.has_others());
+            self.checked.get_or_init(|| Checked { sum, range: range.copied(), has_others });
+        }
+        Ok(Some(content))
+    }
+
+    fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {
+        let mut rest = &body[..];
+        let (Short(field), first_seq, erased, head): (_, u64, u64, Hash) = Field::take(&mut rest)?;
+        let (field, bytes) = (String::from_utf8(field).ok()?, body.slice_ref(rest));
+        let column = Column::parse(&bytes)?;
+        let stated = (field_id(&field), first_seq, column.rows() as u64, erased);
+        let is_this = stated == (self.field, self.seqs.start, self.rows(), self.erased);
+        is_this.then_some((Content { field, column, bytes }, head))
+    }
+}
+
+fn invalid(path: &Path) -> Error {
+    Error::corrupt(path, HEADER_BYTES as u64, "the content is not the column that the name states")
+}

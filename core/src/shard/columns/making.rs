@@ -1,0 +1,294 @@
+//! Making column files. One step chooses the fields, deletes the files of all others, and makes the missing files of one
+//! stripe, in one pass over its leaves. The newest stripes come first, because most questions concern them.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::queue::{MEMORY_SHARE, ROW_MEMORY_BYTES};
+use super::{ColumnFile, Files, REPLACES, erased_in, field_id};
+use crate::collection::Descriptor;
+use crate::collection::columns::ColumnChoice;
+use crate::collection::query::column::Builder;
+use crate::collection::query::{Reached, Source, Target};
+use crate::disk::found::remove_found;
+use crate::disk::replace::{Replacement, Synced};
+use crate::document::{Document, Value};
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::LeafKind;
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::read::find::encoded;
+use crate::shard::state::View;
+
+/// The bytes that the different values of a column may have for each row.
+const ROW_VALUE_BYTES: usize = 64;
+/// Columns are only made while the disk has room for so many full logs. They must not be what fills it.
+const FREE_LOGS_MIN: u64 = 4;
+
+/// What a column contains: the values of a field, or with `None` those of [`REPLACES`].
+type Wanted = Option<Target>;
+
+fn name(wanted: &Wanted) -> &str {
+    wanted.as_ref().map_or(REPLACES, Target::as_str)
+}
+
+/// The value of a leaf in the column [`REPLACES`]. An erased revision still replaces the one before it.
+pub fn replaced_distance(leaf: &StoredLeaf) -> Reached<'static> {
+    let prev_seq = leaf.prev_seq.filter(|_| leaf.kind == LeafKind::Record);
+    let distance =
+        prev_seq.and_then(|prev_seq| i64::try_from(leaf.seq.checked_sub(prev_seq)?).ok());
+    Reached::One(Cow::Owned(distance.map_or(Value::Null, Value::Int)))
+}
+
+impl Shard {
+    /// Runs one step of making columns. Returns false if none is due.
+    pub(in crate::shard) fn make_columns(&self, cancel: &AtomicBool) -> Result<bool> {
+        let step = |id| match self.snapshot().live(id) {
+            Some(view) => view.make_columns(&self.env, false, cancel),
+            None => Ok(false),
+        };
+        let Some(made) = self.env.columns.run(step) else { return Ok(false) };
+        // The sealer learns when the rest ends.
+        self.env.work.notify();
+        self.env.progress.notify();
+        made.map(|()| true)
+    }
+
+    /// Completes the columns that settings name, until the deadline in monotonic microseconds. No worker may run.
+    pub(crate) fn make_named_columns(&self, deadline_us: u64) -> Result<()> {
+        let (state, cancel) = (self.snapshot(), AtomicBool::new(false));
+        let views = state.names.values().filter_map(|id| state.live(*id));
+        for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
+            while self.env.host.clock.monotonic_us() < deadline_us
+                && view.make_columns(&self.env, true, &cancel)?
+            {}
+        }
+        Ok(())
+    }
+}
+
+impl Core {
+    /// Lets a worker look at the columns, if there are any or if `descriptor` names some.
+    pub(in crate::shard) fn review_columns(&self, descriptor: &Descriptor, is_urgent: bool) {
+        if descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
+        {
+            self.columns.work.add(self.id, is_urgent);
+        }
+    }
+
+    /// Notes a new block with these leaves, which may complete a stripe.
+    pub(in crate::shard) fn note_block(&self, descriptor: &Descriptor, seqs: Range<u64>) {
+        let rows = self.columns.stripe_rows();
+        if seqs.start / rows != seqs.end / rows {
+            self.review_columns(descriptor, false);
+        }
+    }
+}
+
+impl View {
+    /// Returns whether another step is needed. While the database is closed, only named fields get files.
+    fn make_columns(
+        &self,
+        env: &Environment,
+        is_closing: bool,
+        cancel: &AtomicBool,
+    ) -> Result<bool> {
+        let core = &self.core;
+        let _turn = core.columns.turn.lock();
+        // A purge may have deleted the files since the view was taken.
+        if core.dropped.load(Ordering::Acquire) {
+            return Ok(false);
+        }
+        match self.make_next_stripe(env, is_closing, cancel) {
+            // The next query that misses the columns asks for them again.
+            Err(error) if matches!(error.code(), Code::StorageFull | Code::Closed) => Ok(false),
+            made => made,
+        }
+    }
+
+    fn make_next_stripe(
+        &self,
+        env: &Environment,
+        is_closing: bool,
+        cancel: &AtomicBool,
+    ) -> Result<bool> {
+        let core = &self.core;
+        let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
+        let used = self.used_fields(env, &choice)?;
+        let mut wanted: Vec<Wanted> =
+            choice.named().iter().chain(&used).cloned().map(Some).collect();
+        if self.descriptor.settings.revisions && !wanted.is_empty() {
+            wanted.push(None);
+        }
+        let ids: Vec<u64> = wanted.iter().map(|one| field_id(name(one))).collect();
+        core.keep_columns(|file| ids.contains(&file.field))?;
+        if is_closing {
+            wanted.retain(|one| {
+                one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
+            });
+        }
+        let Some((seqs, mut missing)) = core.next_stripe(&wanted, is_closing)? else {
+            core.columns.demand.lock().missed = 0;
+            return Ok(false);
+        };
+        let free_bytes =
+            env.host.vfs.free_bytes(&core.dir).during("check the space of", &core.dir)?;
+        if free_bytes.is_some_and(|bytes| bytes / FREE_LOGS_MIN < env.tuning.log_bytes_max) {
+            return Ok(false);
+        }
+        let one_bytes = core.columns.stripe_rows() * ROW_MEMORY_BYTES;
+        missing.truncate((env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize);
+        match core.make_files(&seqs, &missing, cancel) {
+            Err(error) if error.code() == Code::Corrupt => {
+                env.pool.damages().note(&error);
+                core.columns.demand.lock().damaged.push(seqs.start);
+            }
+            made => made?,
+        }
+        env.workers.advance();
+        Ok(true)
+    }
+
+    /// The fields that have columns because queries use them.
+    fn used_fields(&self, env: &Environment, choice: &ColumnChoice) -> Result<Vec<Target>> {
+        let (core, mut sizes) = (&self.core, Vec::new());
+        let files = core.column_files()?;
+        let files: Vec<&Arc<ColumnFile>> = files.values().collect();
+        for of_field in files.chunk_by(|a, b| a.field == b.field) {
+            let Some(target) = core.target_of(of_field)? else { continue };
+            let bytes = of_field.iter().map(|file| file.bytes(core)).sum::<Result<u64>>()?;
+            let rows: u64 = of_field.iter().map(|file| file.rows()).sum();
+            sizes.push((target, bytes as f64 / rows as f64));
+        }
+        let leaf_bytes =
+            core.ledger.bytes_on_disk() as f64 / core.ledger.position().end_seq.max(1) as f64;
+        let (now_us, mut demand) = (env.host.clock.monotonic_us(), core.columns.demand.lock());
+        demand.note_files(&sizes, now_us);
+        Ok(demand.chosen(|target| choice.leaves_open(target), leaf_bytes, now_us))
+    }
+}
+
+impl Core {
+    /// The field of these files. `None` if they have [`REPLACES`], or if none can be read.
+    fn target_of(&self, files: &[&Arc<ColumnFile>]) -> Result<Option<Target>> {
+        let Some(field) = files.first().map(|it| it.field).filter(|id| *id != field_id(REPLACES))
+        else {
+            return Ok(None);
+        };
+        if let Some(target) = self.columns.demand.lock().target_of(field) {
+            return Ok(Some(target));
+        }
+        for file in files {
+            match file.read(self) {
+                Ok(Some(content)) => return Ok(Target::parse(&content.field).ok()),
+                Ok(None) => {}
+                Err(error) if error.code() == Code::Unsupported => {}
+                Err(error) if error.code() == Code::Corrupt => {
+                    self.columns.work.pool.damages().note(&error);
+                }
+                Err(error) => return Err(error),
+            }
+            self.columns.forget(file);
+        }
+        Ok(None)
+    }
+
+    /// The leaves of the next stripe that needs files, and the columns that it lacks.
+    fn next_stripe(
+        &self,
+        wanted: &[Wanted],
+        is_closing: bool,
+    ) -> Result<Option<(Range<u64>, Vec<Wanted>)>> {
+        let (files, rows) = (self.column_files()?, self.columns.stripe_rows());
+        let (end_seq, demand) = (self.ledger.position().end_seq, self.columns.demand.lock());
+        let last = end_seq / rows * rows..end_seq;
+        let lacking = |seqs: Range<u64>, is_due: &dyn Fn(u64) -> bool| {
+            let lacks = |one: &&Wanted| covered_end(&files, one, &seqs) < seqs.end;
+            let missing: Vec<Wanted> = wanted.iter().filter(lacks).cloned().collect();
+            let covered = missing.iter().map(|one| covered_end(&files, one, &seqs)).min()?;
+            (is_due(covered) && !demand.damaged.contains(&seqs.start)).then_some((seqs, missing))
+        };
+        let is_last_due = |covered: u64| {
+            let is_much = end_seq - covered >= self.columns.rows_min();
+            let is_worth =
+                demand.is_worth(end_seq - last.start) && end_seq >= self.columns.rows_min();
+            is_worth || (is_much && (is_closing || covered == last.start))
+        };
+        // Whole stripes come first. They show better how large the columns of a field are.
+        let mut whole = (0..end_seq / rows).rev().map(|number| number * rows..(number + 1) * rows);
+        Ok(whole
+            .find_map(|seqs| lacking(seqs, &|_| true))
+            .or_else(|| lacking(last.clone(), &is_last_due)))
+    }
+
+    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &AtomicBool) -> Result<()> {
+        // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
+        let erased = erased_in(&self.erasures_for_table(), seqs);
+        let builders = self.collect_rows(seqs, wanted, cancel)?;
+        let (vfs, dir) = (&**self.columns.work.pool.vfs(), self.columns_dir());
+        if !self.columns.has_folder.load(Ordering::Relaxed) {
+            vfs.create_dir(&dir).during("create folder", &dir)?;
+            self.columns.note_folder();
+        }
+        for (one, builder) in wanted.iter().zip(builders) {
+            let file = ColumnFile::new(field_id(name(one)), seqs.clone(), erased);
+            let head = file.head(self)?.ok_or_else(|| self.ends_early(seqs))?;
+            let (path, bytes) =
+                (self.column_path(&file), file.encode(self, name(one), head, builder));
+            // A power loss may take the file away, but must not damage it.
+            let written = Replacement::of(&path).synced(Synced::Content).write(vfs, &bytes);
+            written.inspect_err(|_| self.columns.has_strays.store(true, Ordering::Release))?;
+            let mut files = self.columns.files.lock();
+            let shorter = files.get_or_insert_default().insert(file.key(), Arc::new(file));
+            drop(files);
+            shorter.map_or(Ok(()), |file| remove_found(vfs, &self.column_path(&file)))?;
+        }
+        Ok(())
+    }
+
+    fn collect_rows(
+        &self,
+        seqs: &Range<u64>,
+        wanted: &[Wanted],
+        cancel: &AtomicBool,
+    ) -> Result<Vec<Builder>> {
+        let bytes_max = self.columns.stripe_rows() as usize * ROW_VALUE_BYTES;
+        let mut builders: Vec<Builder> = wanted.iter().map(|_| Builder::new(bytes_max)).collect();
+        let mut leaves = self.ledger.iter(seqs.start, true);
+        for seq in seqs.clone() {
+            if cancel.load(Ordering::Relaxed) {
+                return Err(Error::new(Code::Closed, "the database is being closed"));
+            }
+            let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == seq);
+            let leaf = leaf.ok_or_else(|| self.ends_early(seqs))?;
+            let document = match (leaf.kind, &leaf.slot) {
+                (LeafKind::Record, Slot::Live { body, .. }) => {
+                    Some(Document::from_trusted(body.clone()))
+                }
+                _ => None,
+            };
+            let record = document.as_ref().map(|document| encoded(&leaf, document)).transpose()?;
+            for (one, builder) in wanted.iter().zip(&mut builders) {
+                match (one, &record) {
+                    (None, _) => builder.push(&replaced_distance(&leaf)),
+                    (Some(target), Some(record)) => builder.push(&record.values(target)?),
+                    (Some(_), None) => builder.push_gap(),
+                }
+            }
+        }
+        Ok(builders)
+    }
+
+    fn ends_early(&self, seqs: &Range<u64>) -> Error {
+        Error::corrupt(&self.dir, 0, format!("the ledger lacks a leaf before {}", seqs.end))
+    }
+}
+
+/// The end of the leaves of a stripe that a column has.
+fn covered_end(files: &Files, wanted: &Wanted, seqs: &Range<u64>) -> u64 {
+    files.get(&(field_id(name(wanted)), seqs.start)).map_or(seqs.start, |file| file.seqs.end)
+}

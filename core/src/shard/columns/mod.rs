@@ -1,0 +1,246 @@
+//! The column files of a collection. Like tables and indexes, they are derived from the ledger. Unlike these, they are never
+//! needed: a query scans whatever they do not cover. So no manifest and no log entry names them, each node makes its own,
+//! and deleting one is always safe.
+//!
+//! ```text
+//!   query scans ──▶ demand ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED.col ──▶ cache ──▶ query
+//! ```
+//!
+//! The log is divided into stripes of equal length. A file has one field of one stripe. That of the last stripe may be
+//! shorter, and is replaced from time to time. A file never changes:
+//! - Later revisions are found in the column [`REPLACES`] of later stripes.
+//! - Readers leave out the records that were erased since. The removal of their documents deletes the file.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `file.rs` | names and contents of the files |
+//! | `demand.rs` | which fields are used, and which of them fit into the budget |
+//! | `queue.rs` | when a worker looks at a collection |
+//! | `making.rs` | what it does then |
+
+mod demand;
+mod file;
+mod making;
+mod queue;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use self::demand::Demand;
+use crate::collection::query::Target;
+use crate::collection::query::column::Column;
+use crate::disk::found::{found, list_found, remove_found};
+use crate::error::{Code, Result, Storage};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::proof::Erasures;
+use crate::shard::core::Core;
+
+pub use file::{ColumnFile, Content, field_id};
+pub use making::replaced_distance;
+pub use queue::ColumnWork;
+
+/// The folder of the files, in that of their collection.
+pub const FOLDER: &str = "columns";
+/// The name of the column with the distance from each revision to the one that it replaces. No query can name it.
+pub const REPLACES: &str = "$replaces";
+
+/// The files of a collection, by the id of their field and by their first leaf.
+pub type Files = OrdMap<(u64, u64), Arc<ColumnFile>>;
+
+/// The columns of one collection.
+#[derive(Debug)]
+pub struct Columns {
+    work: Arc<ColumnWork>,
+    /// Identifies their pieces in the cache.
+    cache_id: u64,
+    /// `None` until the folder was listed.
+    files: Mutex<Option<Files>>,
+    /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its removal.
+    turn: Mutex<()>,
+    demand: Mutex<Demand>,
+    has_folder: AtomicBool,
+    /// Whether the folder may have files that `files` does not name.
+    has_strays: AtomicBool,
+}
+
+impl Columns {
+    /// Accesses no files.
+    pub(super) fn new(work: &Arc<ColumnWork>) -> Self {
+        Columns {
+            work: work.clone(),
+            cache_id: work.cache.new_file_id(),
+            files: Mutex::default(),
+            turn: Mutex::default(),
+            demand: Mutex::default(),
+            has_folder: AtomicBool::new(false),
+            has_strays: AtomicBool::new(true),
+        }
+    }
+
+    /// The number of leaves in a stripe.
+    pub fn stripe_rows(&self) -> u64 {
+        self.work.rows
+    }
+
+    /// The number of leaves below which a scan is so fast that columns are not worth a file.
+    pub fn rows_min(&self) -> u64 {
+        self.work.rows / 16
+    }
+
+    /// Notes that the collection has a folder of columns.
+    pub(super) fn note_folder(&self) {
+        self.has_folder.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops using a file. A worker deletes it.
+    fn forget(&self, file: &Arc<ColumnFile>) {
+        if let Some(files) = &mut *self.files.lock()
+            && files.get(&file.key()).is_some_and(|known| Arc::ptr_eq(known, file))
+        {
+            files.remove(&file.key());
+        }
+        self.has_strays.store(true, Ordering::Release);
+    }
+}
+
+/// The number of erased records among some leaves.
+fn erased_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
+    erasures.positions.within(seqs.start, seqs.end).count()
+}
+
+impl Core {
+    fn columns_dir(&self) -> PathBuf {
+        self.dir.join(FOLDER)
+    }
+
+    /// The path of a column file.
+    pub fn column_path(&self, file: &ColumnFile) -> PathBuf {
+        self.columns_dir().join(file.name())
+    }
+
+    /// Returns the column files. The first call lists their folder.
+    pub fn column_files(&self) -> Result<Files> {
+        let mut known = self.columns.files.lock();
+        if let Some(files) = &*known {
+            return Ok(files.clone());
+        }
+        let entries = list_found(&**self.columns.work.pool.vfs(), &self.columns_dir())?;
+        let rows = self.columns.stripe_rows();
+        let mut named: Vec<_> =
+            entries.iter().filter_map(|it| ColumnFile::named(&it.name)).collect();
+        named.retain(|file| file.seqs.start % rows == 0 && file.rows() <= rows);
+        // A crash can leave a file and the one that has replaced it.
+        named.sort_by_key(|file| (file.erased, file.rows()));
+        let mut files = Files::new();
+        for file in named {
+            files.insert(file.key(), Arc::new(file));
+        }
+        Ok(known.insert(files).clone())
+    }
+
+    /// Returns the column of a file, from the cache if possible. Returns `None` if the file has been deleted, is damaged, or
+    /// does not belong to this state of the ledger. Damage is noted for health reports, and a worker makes the file again.
+    pub fn column(&self, file: &Arc<ColumnFile>) -> Result<Option<Column>> {
+        if !self.knows_erasures_of(file) {
+            return Ok(None);
+        }
+        let (work, place) = (&self.columns.work, (self.columns.cache_id, file.place()));
+        if let Some(column) = work.cache.get(place).and_then(|bytes| Column::parse(&bytes)) {
+            return Ok(Some(column));
+        }
+        match file.read(self) {
+            Ok(Some(content)) => {
+                work.cache.insert(place, content.bytes);
+                return Ok(Some(content.column));
+            }
+            Ok(None) => {}
+            Err(error) if error.code() == Code::Corrupt => work.pool.damages().note(&error),
+            Err(error) if error.code() == Code::Unsupported => {}
+            Err(error) => return Err(error),
+        }
+        self.discard_column(file);
+        Ok(None)
+    }
+
+    /// Whether this node or this reader has applied the erasures that a file leaves out.
+    pub fn knows_erasures_of(&self, file: &ColumnFile) -> bool {
+        file.erased <= erased_in(&self.erasures.load(), &file.seqs)
+    }
+
+    /// Stops using a file, and lets a worker replace it.
+    pub fn discard_column(&self, file: &Arc<ColumnFile>) {
+        self.columns.forget(file);
+        self.columns.work.add(self.id, true);
+    }
+
+    /// Notes that a query had to read `records` records or index entries, because columns for `targets` were missing.
+    pub(in crate::shard) fn ask_for_columns(&self, targets: &[Target], records: u64) {
+        let (work, closed_seq) = (&self.columns.work, self.ledger.position().end_seq);
+        let now_us = work.clock.monotonic_us();
+        if self.columns.demand.lock().note(targets, records, (work.rows, closed_seq), now_us) {
+            work.add(self.id, true);
+        }
+    }
+
+    /// Deletes the column files that may contain values of erased records. The deletion is durable when this returns.
+    pub(in crate::shard) fn remove_erased_columns(&self) -> Result<()> {
+        let _turn = self.columns.turn.lock();
+        self.columns.has_strays.store(true, Ordering::Release);
+        self.keep_columns(|_| true)?;
+        if self.columns.has_folder.load(Ordering::Relaxed) {
+            self.columns.work.add(self.id, false);
+        }
+        Ok(())
+    }
+
+    /// Deletes all column files. The deletion is durable when this returns.
+    pub(in crate::shard) fn remove_columns(&self) -> Result<()> {
+        let _turn = self.columns.turn.lock();
+        self.columns.has_strays.store(true, Ordering::Release);
+        self.keep_columns(|_| false)
+    }
+
+    /// Deletes everything in the folder, except for the files that are wanted and have seen all erasures. The caller has the
+    /// turn.
+    fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
+        let (columns, erasures) = (&self.columns, self.erasures_for_table());
+        for file in self.column_files()?.values() {
+            if !is_wanted(file) || file.erased != erased_in(&erasures, &file.seqs) {
+                columns.forget(file);
+            }
+        }
+        if !columns.has_strays.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        self.remove_strays().inspect_err(|_| columns.has_strays.store(true, Ordering::Release))
+    }
+
+    fn remove_strays(&self) -> Result<()> {
+        let (work, dir, files) = (&self.columns.work, self.columns_dir(), self.column_files()?);
+        let vfs = &**work.pool.vfs();
+        let Some(entries) = found(vfs.list(&dir)).during("list", &dir)? else {
+            return Ok(());
+        };
+        self.columns.note_folder();
+        let is_kept = |name: &str| {
+            let file = ColumnFile::named(name);
+            file.and_then(|file| files.get(&file.key())).is_some_and(|kept| kept.name() == name)
+        };
+        let strays = entries.iter().filter(|entry| !entry.is_dir && !is_kept(&entry.name));
+        let strays: Vec<PathBuf> = strays.map(|entry| dir.join(&entry.name)).collect();
+        strays.iter().try_for_each(|path| remove_found(vfs, path))?;
+        work.pool.damages().repaired(|file| strays.iter().any(|path| path == file));
+        if !strays.is_empty() {
+            work.cache.forget(&[self.columns.cache_id]);
+        }
+        // Also without strays: a power loss could bring back a file that was deleted earlier.
+        vfs.sync_dir(&dir).during("sync folder", &dir)
+    }
+}

@@ -1,0 +1,259 @@
+//! Two collections get the same records, but only one has columns. All questions must have the same answers, also if these
+//! are errors.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::{ROWS, open, verify};
+use crate::cases::cases;
+use crate::disk::simulated::SimDisk;
+use crate::{
+    Aggregate, Collection, CollectionOptions, Document, EraseOptions, ErasedRevisions, Object,
+    Period, Result, Timestamp, Value, doc,
+};
+
+const FIELDS: [&str; 13] = [
+    "word",
+    "int",
+    "amount",
+    "stamp",
+    "iso",
+    "epoch",
+    "mixed",
+    "tags",
+    "o.a",
+    "$number(mixed)",
+    "$revision",
+    "$seq",
+    "gone",
+];
+const KEYS: u64 = 700;
+/// Two days before summer time ends in Zurich.
+const START_S: i64 = 1_792_713_600;
+
+struct Dice(StdRng);
+
+impl Dice {
+    fn below(&mut self, end: u64) -> i64 {
+        self.0.random_range(0..end) as i64
+    }
+
+    fn pick<T: Clone>(&mut self, from: &[T]) -> T {
+        from.choose(&mut self.0).unwrap().clone()
+    }
+
+    /// A value as a field usually has it. Times grow with `at`.
+    fn value(&mut self, field: &str, at: i64) -> Value {
+        let seconds = START_S + at * 400 + self.below(3000);
+        match field {
+            "word" => self.pick(&["", "a", "ab", "B", "12.50", "é"]).into(),
+            "int" => ((self.below(40) - 20) * self.pick(&[1, 1, 1 << 30])).into(),
+            "amount" => match self.below(800) - 200 {
+                cents if cents % 10 == 0 && at < 600 => (cents / 10).into(),
+                cents => (cents as f64 / 10.0).into(),
+            },
+            "stamp" => Timestamp::from_micros(seconds * 1_000_000).into(),
+            "iso" => format!("{:.3}", jiff::Timestamp::from_second(seconds).unwrap()).into(),
+            // The unit changes in the middle of a stripe.
+            "epoch" => (seconds * if at < 400 { 1 } else { 1000 }).into(),
+            "tags" => Value::Array((0..self.below(3)).map(|_| self.value("word", at)).collect()),
+            "$revision" => self.below(3).into(),
+            "$seq" => at.into(),
+            _ => match self.below(12) {
+                0 => self.pick(&[0.0, -0.0, 2.0, 0.1 + 0.2, 1e300]).into(),
+                1 => self.pick(&["long".repeat(80), "2".into(), "-0.50".into()]).into(),
+                2 => (self.below(2) == 0).into(),
+                _ => {
+                    let other = self.pick(&FIELDS[..6]);
+                    self.value(other, at)
+                }
+            },
+        }
+    }
+
+    fn document(&mut self, at: i64) -> Document {
+        let mut object = Object::new();
+        for field in &FIELDS[..8] {
+            match self.below(400) {
+                0 => object.insert(*field, self.value("mixed", at)),
+                1..10 => object.insert(*field, Value::Null),
+                10..30 => None,
+                _ => object.insert(*field, self.value(field, at)),
+            };
+        }
+        let inner = Value::from(one("a", self.value("word", at)));
+        object.insert("o", if self.below(40) == 0 { Value::Array(vec![inner]) } else { inner });
+        if self.below(20) == 0 {
+            object.insert("gone", true);
+        }
+        Document::from_value(&object).unwrap()
+    }
+
+    fn condition(&mut self) -> Object {
+        let field = self.pick(&FIELDS);
+        let at = self.below(4 * ROWS);
+        let like = match field {
+            "stamp" | "iso" | "epoch" => self.pick(&["stamp", "iso", "epoch"]),
+            "tags" | "o.a" => "word",
+            _ => self.pick(&[field, field, field, "mixed"]),
+        };
+        let test = match self.below(12) {
+            0 => one("$exists", self.below(2) == 0),
+            1 => one(
+                self.pick(&["$prefix", "$contains", "$icontains"]),
+                self.pick(&["a", "2026-10-25"]),
+            ),
+            2 => one(self.pick(&["$in", "$nin"]), vec![self.value(like, at), self.value(like, at)]),
+            3 => one(self.pick(&["$eq", "$gt"]), one("$decimal", "12.5")),
+            _ => {
+                one(self.pick(&["$eq", "$ne", "$gt", "$gte", "$lt", "$lte"]), self.value(like, at))
+            }
+        };
+        one(field, test)
+    }
+
+    fn filter(&mut self, depth: u32) -> Object {
+        match self.below(if depth < 2 { 8 } else { 4 }) {
+            0..4 => self.condition(),
+            4 => one("$not", self.filter(depth + 1)),
+            5 if depth == 0 => Object::new(),
+            _ => one(
+                self.pick(&["$and", "$or"]),
+                vec![self.filter(depth + 1), self.filter(depth + 1)],
+            ),
+        }
+    }
+
+    fn groups(&mut self) -> Aggregate {
+        let mut groups = Aggregate::new();
+        for _ in 0..self.below(3) {
+            groups = groups.by(self.pick(&[&FIELDS[..], &["$each(tags)", "word"]].concat()));
+        }
+        if self.below(3) == 0 {
+            let period = self.pick(&[Period::Hour, Period::Day, Period::Week, Period::Month]);
+            groups = if self.below(8) == 0 { groups.per_minute() } else { groups.per(period) };
+            groups = groups.time(self.pick(&["stamp", "iso", "epoch"]));
+            groups = groups.time_zone(self.pick(&["UTC", "Europe/Zurich", "Asia/Kathmandu"]));
+        }
+        for _ in 0..self.below(3) {
+            let (any, number) =
+                (self.pick(&FIELDS), self.pick(&["int", "amount", "$number(mixed)"]));
+            groups = match self.below(5) {
+                0 => groups.sum(number),
+                1 => groups.avg(number),
+                2 => groups.min(any),
+                3 => groups.max(any),
+                _ => groups.distinct(any),
+            };
+        }
+        groups
+    }
+}
+
+fn one(name: &str, value: impl Into<Value>) -> Object {
+    Object::from_iter([(name, value.into())])
+}
+
+/// The answers to some questions, as text.
+fn answers(records: &Collection, seed: u64) -> Vec<(String, String)> {
+    let dice = &mut Dice(StdRng::seed_from_u64(seed));
+    let (filter, all_revisions) = (dice.filter(0), dice.below(5) == 0);
+    let as_of_seq = (dice.below(3) == 0).then(|| dice.below(4 * ROWS) as u64);
+    let groups = Aggregate { filter: filter.clone(), as_of_seq, all_revisions, ..dice.groups() };
+    let mut sort = vec![format!("{}{}", dice.pick(&["", "-"]), dice.pick(&FIELDS))];
+    sort.extend(
+        dice.pick(&[None, None, Some("-$seq"), Some("-word"), Some("$key")]).map(String::from),
+    );
+    let limit = dice.pick(&[1, 3, 40]);
+    let find = || {
+        let find = records.find(filter.clone())?.all_revisions(all_revisions);
+        Ok::<_, crate::Error>(as_of_seq.into_iter().fold(find, |find, seq| find.as_of(seq)))
+    };
+    let pages = || -> Result<Vec<u64>> {
+        let find = find()?.sort_by(&sort)?;
+        let mut pages = vec![find.page(limit, None)?];
+        if let Some(cursor) = &pages[0].next_cursor {
+            pages.push(find.page(limit, Some(cursor))?);
+        }
+        Ok(pages.into_iter().flat_map(|page| page.records).map(|record| record.seq).collect())
+    };
+    let grouped =
+        records.aggregate(&groups).map(|all| all.iter().map(Document::to_json).collect::<Vec<_>>());
+    // Several records can be unusable, and a message names the one that was read first.
+    let grouped = grouped.map_err(|error| error.code());
+    vec![
+        (format!("{groups:?}"), format!("{grouped:?}")),
+        (format!("count {filter:?}"), format!("{:?}", find().and_then(|find| find.count()))),
+        (format!("{filter:?} {sort:?} {limit} {as_of_seq:?}"), format!("{:?}", pages())),
+    ]
+}
+
+fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
+    let db = open(&SimDisk::new());
+    let both = [FIELDS.join(","), "-*".to_owned()].map(|columns| {
+        let options = CollectionOptions::new().revisions(revisions).block_records(50);
+        let options = options.set("ended_field", "gone").set("columns", columns.as_str());
+        db.create_collection(if columns == "-*" { "plain" } else { "with" }, options).unwrap()
+    });
+    let write = |range: std::ops::Range<i64>| {
+        for records in &both {
+            let mut dice = Dice(StdRng::seed_from_u64(seeds.start + range.start as u64));
+            for at in range.clone() {
+                let (key, document) = (dice.below(KEYS), dice.document(at));
+                match revisions {
+                    true => records.put(&format!("k{key}"), document, None).unwrap(),
+                    false => records.insert((format!("k{at}"), document)).unwrap(),
+                };
+            }
+        }
+    };
+    write(0..900);
+    db.settle().unwrap();
+    let mut answered = 0;
+    for seed in seeds.clone() {
+        if seed - seeds.start < 100 && seed % 10 == 0 {
+            // Some records are in no column, and some in no block.
+            let first = 900 + 2 * (seed - seeds.start) as i64;
+            write(first..first + 20);
+        }
+        if seed == seeds.start.midpoint(seeds.end) {
+            for records in &both {
+                let found = records.find(doc! { "word": "ab" }).unwrap().all().unwrap();
+                let keys: Vec<&str> = found.iter().map(|record| &*record.key).collect();
+                // The files keep the erased values until the next background work.
+                let (revisions, reason) = (ErasedRevisions::All, "a test".into());
+                records
+                    .erase(&keys, &EraseOptions { revisions, reason, in_background: true })
+                    .unwrap();
+            }
+            both[0].create_index("by_word", &["word"], Default::default()).unwrap();
+            both[0].create_index("by_stamp", &["stamp"], Default::default()).unwrap();
+        }
+        if seed % 16 == 15 {
+            db.settle().unwrap();
+        }
+        for ((question, found), (_, expected)) in
+            answers(&both[0], seed).into_iter().zip(answers(&both[1], seed))
+        {
+            assert_eq!(found, expected, "seed {seed}: {question}");
+            answered += u64::from(found.starts_with("Ok") && found != "Ok([])");
+        }
+    }
+    assert!(answered > 3 * (seeds.end - seeds.start) / 2, "only {answered} questions have results");
+    let (columns, read) = super::used(&both[0], doc! { "int": 7 });
+    assert!(columns == ["int", "gone"] && read < ROWS, "{columns:?} {read}");
+    assert_eq!(super::used(&both[1], doc! { "int": 7 }).0, [""; 0]);
+    assert_eq!(verify(&db), []);
+}
+
+#[test]
+fn columns_change_no_answer() {
+    compare(false, 0..u64::from(cases(2000)));
+}
+
+#[test]
+fn columns_change_no_answer_about_revisions() {
+    let first = 1_000_000;
+    compare(true, first..first + u64::from(cases(2000)));
+}

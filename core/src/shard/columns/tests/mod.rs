@@ -1,0 +1,48 @@
+//! Tests of column files. `answers.rs` compares results with and without them, and `lives.rs` follows the files through
+//! erasures, damage and crashes.
+
+mod answers;
+mod lives;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::database::verify::Fault;
+use crate::disk::simulated::SimDisk;
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::{Collection, Db, Document, EraseOptions, Options, Result, Tuning};
+
+/// The leaves of a stripe.
+const ROWS: u64 = 256;
+
+fn options(disk: &SimDisk, clock: &SimClock) -> Options {
+    let tuning = Tuning { ledger_segment_bytes: ROWS * 128, ..Tuning::for_memory(4 << 20) };
+    Options::new().host(Host::simulated(Arc::new(disk.clone()), clock.clone(), 1)).tuning(tuning)
+}
+
+fn open(disk: &SimDisk) -> Db {
+    options(disk, &SimClock::new(0)).open("/db").unwrap()
+}
+
+fn column_files(disk: &SimDisk) -> Vec<PathBuf> {
+    let is_column = |file: &PathBuf| file.parent().is_some_and(|dir| dir.ends_with(super::FOLDER));
+    disk.files().into_iter().filter(is_column).collect()
+}
+
+/// The columns that a filter uses, and the number of records that it reads.
+fn used(collection: &Collection, filter: Document) -> (Vec<String>, u64) {
+    let explain = collection.find(filter).unwrap().explain().unwrap();
+    let names = explain.plan.get("columns").cloned().map(serde_json::from_value);
+    (names.transpose().unwrap().unwrap_or_default(), explain.records_read)
+}
+
+fn erase(collection: &Collection, keys: &[&str]) -> Result<()> {
+    collection
+        .erase(keys, &EraseOptions { reason: "a test".into(), ..Default::default() })
+        .map(drop)
+}
+
+fn verify(db: &Db) -> Vec<Fault> {
+    db.verify(&Default::default(), &|_, _| {}).unwrap().faults
+}

@@ -1,0 +1,79 @@
+//! The records that a view hides, because a later revision replaces them. Each revision names the one before it, so a pass
+//! over one column finds them all, without a lookup of keys.
+
+use std::ops::Range;
+
+use crate::error::Result;
+use crate::host::supervision::{self, LargeMemory};
+use crate::proof::LeafKind;
+use crate::shard::columns::{Files, REPLACES, field_id};
+use crate::shard::state::View;
+
+/// One bit for each leaf of a range.
+pub(super) struct Replaced {
+    seqs: Range<u64>,
+    /// Empty while no bit is set.
+    bits: Vec<u64>,
+    _memory: LargeMemory,
+    /// The leaves that were read, because no column has them.
+    pub scanned: u64,
+}
+
+impl Replaced {
+    /// Finds the replaced records among `seqs`.
+    pub fn among(view: &View, files: &Files, seqs: Range<u64>) -> Result<Self> {
+        let mut memory = LargeMemory::default();
+        memory.grow_to((seqs.end - seqs.start) / 8)?;
+        let rows = view.core.columns.stripe_rows();
+        let stripes = (seqs.start / rows * rows..view.end_seq).step_by(rows as usize);
+        let mut replaced = Replaced { seqs, bits: Vec::new(), _memory: memory, scanned: 0 };
+        for first_seq in stripes {
+            supervision::check_now()?;
+            let (mut next_seq, end_seq) = (first_seq, view.end_seq.min(first_seq + rows));
+            if let Some(file) = files.get(&(field_id(REPLACES), first_seq))
+                && let Some(column) = view.core.column(file)?
+            {
+                column.each_integer(|row, distance| {
+                    let seq = first_seq + u64::from(row);
+                    if seq < end_seq {
+                        replaced.insert(seq.wrapping_sub(distance.cast_unsigned()));
+                    }
+                })?;
+                next_seq = file.seqs.end;
+            }
+            replaced.scan(view, next_seq.max(replaced.seqs.start)..end_seq)?;
+        }
+        Ok(replaced)
+    }
+
+    fn scan(&mut self, view: &View, seqs: Range<u64>) -> Result<()> {
+        for leaf in super::matches::between(view, seqs, false) {
+            supervision::check()?;
+            let leaf = leaf?;
+            self.scanned += 1;
+            if let (LeafKind::Record, Some(prev_seq)) = (leaf.kind, leaf.prev_seq) {
+                self.insert(prev_seq);
+            }
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, seq: u64) {
+        if self.seqs.contains(&seq) {
+            self.bits.resize((self.seqs.end - self.seqs.start).div_ceil(64) as usize, 0);
+            let at = seq - self.seqs.start;
+            self.bits[at as usize / 64] |= 1 << (at % 64);
+        }
+    }
+
+    /// Whether no record is replaced.
+    pub fn is_empty(&self) -> bool {
+        self.bits.is_empty()
+    }
+
+    /// Whether the record at `seq` is replaced. It must be in the range, and the set must not be empty.
+    pub fn contains(&self, seq: u64) -> bool {
+        let at = seq - self.seqs.start;
+        self.bits[at as usize / 64] & 1 << (at % 64) != 0
+    }
+}

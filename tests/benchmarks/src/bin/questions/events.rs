@@ -1,0 +1,75 @@
+//! The audit events of the benchmark: nine fields in about 260 bytes of JSON, from 45 days.
+
+use blockdb::{Document, Timestamp, doc};
+
+/// The first day, 2026-01-01, in milliseconds since 1970.
+const START_MS: u64 = 1_767_225_600_000;
+const LENGTH_MS: u64 = 45 * 86_400_000;
+/// The beginning of the last 24 hours.
+pub const LAST_DAY: &str = "2026-02-14T00:00:00.000Z";
+/// So many messages have this word.
+pub const RARE: (&str, u64) = ("Quokka", 20);
+
+const USERS: u64 = 10_000;
+const ACTIONS: [&str; 12] = [
+    "login", "logout", "read", "list", "create", "update", "delete", "export", "approve", "pay", "refund", "grant",
+];
+const THINGS: [&str; 8] =
+    ["invoice", "order", "report", "contract", "account", "shipment", "ticket", "document"];
+const CLIENTS: [&str; 6] = ["browser", "phone", "terminal", "scheduler", "importer", "gateway"];
+const REGIONS: [&str; 5] = ["eu-west", "eu-central", "us-east", "us-west", "ap-south"];
+
+/// One event.
+pub struct Event {
+    /// In the format of JavaScript: `2026-01-01T00:00:00.000Z`.
+    pub at: String,
+    pub user: String,
+    pub action: &'static str,
+    pub outcome: &'static str,
+    pub cents: i64,
+    pub ip: String,
+    pub resource: String,
+    pub region: &'static str,
+    pub message: String,
+}
+
+impl Event {
+    /// The event `number` of `total`.
+    pub fn new(number: u64, total: u64) -> Self {
+        // SplitMix64.
+        let mut state = number << 8;
+        let mut below = |end: u64| {
+            state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mixed = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+            (mixed ^ mixed >> 31) % end
+        };
+        let mut pick = |from: &[&'static str]| from[below(from.len() as u64) as usize];
+        let (action, thing) = (pick(&ACTIONS), pick(&THINGS));
+        let (client, region) = (pick(&CLIENTS), pick(&REGIONS));
+        // Events arrive up to two seconds late.
+        let at_ms = START_MS + (number * LENGTH_MS / total).saturating_sub(below(2000));
+        let second = Timestamp::from_micros((at_ms / 1000 * 1_000_000) as i64).to_string();
+        let (id, every) = (below(1_000_000), (total / RARE.1).max(1));
+        let client = if number % every == every / 2 { RARE.0 } else { client };
+        Event {
+            at: format!("{}.{:03}Z", &second[..19], at_ms % 1000),
+            user: format!("user-{:05}", below(USERS)),
+            action,
+            outcome: ["denied", "failed", "allowed"][below(20).min(2) as usize],
+            cents: below(1_000_000) as i64,
+            ip: format!("10.{}.{}.{}", below(16), below(256), below(256)),
+            resource: format!("/{thing}s/{id}"),
+            region,
+            message: format!("Request to {action} the {thing} {id} came from {client}"),
+        }
+    }
+
+    pub fn document(self) -> Document {
+        let Event { at, user, action, outcome, cents, ip, resource, region, message } = self;
+        doc! {
+            "at": at, "user": user, "action": action, "outcome": outcome, "cents": cents, "ip": ip,
+            "resource": resource, "region": region, "message": message,
+        }
+    }
+}
