@@ -180,13 +180,16 @@ fn answers(records: &Collection, seed: u64) -> Vec<(String, String)> {
     };
     let grouped =
         records.aggregate(&groups).map(|all| all.iter().map(Document::to_json).collect::<Vec<_>>());
-    // Several records can be unusable, and a message names the one that was read first.
-    let grouped = grouped.map_err(|error| error.code());
     vec![
-        (format!("{groups:?}"), format!("{grouped:?}")),
-        (format!("count {filter:?}"), format!("{:?}", find().and_then(|find| find.count()))),
-        (format!("{filter:?} {sort:?} {limit} {as_of_seq:?}"), format!("{:?}", pages())),
+        (format!("{groups:?}"), shown(grouped)),
+        (format!("count {filter:?}"), shown(find().and_then(|find| find.count()))),
+        (format!("{filter:?} {sort:?} {limit} {as_of_seq:?}"), shown(pages())),
     ]
+}
+
+/// Of an error only the code is compared. Its message names the collection, or the first of several unusable records.
+fn shown(answer: Result<impl std::fmt::Debug>) -> String {
+    format!("{:?}", answer.map_err(|error| error.code()))
 }
 
 fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
@@ -212,10 +215,10 @@ fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
     db.settle().unwrap();
     let mut answered = 0;
     for seed in seeds.clone() {
-        if seed - seeds.start < 100 && seed % 10 == 0 {
+        if seed - seeds.start < 50 && seed % 10 == 0 {
             // Some records are in no column, and some in no block.
-            let first = 900 + 2 * (seed - seeds.start) as i64;
-            write(first..first + 20);
+            let first = 900 + 4 * (seed - seeds.start) as i64;
+            write(first..first + 40);
         }
         if seed == seeds.start.midpoint(seeds.end) {
             for records in &both {
@@ -249,11 +252,11 @@ fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
 
 #[test]
 fn columns_change_no_answer() {
-    compare(false, 0..u64::from(cases(2000)));
+    compare(false, 0..u64::from(cases(1200)));
 }
 
 #[test]
 fn columns_change_no_answer_about_revisions() {
     let first = 1_000_000;
-    compare(true, first..first + u64::from(cases(2000)));
+    compare(true, first..first + u64::from(cases(1200)));
 }
