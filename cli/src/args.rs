@@ -15,7 +15,7 @@ use crate::commands::proofs::{
 };
 use crate::commands::protection::{access, encrypt, erase, erasures, expire, hold, key};
 use crate::commands::records::{
-    aggregate, diff, export, find, import, read, sql, txn, watch, write,
+    aggregate, diff, export, find, import, read, search, sql, txn, watch, write,
 };
 use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
 use crate::help;
@@ -265,6 +265,8 @@ To keep this database, name a new folder with --db.")]
     Scan(read::Scan),
     /// Show the records that match a filter
     Find(find::Find),
+    /// Show the records that contain some words
+    Search(search::Search),
     /// Count all records, or those that match a filter
     Count(find::Count),
     /// Show counts, sums and other values for groups of records

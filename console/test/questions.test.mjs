@@ -186,6 +186,23 @@ test('the histogram can use a time of the documents, and pages continue', async 
   await counts(page, '4 records')
 })
 
+test('typed words are searched in all texts, and stay words in the box', async () => {
+  await create('words', [
+    ['a', { message: 'Payment failed', user: 'Zoë' }],
+    ['b', { message: 'failed payment', user: 'zoe' }],
+    ['c', { message: 'payment made', user: 'bob' }],
+  ])
+  await search(page, 'ZOE pay*')
+  await counts(page, '2 records')
+  await search(page, '"payment failed"')
+  await counts(page, '1 record')
+  await page.goBack()
+  await counts(page, '2 records')
+  assert.equal(await page.getByLabel('Filter').inputValue(), 'ZOE pay*')
+  await button(page, 'Remove the condition on words').click()
+  await counts(page, '3 records')
+})
+
 test('a filter that finds nothing names the cause', async () => {
   await create('causes', [['a', { status: 404, user: 'old' }]])
   await store('causes', [['a', { status: 404, user: 'ada' }]])
@@ -194,7 +211,8 @@ test('a filter that finds nothing names the cause', async () => {
     ['{"usr": "ada"}', 'No record has the field “usr”. Did you mean “user”?'],
     ['{"status": "404"}', 'write the operand as 404'],
     ['{"user": "a", "user": "b"}', 'the same name twice'],
-    ['user = ada', 'not valid JSON'],
+    ['{user: ada}', 'not valid JSON'],
+    ['ad', 'For the beginning of a word, add *'],
   ]) {
     await search(page, filter)
     await page.getByText(cause).waitFor()

@@ -143,6 +143,10 @@ pub const FILTER_DEPTH_MAX: usize = 32;
 pub const FILTER_CONDITIONS_MAX: usize = 1000;
 /// Values in all `$in` and `$nin` lists of one filter. Each may need a lookup in an index.
 pub const FILTER_VALUES_MAX: usize = 10_000;
+/// Words in all operands of `$words` of one filter. Each may need a search in the tables of an index.
+pub const FILTER_WORDS_MAX: usize = 256;
+/// One operand of `$words`. It is folded before its words are counted.
+pub const SEARCH_BYTES_MAX: usize = 16 << 10;
 /// Errors of a filter that are reported together. They suffice to correct it and keep the response
 /// small.
 pub const FILTER_FAULTS_MAX: usize = 100;
@@ -156,6 +160,10 @@ pub const INDEX_VALUE_BYTES_MAX: usize = 1024;
 pub const INDEX_ELEMENTS_MAX: usize = 1000;
 /// All keys of one document in one index. An array multiplies the values of the other fields.
 pub const INDEX_KEYS_BYTES_MAX: usize = 1 << 20;
+/// The beginning of a word that a word index stores. Longer words are mostly hashes, which differ early. Part of the format.
+pub const WORD_KEY_BYTES_MAX: usize = 32;
+/// Keys of one document in a word index, within [`INDEX_KEYS_BYTES_MAX`]. Every search reads a document with more. Part of the format.
+pub const WORD_KEYS_MAX: usize = INDEX_KEYS_BYTES_MAX / WORD_KEY_BYTES_MAX;
 /// Fields of one sort. The same limit as for an index.
 pub const SORT_FIELDS_MAX: usize = 16;
 /// Fields that form the groups of an aggregation. The same limit as for a sort.

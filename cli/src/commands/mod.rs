@@ -42,6 +42,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Trace(args) => args.run(cli, output),
         Command::Scan(args) => args.run(cli, output),
         Command::Find(args) => args.run(cli, output),
+        Command::Search(args) => args.run(cli, output),
         Command::Count(args) => args.run(cli, output),
         Command::Aggregate(args) => args.run(cli, output),
         Command::Sql(args) => args.run(cli),

@@ -56,6 +56,11 @@ async function explain(source: Source, { collection, selection }: Answer, signal
         : 'Check its spelling.'
     notes.push(`${subject} the field “${field}”. ${advice}`)
   }
+  if (Object.hasOwn(selection.filter, '$words')) {
+    notes.push(
+      'A search finds whole words in texts, and no numbers. For the beginning of a word, add *, as in pay*.',
+    )
+  }
   if (!source.may('read')) return notes
 
   const body = { ...recent(selection.filter), limit: 1, explain: true }

@@ -132,7 +132,9 @@ impl Database {
         refuse_system(name, "indexed")?;
         let named = |error: Error| Error::invalid(error.detail().replace("collection", "index"));
         validate_name(index_name).map_err(named)?;
-        IndexFields::parse(fields)?;
+        if IndexFields::parse(fields)?.words().is_some() && options.unique {
+            return Err(Error::invalid("a word index cannot be unique; leave out this option"));
+        }
         let id = self.begin_index(name, index_name, fields, options, actor)?;
         match options.background {
             true => self.index_progress(name, index_name),

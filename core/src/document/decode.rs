@@ -67,7 +67,42 @@ pub(super) fn follow<'p, T>(
 /// The text at the dotted `path`, without a copy; `None` if the value has another type.
 pub(super) fn text<'b>(bytes: &'b [u8], path: &str) -> Result<Option<&'b str>> {
     let text = find_string(bytes, path, TEXT).map_err(cut_off)?.map(std::str::from_utf8);
-    text.transpose().map_err(|_| corrupt(Malformed::message("a text is not UTF-8")))
+    text.transpose().map_err(not_utf8)
+}
+
+/// Takes one value at nesting level `depth`, and passes its texts to `is_found` until it returns true.
+pub(super) fn any_text(
+    rest: &mut &[u8],
+    depth: usize,
+    is_found: &mut impl FnMut(&str) -> bool,
+) -> Result<bool> {
+    let whole = *rest;
+    match take_head(rest).map_err(cut_off)? {
+        (TEXT, length) => {
+            let text = take(rest, length).map_err(cut_off)?;
+            return Ok(is_found(std::str::from_utf8(text).map_err(not_utf8)?));
+        }
+        (major @ (ARRAY | MAP), count) => {
+            check_depth(depth).map_err(corrupt)?;
+            for _ in 0..count {
+                if major == MAP {
+                    skip(rest).map_err(cut_off)?;
+                }
+                if any_text(rest, depth + 1, is_found)? {
+                    return Ok(true);
+                }
+            }
+        }
+        _ => {
+            *rest = whole;
+            skip(rest).map_err(cut_off)?;
+        }
+    }
+    Ok(false)
+}
+
+fn not_utf8(_: std::str::Utf8Error) -> Error {
+    corrupt(Malformed::message("a text is not UTF-8"))
 }
 
 /// The binary value at the dotted `path`, without a copy; `None` if the value has another type.

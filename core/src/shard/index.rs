@@ -69,13 +69,15 @@ impl Index {
     /// Creates an empty index.
     pub fn new(env: &Environment, core: &Core, descriptor: &IndexDescriptor) -> Result<Self> {
         let fields: Vec<&str> = descriptor.fields.iter().map(String::as_str).collect();
+        let fields = IndexFields::parse(&fields)?;
         let dir = core.dir.join("indexes");
-        let files = TableFiles::index(env.pool.clone(), &dir, core.id.0, &descriptor.name);
+        let files = TableFiles::index(env.pool.clone(), &dir, core.id.0, &descriptor.name)
+            .with_repeats(fields.words().is_some());
         let tables = TableSet::default().with_memtable(Arc::new(MemTable::new()));
         Ok(Index {
             id: descriptor.id,
             name: descriptor.name.clone(),
-            fields: IndexFields::parse(&fields)?,
+            fields,
             unique: descriptor.unique,
             sparse: descriptor.sparse,
             since_seq: descriptor.since_seq,
@@ -157,9 +159,9 @@ impl Index {
         key == ARRAY_MARK
     }
 
-    /// Whether a record below `end_seq` has an array in an indexed field.
+    /// Whether a record below `end_seq` has an array in an indexed field. The words of a record count as an array.
     pub fn holds_arrays(&self, end_seq: u64) -> Result<bool> {
-        if self.arrays_seen.load(Ordering::Relaxed) {
+        if self.fields.words().is_some() || self.arrays_seen.load(Ordering::Relaxed) {
             return Ok(true);
         }
         // The marker sorts after all other keys, so this lookup reads only the last key of each table.
@@ -172,7 +174,8 @@ impl Index {
 
     /// Whether a record below `end_seq` has more values than the index can take.
     pub fn has_overflow(&self, end_seq: u64) -> Result<bool> {
-        Ok(self.fields.is_nested() && self.tables.load().newest(OVERFLOW_KEY, end_seq)?.is_some())
+        let can_overflow = self.fields.is_nested() || self.fields.words().is_some();
+        Ok(can_overflow && self.tables.load().newest(OVERFLOW_KEY, end_seq)?.is_some())
     }
 
     /// Returns the sequence number of another record whose newest revision has the values `key`, if the index contains

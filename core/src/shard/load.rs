@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::collection::query::words::WordFields;
 use crate::collection::{CollectionId, Descriptor, IndexDescriptor};
 use crate::disk::DirEntry;
 use crate::error::{Code, Error, Result, Storage};
@@ -243,8 +244,8 @@ pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<(Bytes, u64, u64)>)
 /// Whether an index can lack values at a nested path, because an earlier version has indexed some of its records.
 /// In a sparse index such records may have no entries, so the index may have no tables.
 fn is_outdated(index: &IndexDescriptor, manifest: &Manifest) -> bool {
-    let is_nested = index.fields.iter().any(|field| field.contains(['.', '\\']));
-    is_nested
+    let is_nested = |field: &String| field.contains(['.', '\\']) && !WordFields::is_meant_by(field);
+    index.fields.iter().any(is_nested)
         && match manifest.indexes.iter().find(|stored| stored.id == index.id) {
             Some(stored) => !stored.has_all_values,
             None => index.since_seq < manifest.watermark_seq,

@@ -8,6 +8,9 @@
 //! equals the sequence number), varint zigzag of the difference to the previous sequence number (to
 //! 0 at a restart), and the suffix.
 //!
+//! Repeat: varint `(previous seq - seq) << 1 | 1`. It stands for an entry with the previous key whose rank is its sequence
+//! number. Only word indexes have repeats. There, most entries have the key of the one before and need one or two bytes.
+//!
 //! After the entries: the common prefix, per restart the next four key bytes as a number (u32,
 //! zero-padded), per restart the u32 offset of its entry, the u32 length of the prefix, and the u32
 //! count of restarts.
@@ -35,9 +38,15 @@ pub struct BlockBuilder {
     last_key: Vec<u8>,
     last_seq: u64,
     since_restart: usize,
+    has_repeats: bool,
 }
 
 impl BlockBuilder {
+    /// A builder that writes repeats if `has_repeats` is true.
+    pub fn new(has_repeats: bool) -> Self {
+        BlockBuilder { has_repeats, ..BlockBuilder::default() }
+    }
+
     /// Appends `entry`. It must follow the previous one in table order.
     pub fn add(&mut self, entry: &EntryRef<'_>) {
         if self.since_restart == RESTART_INTERVAL || self.restarts.is_empty() {
@@ -47,6 +56,11 @@ impl BlockBuilder {
             self.since_restart = 0;
             self.last_seq = 0;
             self.last_key.clear();
+        } else if let Some(repeat) = self.repeat(entry) {
+            varint::put(&mut self.bytes, repeat);
+            self.last_seq = entry.seq;
+            self.since_restart += 1;
+            return;
         }
         let shared = shared_bytes(&self.last_key, entry.key);
         let rank_is_seq = entry.rank == entry.seq;
@@ -61,6 +75,14 @@ impl BlockBuilder {
         self.last_key.extend_from_slice(&entry.key[shared..]);
         self.last_seq = entry.seq;
         self.since_restart += 1;
+    }
+
+    /// The encoding of `entry` as a repeat, if it can be one.
+    fn repeat(&self, entry: &EntryRef<'_>) -> Option<u64> {
+        if !self.has_repeats || entry.rank != entry.seq || entry.key != self.last_key {
+            return None;
+        }
+        Some(self.last_seq.checked_sub(entry.seq)?.checked_mul(2)? | 1)
     }
 
     /// The length of the block if it were finished now.
@@ -119,6 +141,9 @@ pub struct Block<'a> {
     restarts: &'a [u8],
 }
 
+/// The number of shared bytes of a repeat, which shares the whole previous key.
+const WHOLE_KEY: usize = usize::MAX;
+
 struct Raw<'a> {
     shared: usize,
     suffix: &'a [u8],
@@ -170,7 +195,9 @@ impl<'a> Block<'a> {
         let bytes = self.entries;
         let head = get_varint(bytes, at)?;
         if head & 1 != 0 {
-            return Err(Malformed("the lowest bit of an entry is not 0"));
+            let seq = last_seq.checked_sub(head >> 1).filter(|seq| *seq < last_seq);
+            let seq = seq.ok_or(Malformed("a repeat is not below the previous entry"))?;
+            return Ok(Raw { shared: WHOLE_KEY, suffix: &[], rank: seq, seq });
         }
         let suffix_bytes = get_varint(bytes, at)?;
         let rank = if head & 2 == 0 { Some(get_varint(bytes, at)?) } else { None };
@@ -241,6 +268,8 @@ impl<'a> Block<'a> {
         let mut at = self.restart(interval)?;
         let mut end = self.interval_end(interval)?;
         let (mut matched, mut seq, mut restart) = (0, 0, true);
+        // Whether the previous entry has `key`.
+        let mut is_key = false;
         while at < self.entries.len() {
             if at >= end {
                 interval += 1;
@@ -252,6 +281,10 @@ impl<'a> Block<'a> {
             let shared = if restart { 0 } else { entry.shared };
             restart = false;
             if shared > matched {
+                is_key &= shared == WHOLE_KEY;
+                if is_key && entry.rank <= rank_max && seq < end_seq {
+                    return Ok(Lookup::Hit(Hit { rank: entry.rank, seq }));
+                }
                 continue;
             }
             if shared < matched {
@@ -265,7 +298,7 @@ impl<'a> Block<'a> {
                 }
                 (Some(_), None) => return Ok(Lookup::Absent),
                 (Some(found), Some(wanted)) if found > wanted => return Ok(Lookup::Absent),
-                _ => matched += common,
+                rests => (matched, is_key) = (matched + common, rests == (None, None)),
             }
         }
         Ok(Lookup::Exhausted)
@@ -337,6 +370,10 @@ impl Interval {
             }
             let entry = block.decode(&mut at, seq)?;
             seq = entry.seq;
+            if entry.shared == WHOLE_KEY {
+                self.slots.push(Slot { key_start, key_end, rank: entry.rank, seq });
+                continue;
+            }
             if entry.shared > key_end - key_start {
                 return Err(TOO_LONG);
             }

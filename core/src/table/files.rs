@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::block::BlockBuilder;
 use crate::disk::DirEntry;
 use crate::disk::found::remove_found;
 use crate::disk::header::{FileHeader, FileKind};
@@ -20,18 +21,43 @@ pub struct TableFiles {
     owner: [u8; 16],
     stem: String,
     extension: &'static str,
+    has_repeats: bool,
 }
 
 impl TableFiles {
     /// The primary tables of collection `owner`, in the collection's folder.
     pub fn primary(pool: Arc<FilePool>, dir: &Path, owner: [u8; 16]) -> Self {
-        TableFiles { pool, dir: dir.to_owned(), owner, stem: "sstable".into(), extension: "sst" }
+        TableFiles {
+            pool,
+            dir: dir.to_owned(),
+            owner,
+            stem: "sstable".into(),
+            extension: "sst",
+            has_repeats: false,
+        }
     }
 
     /// The tables of index `name` of collection `owner`, in the folder of its indexes. The index
     /// name is part of the file names.
     pub fn index(pool: Arc<FilePool>, dir: &Path, owner: [u8; 16], name: &str) -> Self {
-        TableFiles { pool, dir: dir.to_owned(), owner, stem: name.to_owned(), extension: "idx" }
+        TableFiles {
+            pool,
+            dir: dir.to_owned(),
+            owner,
+            stem: name.to_owned(),
+            extension: "idx",
+            has_repeats: false,
+        }
+    }
+
+    /// Sets whether the blocks have [repeats](super::block). Earlier versions cannot read them.
+    pub fn with_repeats(self, has_repeats: bool) -> Self {
+        TableFiles { has_repeats, ..self }
+    }
+
+    /// A builder for the blocks of these tables.
+    pub(super) fn block_builder(&self) -> BlockBuilder {
+        BlockBuilder::new(self.has_repeats)
     }
 
     /// The number of a table file of any index. Numbers are unique within a collection.

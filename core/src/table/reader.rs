@@ -163,6 +163,11 @@ impl Table {
         Ok((last.saturating_sub(first) as u64 * per_block).max(per_block / 4).max(1))
     }
 
+    /// The files to which the table belongs.
+    pub(super) fn files(&self) -> &TableFiles {
+        &self.files
+    }
+
     /// Whether `key` is between the first and the last key of the table.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key >= &self.meta.first_key[..] && key <= &self.meta.last_key[..]

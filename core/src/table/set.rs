@@ -13,7 +13,7 @@ use super::cursor::{self, Cursor, Direction, RunCursor};
 use super::files::TableFiles;
 use super::footer::TableMeta;
 use super::reader::{Keep, Table};
-use super::{Hit, LEVEL_COUNT_MAX, MemTable, Merge, Scan};
+use super::{Boundary, Hit, LEVEL_COUNT_MAX, MemTable, Merge, Scan};
 use crate::error::{Code, Error, Result};
 
 /// Memtables, newest first, and levels of tables.
@@ -292,20 +292,33 @@ impl TableSet {
         let merge = if is_empty_range(lower, upper) {
             Ok(Merge::new(Vec::new(), direction))
         } else {
-            self.sources(lower, upper, end_seq, direction)
+            self.sources(cursor::start(lower, upper, direction), lower, upper, end_seq, direction)
                 .map(|sources| Merge::new(sources, direction))
         };
         Scan::new(merge, far, end_seq, direction)
     }
 
+    /// The entries of `key` with sequence numbers below `end_seq`: those with ranks from `rank` down, or in reverse those
+    /// with ranks from `rank` up.
+    pub fn scan_ranks(&self, key: &[u8], rank: u64, end_seq: u64, reverse: bool) -> Scan {
+        let (start, direction) = match (reverse, rank.checked_sub(1)) {
+            (false, _) => (Boundary::at(key, rank), Direction::Forward),
+            (true, Some(below)) => (Boundary::at(key, below), Direction::Reverse),
+            (true, None) => (Boundary::after(key), Direction::Reverse),
+        };
+        let only = Bound::Included(key);
+        let sources = self.sources(Some(start), only, only, end_seq, direction);
+        Scan::new(sources.map(|sources| Merge::new(sources, direction)), only, end_seq, direction)
+    }
+
     fn sources(
         &self,
+        boundary: Option<Boundary<'_>>,
         lower: Bound<&[u8]>,
         upper: Bound<&[u8]>,
         end_seq: u64,
         direction: Direction,
     ) -> Result<Vec<Cursor>> {
-        let boundary = cursor::start(lower, upper, direction);
         let mut sources = Vec::with_capacity(self.memtables.len() + self.levels.len() + 4);
         for memtable in &self.memtables {
             memtable.add_cursors(boundary, direction, &mut sources);

@@ -78,7 +78,7 @@ impl<'a> Check<'a> {
             footer,
             index_bytes,
             filter,
-            rebuilt: BlockBuilder::default(),
+            rebuilt: table.files().block_builder(),
             interval: Interval::default(),
             last_key: Vec::new(),
             last_rank: 0,

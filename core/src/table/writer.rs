@@ -122,7 +122,7 @@ impl<'a> TableWriter<'a> {
             buffer: header.to_vec(),
             written: 0,
             contents_checksum: 0,
-            block: BlockBuilder::default(),
+            block: files.block_builder(),
             index: IndexBuilder::default(),
             filter: FilterBuilder::default(),
             separator: Vec::new(),

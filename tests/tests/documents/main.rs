@@ -6,3 +6,4 @@ mod packages;
 mod queries;
 mod removal;
 mod retention;
+mod words;

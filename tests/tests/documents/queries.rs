@@ -12,6 +12,7 @@ mod moments;
 mod names;
 mod provenance;
 mod upgrade;
+mod words;
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,9 @@ Example:
   blockdb index create packages by_section section,-size
 
 Fields can be dotted paths. A leading minus sorts in descending order. Each element of an array is
-indexed. If two records have equal values, creating a unique index fails and names both records.")]
+indexed. If two records have equal values, creating a unique index fails and names both records.
+
+'$words(FIELD)' indexes the words of a field for `search`, and '$words' those of all texts.")]
     Create {
         /// Name of the collection
         name: String,

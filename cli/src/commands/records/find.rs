@@ -20,8 +20,8 @@ Example:
   blockdb find people '{\"$actor\": \"ada\"}' --all-revisions --since yesterday
 
 Operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $and $or $not $prefix $contains $icontains
-$elemMatch. Dotted names address fields of nested objects, also of those in an array, and fields whose
-names contain dots. Write \\$id for a field $id, and \\, for a comma in a name of a list. A scalar
+$words $elemMatch. Dotted names address fields of nested objects, also of those in an array, and fields
+whose names contain dots. Write \\$id for a field $id, and \\, for a comma in a name of a list. A scalar
 matches an array that contains it. $key, $seq, $time, $actor, $revision and $transaction refer to
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.

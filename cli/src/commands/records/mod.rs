@@ -8,6 +8,7 @@ pub mod find;
 pub mod follow;
 pub mod import;
 pub mod read;
+pub mod search;
 pub mod sql;
 #[cfg(feature = "server")]
 pub mod trace;

@@ -32,7 +32,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
     <ul class="row chips" aria-label="Conditions">
       {conditions.map((condition, index) => {
         const [parts, inverted] = [comparison(condition), opposite(condition)]
-        const name = labelOf(condition[0])
+        const name = condition[0] === '$words' ? 'words' : labelOf(condition[0])
         return (
           <Chip key={index} name={`the condition on ${name}`} remove={() => replace(index)}>
             <Text text={name} lengthMax={60} />{' '}

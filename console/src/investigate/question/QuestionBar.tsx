@@ -5,10 +5,10 @@ import { useLayoutEffect, useState } from 'preact/hooks'
 import { navigate } from '../../ui/address'
 import { Icon } from '../../ui/Icon'
 import { Failure } from '../../ui/parts'
-import { visible, visibleJson } from '../../ui/Text'
+import { visible } from '../../ui/Text'
 import type { Inquiry } from '../useAnswer'
 import { Chips } from './Chips'
-import { type Ask, linkTo, parseFilter } from './question'
+import { type Ask, filterOfTyped, linkTo, parseFilter, typedOfFilter } from './question'
 import { TimeMenu } from './TimeMenu'
 
 export function CollectionChoice({ names, current }: { names: string[]; current: string }) {
@@ -40,22 +40,22 @@ export function QuestionBar(props: {
   const [draft, setDraft] = useState('')
   const [fault, setFault] = useState<Error>()
   useLayoutEffect(() => {
-    // An input drops line breaks, and in JSON they can only separate tokens.
-    setDraft(visibleJson(question.filter.replace(/[\n\r\t]/g, ' ')))
+    setDraft(typedOfFilter(question.filter))
     setFault(undefined)
   }, [question.filter])
 
   function submit(event: Event): void {
     event.preventDefault()
+    const filter = filterOfTyped(draft)
     try {
-      parseFilter(draft)
+      parseFilter(filter)
     } catch (error) {
       setFault(error as Error)
       return
     }
     setFault(undefined)
-    if (draft.trim() === question.filter) props.reload()
-    else ask({ filter: draft.trim(), record: '', tab: '' })
+    if (filter === question.filter) props.reload()
+    else ask({ filter, record: '', tab: '' })
   }
 
   return (
@@ -67,7 +67,7 @@ export function QuestionBar(props: {
             class="input mono"
             aria-label="Filter"
             aria-invalid={fault !== undefined}
-            placeholder={'Click a value, or type a filter: {"field": "value"}'}
+            placeholder={'Type words, click a value, or write a filter: {"field": "value"}'}
             autocomplete="off"
             autocapitalize="off"
             spellcheck={false}

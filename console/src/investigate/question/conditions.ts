@@ -45,7 +45,7 @@ export function differs(field: string, value: Json): Condition {
 
 /** The parts of a condition that only compares a field with one value. */
 export function comparison([field, operand]: Condition) {
-  if (['$and', '$or', '$not'].includes(field)) return undefined
+  if (['$and', '$or', '$not', '$words'].includes(field)) return undefined
   if (!hasFields(operand)) return { field, value: operand, isEqual: true }
   const value = own(operand, '$ne')
   const isSimple = value !== undefined && Object.keys(operand).length === 1

@@ -2,6 +2,7 @@
 
 import { isObject, type JsonObject, parseExact } from '../../api/json'
 import { link } from '../../ui/address'
+import { visibleJson } from '../../ui/Text'
 
 /** Each part is text, as in the address. The empty text means the default. */
 const PARTS = [
@@ -70,6 +71,21 @@ export function parseFilter(text: string): JsonObject {
     )
   }
   return filter
+}
+
+/** The filter for the text of the search box. Text that does not begin like JSON is searched as words. */
+export function filterOfTyped(typed: string): string {
+  const text = typed.trim()
+  return text === '' || text.startsWith('{') ? text : visibleJson(JSON.stringify({ $words: text }))
+}
+
+/** The text of the search box for a filter: only the words, if typing them gives this filter. */
+export function typedOfFilter(filter: string): string {
+  const operand = /^\{"\$words":("(?:[^"\\\p{Cc}]|\\["\\])*")\}$/u.exec(filter)?.[1]
+  const words: string = operand ? JSON.parse(operand) : ''
+  if (words !== '' && filterOfTyped(words) === filter) return words
+  // An input drops line breaks, and in JSON they can only separate tokens.
+  return visibleJson(filter.replace(/[\n\r\t]/g, ' '))
 }
 
 /** Reads `2026-03-04`, `2026-03-04 09:30` or RFC 3339, in UTC unless it has an offset. */

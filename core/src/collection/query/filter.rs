@@ -19,6 +19,7 @@ use self::element::Element;
 use super::decimal::TEXTS;
 use super::order::compare;
 use super::source::{Source, seq_value, time_value};
+use super::words::Phrase;
 use super::{FieldPath, IndexFields, Reached, Target};
 use crate::document::{Object, Value};
 use crate::error::Result;
@@ -49,6 +50,8 @@ pub(super) enum Node {
     Not(Box<Node>),
     /// One condition on one value.
     Is(Target, Test),
+    /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
+    Words(Option<FieldPath>, Phrase),
 }
 
 /// A condition on one value.
@@ -158,7 +161,17 @@ impl Filter {
 
     /// Whether the filter needs a field of the document. Otherwise the record's own values are sufficient.
     pub fn needs_document(&self) -> bool {
-        self.targets_any(|target| target.field().is_some())
+        self.searches_all_texts() || self.targets_any(|target| target.field().is_some())
+    }
+
+    /// Whether a condition concerns all texts of the document, and so fields that the filter does not name.
+    pub fn searches_all_texts(&self) -> bool {
+        self.0.conditions_any(&|node| matches!(node, Node::Words(None, _)))
+    }
+
+    /// Whether the filter has `$words`.
+    pub(super) fn searches_words(&self) -> bool {
+        self.0.conditions_any(&|node| matches!(node, Node::Words(..)))
     }
 
     /// Whether the filter needs more than key and document, such as the sequence number or the actor.
@@ -168,7 +181,8 @@ impl Filter {
 
     /// Whether the filter needs only sequence numbers and the values in the entries of an index.
     pub(super) fn decided_by(&self, index: &IndexFields) -> bool {
-        !self.targets_any(|target| *target != Target::Seq && !index.has(target))
+        !self.searches_all_texts()
+            && !self.targets_any(|target| *target != Target::Seq && !index.has(target))
     }
 
     fn targets_any(&self, wanted: impl Fn(&Target) -> bool) -> bool {
@@ -271,14 +285,25 @@ impl Node {
             }
             Node::Not(node) => Ok(!node.check(source)?),
             Node::Is(target, test) => test.check(target, source),
+            Node::Words(Some(path), phrase) => Ok(phrase.is_in_any(&source.field(path)?)),
+            Node::Words(None, phrase) => source.document()?.any_text(|it| phrase.is_in_text(it)),
         }
     }
 
     fn targets_any(&self, wanted: &impl Fn(&Target) -> bool) -> bool {
-        match self {
-            Node::And(nodes) | Node::Or(nodes) => nodes.iter().any(|node| node.targets_any(wanted)),
-            Node::Not(node) => node.targets_any(wanted),
+        self.conditions_any(&|condition| match condition {
             Node::Is(target, _) => wanted(target),
+            Node::Words(Some(path), _) => wanted(&Target::Field(path.clone())),
+            _ => false,
+        })
+    }
+
+    /// Whether `wanted` accepts one of the nodes that contain no others.
+    fn conditions_any(&self, wanted: &impl Fn(&Node) -> bool) -> bool {
+        match self {
+            Node::And(nodes) | Node::Or(nodes) => nodes.iter().any(|it| it.conditions_any(wanted)),
+            Node::Not(node) => node.conditions_any(wanted),
+            Node::Is(..) | Node::Words(..) => wanted(self),
         }
     }
 
@@ -291,6 +316,10 @@ impl Node {
             Node::Not(node) => node.if_missing(fields).map(|answer| !answer),
             // A missing `a` says nothing about `a.b`, which can be one name.
             Node::Is(target, test) => fields.contains(&target).then(|| test.accepts(&Value::Null)),
+            Node::Words(path, _) => {
+                let path = path.as_ref()?;
+                fields.iter().any(|field| field.field() == Some(path)).then_some(false)
+            }
         }
     }
 }

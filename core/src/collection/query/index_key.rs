@@ -11,7 +11,7 @@
 //! searched by equality: an index with arrays provides no order. All other values are stored as
 //! [`order::encode`] writes them.
 //!
-//! `index_key/elements.rs` has the keys for paths that lead through arrays.
+//! `index_key/elements.rs` has the keys for paths that lead through arrays, and `words/` those of a word index.
 
 mod earlier;
 mod elements;
@@ -23,6 +23,7 @@ use sha2::{Digest, Sha256};
 
 pub use self::elements::OVERFLOW_KEY;
 use super::order::{self, tag};
+use super::words::WordFields;
 use super::{FieldPath, Reached, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, check_limit};
@@ -61,7 +62,11 @@ impl IndexField {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct IndexFields(Vec<IndexField>);
+pub struct IndexFields {
+    /// The fields whose values are in the keys. A word index has none.
+    values: Vec<IndexField>,
+    words: Option<WordFields>,
+}
 
 /// The index entries of one document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,16 +82,23 @@ pub struct IndexKeys {
 }
 
 impl IndexFields {
-    /// Parses one to sixteen paths; `-path` means descending. Returns `invalid_argument` with the
-    /// invalid path.
+    /// Parses one to sixteen paths; `-path` means descending, and `$words(path)` a word index. Returns
+    /// `invalid_argument` with the invalid path.
     pub fn parse<S: AsRef<str>>(fields: &[S]) -> Result<Self> {
         if fields.is_empty() {
             return Err(Error::invalid("the index has no fields; name at least one"));
         }
         check_limit("the number of fields of an index", fields.len(), INDEX_FIELDS_MAX)?;
+        let fields: Vec<&str> = fields.iter().map(AsRef::as_ref).collect();
+        if fields.iter().any(|field| WordFields::is_meant_by(field)) {
+            return Ok(IndexFields {
+                values: Vec::new(),
+                words: Some(WordFields::parse(&fields)?),
+            });
+        }
         let mut parsed: Vec<IndexField> = Vec::with_capacity(fields.len());
         for text in fields {
-            let (path, descending) = direction(text.as_ref());
+            let (path, descending) = direction(text);
             let target = Target::parse(path)?;
             if !matches!(target, Target::Field(_) | Target::Actor) {
                 return Err(Error::invalid(format!(
@@ -99,43 +111,57 @@ impl IndexFields {
             }
             parsed.push(IndexField { target, descending });
         }
-        Ok(IndexFields(parsed))
+        Ok(IndexFields { values: parsed, words: None })
+    }
+
+    /// The texts of a word index; `None` for an index of values.
+    pub fn words(&self) -> Option<&WordFields> {
+        self.words.as_ref()
     }
 
     /// The fields in order.
     pub fn fields(&self) -> &[IndexField] {
-        &self.0
+        &self.values
     }
 
     /// The fields as users write them; `-path` means descending.
     pub fn to_strings(&self) -> Vec<String> {
+        if let Some(words) = &self.words {
+            return words.to_strings();
+        }
         let sign = |field: &IndexField| if field.descending { "-" } else { "" };
-        self.0.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
+        self.values.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
     }
 
     /// The position of a path among the fields.
     pub fn position(&self, path: &FieldPath) -> Option<usize> {
-        self.0.iter().position(|field| field.target.field() == Some(path))
+        self.values.iter().position(|field| field.target.field() == Some(path))
     }
 
     /// The position of `$actor` among the fields.
     pub fn actor_position(&self) -> Option<usize> {
-        self.0.iter().position(|field| field.target == Target::Actor)
+        self.values.iter().position(|field| field.target == Target::Actor)
     }
 
     /// Whether `target` is one of the fields.
     pub fn has(&self, target: &Target) -> bool {
-        self.0.iter().any(|field| field.target == *target)
+        self.values.iter().any(|field| field.target == *target)
     }
 
     /// Whether a path can lead through an array or to a name with a dot ([`FieldPath::is_nested`]).
     pub fn is_nested(&self) -> bool {
-        self.0.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
+        self.values.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
     /// Whether the keys of a document can depend on its top-level field `name`.
     pub(crate) fn reads(&self, name: &[u8]) -> bool {
-        self.0.iter().filter_map(|field| field.target.field()).any(|path| path.can_begin_with(name))
+        if let Some(words) = &self.words {
+            return words.reads(name);
+        }
+        self.values
+            .iter()
+            .filter_map(|field| field.target.field())
+            .any(|path| path.can_begin_with(name))
     }
 
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
@@ -148,6 +174,15 @@ impl IndexFields {
 
     /// [`IndexFields::keys`] for a document that `actor` wrote.
     pub fn keys_by(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
+        if let Some(words) = &self.words {
+            let keys = words.keys(document);
+            return Ok(IndexKeys {
+                keys,
+                from_array: false,
+                from_elements: false,
+                all_missing: false,
+            });
+        }
         let actor = self.actor_value(actor);
         match self.direct_keys(document, &actor) {
             Ok((keys, false)) => Ok(keys),
@@ -175,7 +210,7 @@ impl IndexFields {
                 Cow::Borrowed(&Value::Null)
             }
         };
-        let values: Vec<Cow<'_, Value>> = self.0.iter().map(direct).collect();
+        let values: Vec<Cow<'_, Value>> = self.values.iter().map(direct).collect();
         let array = self.array_field(&values)?;
         let keys = IndexKeys {
             from_elements: false,
@@ -194,7 +229,7 @@ impl IndexFields {
     pub fn decode(&self, key: &[u8]) -> Option<Vec<Value>> {
         let mut rest = key;
         let values: Option<Vec<Value>> =
-            self.0.iter().map(|field| order::decode(&mut rest, field.descending)).collect();
+            self.values.iter().map(|field| order::decode(&mut rest, field.descending)).collect();
         values.filter(|_| rest.is_empty())
     }
 
@@ -202,7 +237,7 @@ impl IndexFields {
     /// one run.
     pub fn prefix_bytes(&self, key: &[u8], fields: usize) -> Option<usize> {
         let mut at = 0;
-        for field in self.0.get(..fields)? {
+        for field in self.values.get(..fields)? {
             at += order::encoded_bytes(key.get(at..)?, field.descending)?;
         }
         Some(at)
@@ -213,7 +248,7 @@ impl IndexFields {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
-                let (first, second) = (&self.0[first].target, &self.0[second].target);
+                let (first, second) = (&self.values[first].target, &self.values[second].target);
                 Err(Error::invalid(format!(
                     "the fields {first} and {second} of one index are both arrays; an index takes \
                      one array per document"
@@ -225,7 +260,7 @@ impl IndexFields {
 
     fn key(&self, values: &[impl Borrow<Value>]) -> Result<Vec<u8>> {
         let mut key = Vec::with_capacity(values.len() * 12);
-        for (field, value) in self.0.iter().zip(values) {
+        for (field, value) in self.values.iter().zip(values) {
             encode_field(field, value.borrow(), &mut key)?;
         }
         Ok(key)
@@ -237,7 +272,7 @@ impl IndexFields {
         let elements = whole.as_array().unwrap_or(&[]);
         if elements.len() > INDEX_ELEMENTS_MAX {
             let limit =
-                format!("the number of elements of the indexed array {}", self.0[at].target);
+                format!("the number of elements of the indexed array {}", self.values[at].target);
             return Err(Error::too_large(&limit, elements.len() as u64, INDEX_ELEMENTS_MAX as u64));
         }
         let mut keys = BTreeSet::new();
@@ -249,7 +284,7 @@ impl IndexFields {
             if bytes > INDEX_KEYS_BYTES_MAX {
                 let limit = format!(
                     "the size in bytes of all index keys that the array {} gives",
-                    self.0[at].target
+                    self.values[at].target
                 );
                 return Err(Error::too_large(&limit, bytes as u64, INDEX_KEYS_BYTES_MAX as u64));
             }

@@ -69,7 +69,7 @@ impl<'a> Sample<'a> {
             Node::And(nodes) | Node::Or(nodes) => {
                 return nodes.iter().for_each(|node| self.collect(node, outer, is_itself));
             }
-            Node::Not(_) => return,
+            Node::Not(_) | Node::Words(..) => return,
             Node::Is(target, test) => (target, test),
         };
         let Some(path) = target.field() else { return };

@@ -45,6 +45,7 @@ pub mod reached;
 pub mod reading;
 pub mod sort;
 pub mod source;
+pub mod words;
 
 pub use aggregate::{Aggregate, Aggregation, Groups, Period};
 pub use cursor::{Cursor, query_hash};

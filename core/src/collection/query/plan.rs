@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!  filter ─▶ conjunction ─┬─ own::drafts    key points, key range, ledger
+//!                         ├─ words::draft   per word index: the keys of the words
 //!                         └─ index::drafts  per index: equality prefix, lists as points, one range,
 //!                                 │         then the order of the remaining entries
 //!                                 ▼
@@ -24,10 +25,12 @@ mod own;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+mod words;
 
 use std::ops::Bound;
 
 pub use super::interval::ByteRange;
+use super::words::Lookup;
 use super::{Filter, IndexFields, Sort};
 use crate::document::Object;
 
@@ -49,7 +52,7 @@ pub struct IndexStat<'a> {
     /// Whether records without any of the fields are omitted.
     pub sparse: bool,
     /// Whether any entry may come from an array. False must be certain, because the order and
-    /// completeness of results depend on it.
+    /// completeness of results depend on it. True for a word index, in which a record also has several entries.
     pub holds_arrays: bool,
     /// Whether a record may have the [`OVERFLOW_KEY`](super::index_key::OVERFLOW_KEY) instead of its values. False must be
     /// certain.
@@ -131,6 +134,19 @@ pub enum Access {
         reverse: bool,
         /// Whether the same record may occur several times. Only the first occurrence counts.
         distinct: bool,
+    },
+    /// The records that a word index selects, in sequence order.
+    Words {
+        /// The id of the [`IndexStat`].
+        index: usize,
+        /// The keys of the records.
+        lookup: Lookup,
+        /// The approximate number of entries with the prefixes of `lookup`. Many of them are read before the first record.
+        prefix_entries: u64,
+        /// The range of the ledger.
+        range: LedgerRange,
+        /// Whether to read from newest to oldest.
+        reverse: bool,
     },
 }
 
@@ -255,7 +271,10 @@ fn drafts(
     let mut drafts = own::drafts(filter, sort, statistics);
     let mut work = index::CHOICE_WORK_MAX;
     for index in indexes {
-        drafts.extend(index::drafts(filter, sort, index, statistics, &mut work));
+        match index.fields.words() {
+            Some(fields) => drafts.extend(words::draft(filter, sort, index, fields, statistics)),
+            None => drafts.extend(index::drafts(filter, sort, index, statistics, &mut work)),
+        }
     }
     drafts
 }

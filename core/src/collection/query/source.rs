@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::{FieldPath, IndexFields, Reached, Target};
-use crate::document::{Document, Timestamp, Value};
+use crate::document::{Document, DocumentRef, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::text::hex;
 
@@ -24,6 +24,10 @@ pub trait Source {
     fn transaction(&self) -> Result<Value>;
     /// The values at a path.
     fn field(&self, path: &FieldPath) -> Result<Reached<'_>>;
+    /// The whole document, for a search in all of its texts.
+    fn document(&self) -> Result<DocumentRef<'_>> {
+        Err(Error::new(Code::Internal, "a filter needs the whole document, which was not read"))
+    }
     /// Whether sequence number and commit time are known. They are not if a transaction reads its own writes.
     fn is_committed(&self) -> bool {
         true
@@ -114,6 +118,10 @@ impl Source for Encoded<'_> {
 
     fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
         Reached::in_document(self.document.borrowed(), path)
+    }
+
+    fn document(&self) -> Result<DocumentRef<'_>> {
+        Ok(self.document.borrowed())
     }
 
     fn is_committed(&self) -> bool {

@@ -137,7 +137,8 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
         let backslash = if field.starts_with('$') { "\\" } else { "" };
         FieldPath::parse(&format!("{backslash}{field}")).ok()
     });
-    match filter.names_key() || key_field.is_some_and(|field| filter.names(&field)) {
+    let reads = |field: FieldPath| filter.names(&field) || filter.searches_all_texts();
+    match filter.names_key() || key_field.is_some_and(reads) {
         false => Ok(()),
         true => Err(Error::invalid(format!(
             "the filter of the hold names keys of collection {:?}, which are personal, and filters can never be erased; \

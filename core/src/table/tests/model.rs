@@ -304,6 +304,12 @@ impl Model {
             let hit = Some(Hit { rank: entry.rank, seq: entry.seq });
             assert_eq!(self.set.exact(&entry.key, entry.rank, end_seq).unwrap(), hit);
             assert_eq!(self.set.exact(&entry.key, entry.rank, entry.seq).unwrap(), None);
+            for (reverse, neighbour) in [(false, position + 1), (true, position.wrapping_sub(1))] {
+                let scan = self.set.scan_ranks(&entry.key, entry.rank, end_seq, reverse);
+                let next = visible.get(neighbour).filter(|next| next.key == entry.key);
+                let expected: Vec<Entry> = [entry].into_iter().chain(next).cloned().collect();
+                assert_eq!(scan.take(2).collect::<Result<Vec<_>>>().unwrap(), expected);
+            }
             let is_newest = position == 0 || visible[position - 1].key != entry.key;
             if is_newest {
                 assert_eq!(self.set.newest(&entry.key, end_seq).unwrap(), hit);
@@ -330,9 +336,11 @@ proptest! {
     #[test]
     fn a_table_set_answers_like_one_sorted_map(
         rank_is_seq in any::<bool>(),
+        has_repeats in any::<bool>(),
         steps in vec(step(), 1..80),
     ) {
         let mut model = Model::new(rank_is_seq);
+        model.room.files = Arc::new(TableFiles::clone(&model.room.files).with_repeats(has_repeats));
         for step in steps {
             model.apply(step);
         }

@@ -30,6 +30,10 @@ impl Element {
                 Some((path, object)) => test.accepts_any(&Reached::in_object(object, path)),
                 None => test.accepts(&Value::Null),
             },
+            Node::Words(Some(path), phrase) if !self.is_itself => element
+                .as_object()
+                .is_some_and(|object| phrase.is_in_any(&Reached::in_object(object, path))),
+            Node::Words(_, phrase) => phrase.is_in(element),
         }
     }
 }

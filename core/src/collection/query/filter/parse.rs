@@ -4,16 +4,17 @@
 
 use super::element::Element;
 use super::{Filter, Node, Side, Test, across, fold};
+use crate::collection::query::words::{Phrase, WORDS};
 use crate::collection::query::{FieldPath, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, Violation, check_limit};
 use crate::limits::{
     DOCUMENT_DEPTH_MAX, FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_FAULTS_MAX,
-    FILTER_VALUES_MAX,
+    FILTER_VALUES_MAX, FILTER_WORDS_MAX, SEARCH_BYTES_MAX,
 };
 
 const OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
-                         $icontains $elemMatch $not";
+                         $icontains $words $elemMatch $not";
 const COMPARABLE: &str = "a boolean, number, string, binary or timestamp";
 
 pub(super) fn parse(object: &Object) -> Result<Node> {
@@ -46,6 +47,7 @@ struct Parser {
     faults: Vec<Violation>,
     conditions: usize,
     values: usize,
+    words: usize,
 }
 
 impl Parser {
@@ -63,6 +65,7 @@ impl Parser {
                     Value::Object(inner) => self.filter(inner, &here, depth + 1)?.negate(),
                     other => self.fault(&here, "$not takes a filter", found(other)),
                 },
+                WORDS => self.words(None, value, place)?,
                 _ => match Target::parse(name) {
                     Ok(target) => self.field(&target, value, &here, depth)?,
                     Err(error) => {
@@ -135,6 +138,14 @@ impl Parser {
                 ("$elemMatch", operand) => {
                     self.element(target, operand, &join(place, name), depth + 1)?
                 }
+                (WORDS, operand) => match target.field().filter(|path| path.reading().is_none()) {
+                    Some(path) => self.words(Some(path), operand, place)?,
+                    None => self.fault(
+                        place,
+                        "$words takes a field of the document",
+                        target.to_string(),
+                    ),
+                },
                 (name, operand) => self.condition(target, name, operand, place)?,
             });
         }
@@ -176,6 +187,24 @@ impl Parser {
             return Ok(self.fault(place, "$elemMatch takes fields of the elements", found));
         }
         Ok(Node::Is(target.clone(), Test::Element(Box::new(Element { node, is_itself }))))
+    }
+
+    /// Parses `$words`, for the texts at `path` or for all. Each word or phrase becomes a condition.
+    fn words(&mut self, path: Option<&FieldPath>, operand: &Value, place: &str) -> Result<Node> {
+        self.count_condition()?;
+        let search = operand.as_str().unwrap_or_default();
+        check_limit("the length of an operand of $words in bytes", search.len(), SEARCH_BYTES_MAX)?;
+        let phrases = Phrase::all_in(search);
+        if phrases.is_empty() {
+            return Ok(self.fault(
+                place,
+                "$words takes a string with letters or digits",
+                found(operand),
+            ));
+        }
+        self.words += phrases.iter().map(Phrase::word_count).sum::<usize>();
+        check_limit("the number of words in $words of one filter", self.words, FILTER_WORDS_MAX)?;
+        Ok(Node::and(phrases.into_iter().map(|phrase| Node::Words(path.cloned(), phrase))))
     }
 
     /// Parses one operator with its operand.

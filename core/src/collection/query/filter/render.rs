@@ -2,7 +2,8 @@
 //! cursor is bound.
 
 use super::{Filter, Node, Side, Test};
-use crate::collection::query::{Target, order};
+use crate::collection::query::words::WORDS;
+use crate::collection::query::{FieldPath, Target, order};
 use crate::document::{Object, Value};
 
 /// Limits for array items, characters and levels. The rest is replaced by an ellipsis.
@@ -48,6 +49,13 @@ fn render(node: &Node) -> Object {
             node => Object::from_iter([("$not", render(node))]),
         },
         Node::Is(target, test) => Object::from_iter([(target.as_str(), operators(test))]),
+        Node::Words(path, phrase) => {
+            let operator = Object::from_iter([(WORDS, shorten_text(&phrase.to_string()))]);
+            match path {
+                Some(path) => Object::from_iter([(path.as_str(), operator)]),
+                None => operator,
+            }
+        }
     }
 }
 
@@ -161,6 +169,11 @@ fn write_identity(node: &Node, out: &mut Vec<u8>) {
         Node::Is(target, test) => {
             out.push(b'?');
             write_condition(target, test, out);
+        }
+        Node::Words(path, phrase) => {
+            out.push(b'w');
+            order::encode_text(path.as_ref().map_or("", FieldPath::as_str), false, out);
+            order::encode_text(&phrase.to_string(), false, out);
         }
     }
 }

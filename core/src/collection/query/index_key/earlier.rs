@@ -12,7 +12,7 @@ impl IndexFields {
         let differs = |(now, then): (&IndexField, &IndexField)| {
             now.reached(document, &Value::Null) != then.reached(document, &Value::Null)
         };
-        self.0.iter().zip(&self.as_in_earlier_versions().0).any(differs)
+        self.values.iter().zip(&self.as_in_earlier_versions().values).any(differs)
     }
 
     /// The keys that any earlier version gave the document. Those versions had no index with `$actor`.
@@ -33,6 +33,6 @@ impl IndexFields {
             },
             None => field.clone(),
         };
-        IndexFields(self.0.iter().map(earlier).collect())
+        IndexFields { values: self.values.iter().map(earlier).collect(), words: None }
     }
 }

@@ -33,7 +33,7 @@ impl IndexFields {
         if keys.all_missing {
             keys.keys.clear();
         } else if keys.from_elements {
-            let missing = self.key(&vec![&Value::Null; self.0.len()]);
+            let missing = self.key(&vec![&Value::Null; self.values.len()]);
             keys.keys.retain(|key| !missing.as_ref().is_ok_and(|missing| key == missing));
         }
     }
@@ -43,7 +43,7 @@ impl IndexFields {
     pub fn check_comparable(&self, document: &Object) -> Result<()> {
         // An actor is one short value, so it does not matter here.
         let fields = self.encodings(document, &Value::Null)?;
-        let mut several = self.0.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
+        let mut several = self.values.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
         match (several.next(), several.next()) {
             (Some((first, _)), Some((second, _))) => Err(Error::invalid(format!(
                 "the fields {} and {} both have several values; a unique index takes several values in only one \
@@ -57,7 +57,7 @@ impl IndexFields {
     /// The values of each field. Returns `too_large` if a value or the combinations exceed their limit.
     fn encodings(&self, document: &Object, actor: &Value) -> Result<Vec<Encodings>> {
         let (mut fields, mut keys, mut bytes) = (Vec::new(), 1, 0);
-        for field in &self.0 {
+        for field in &self.values {
             let values = encodings_of(field, document, actor)?;
             bytes = bytes * values.len() + keys * values.iter().map(Vec::len).sum::<usize>();
             keys *= values.len();

@@ -19,6 +19,10 @@ const RECORD: f64 = 20.0;
 /// Reading the next record in a ledger scan, with and without its document.
 const NEXT_RECORD: f64 = 4.0;
 const NEXT_LEAF: f64 = 2.0;
+/// Searching the texts of a record for words.
+const SEARCH: f64 = 2.0;
+/// The assumed share of the entries with a prefix that belong to rare words. They are read whatever the limit is.
+const RARE_SHARE: f64 = 0.1;
 /// Starting a range or looking up a key, which searches every table.
 const SEEK: f64 = 5.0;
 /// Starting a ledger scan. It is as expensive as several hundred records, so that small collections
@@ -102,11 +106,16 @@ fn costs(draft: &Draft, matches: f64, aim: Aim) -> Costs {
         Access::Nothing => 0.0,
         Access::Ledger { .. } => {
             let next = if draft.residual.needs_document() { NEXT_RECORD } else { NEXT_LEAF };
-            LEDGER_START + read * next
+            let search = if draft.residual.searches_words() { SEARCH } else { 0.0 };
+            LEDGER_START + read * (next + search)
         }
         Access::Keys { .. } => read * SEEK + records * RECORD,
         Access::KeyRange { .. } => SEEK + read + records * RECORD,
         Access::Index { ranges, .. } => ranges.len() as f64 * SEEK + read + records * RECORD,
+        Access::Words { lookup, prefix_entries, .. } => {
+            let start = *prefix_entries as f64 * RARE_SHARE;
+            start + lookup.range_count() as f64 * (SEEK + read) + records * RECORD
+        }
     };
     let all = reading + sorted * (sorted + 1.0).log2() * SORT_STEP;
     Costs { all, read }
@@ -149,8 +158,8 @@ fn order_in_words(order: Order) -> &'static str {
 
 fn unit(access: &Access, count: u64) -> &'static str {
     match (access, count) {
-        (Access::Index { .. }, 1) => "entry",
-        (Access::Index { .. }, _) => "entries",
+        (Access::Index { .. } | Access::Words { .. }, 1) => "entry",
+        (Access::Index { .. } | Access::Words { .. }, _) => "entries",
         (_, 1) => "record",
         _ => "records",
     }
@@ -162,6 +171,7 @@ fn share(node: &Node) -> f64 {
         Node::And(nodes) => nodes.iter().map(share).product::<f64>().max(0.001),
         Node::Or(nodes) => nodes.iter().map(share).sum::<f64>().min(1.0),
         Node::Not(node) => (1.0 - share(node)).max(0.001),
+        Node::Words(..) => 0.1,
         Node::Is(_, test) => match test {
             Test::Equals(_) | Test::Prefix(_) | Test::Exists(false) => 0.1,
             Test::Contains(_) | Test::ContainsFolded(_) | Test::Element(_) => 0.1,

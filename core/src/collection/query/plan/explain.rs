@@ -31,6 +31,11 @@ impl Plan {
                 out.insert("distinct", *distinct);
                 out.insert("range_count", count(ranges.len()));
             }
+            Access::Words { lookup, range, reverse, .. } => {
+                out.insert("reverse", *reverse);
+                out.insert("range_count", count(lookup.range_count()));
+                explain_ledger(range, &mut out);
+            }
         }
         if !self.residual.is_all() {
             out.insert("residual", self.residual.to_object());
@@ -61,7 +66,7 @@ impl Access {
             Access::Ledger { .. } => "ledger",
             Access::Keys { .. } => "keys",
             Access::KeyRange { .. } => "key range",
-            Access::Index { .. } => "index",
+            Access::Index { .. } | Access::Words { .. } => "index",
         }
     }
 }

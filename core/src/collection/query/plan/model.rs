@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use proptest::prelude::*;
 
-use self::generators::{Case, case};
+use self::generators::{Case, case, case_with_words};
 use super::super::index_key::OVERFLOW_KEY;
 use super::super::{Encoded, IndexEntry, IndexFields};
 use super::*;
@@ -54,11 +54,13 @@ impl ModelIndex {
         let (mut entries, mut holds_arrays) = (BTreeSet::new(), false);
         for record in records.values() {
             let mut keys = fields.keys(&record.document.to_object()).ok()?;
-            if keys.from_elements && record.seq.is_multiple_of(7) {
+            if (keys.from_elements || (fields.words().is_some() && sparse))
+                && record.seq.is_multiple_of(7)
+            {
                 // As if the record had too many values.
                 keys.keys = vec![OVERFLOW_KEY.to_vec()];
             }
-            holds_arrays |= keys.from_array;
+            holds_arrays |= keys.from_array || fields.words().is_some();
             if sparse {
                 fields.omit_missing(&mut keys);
             }
@@ -67,6 +69,17 @@ impl ModelIndex {
         let keys: BTreeSet<&Vec<u8>> = entries.iter().map(|(key, _)| key).collect();
         let unique = keys.len() == entries.len();
         Some(ModelIndex { fields, sparse, unique, holds_arrays, entries })
+    }
+
+    /// Whether the entries of the record at `seq` satisfy `lookup`.
+    fn selects(&self, lookup: &Lookup, seq: u64) -> bool {
+        let mut keys = self.entries.iter().filter(|(_, of)| of.0 == seq).map(|(key, _)| key);
+        match lookup {
+            Lookup::Key(wanted) => keys.any(|key| key == wanted),
+            Lookup::Prefix(prefix) => keys.any(|key| key.starts_with(prefix)),
+            Lookup::All(parts) => parts.iter().all(|part| self.selects(part, seq)),
+            Lookup::Any(parts) => parts.iter().any(|part| self.selects(part, seq)),
+        }
     }
 
     fn stat<'a>(&'a self, name: &'a str, id: usize) -> IndexStat<'a> {
@@ -153,6 +166,11 @@ impl Model {
             }
             Access::Index { index, ranges, reverse, distinct } => {
                 self.read_index(&self.indexes[*index], ranges, *reverse, *distinct)
+            }
+            Access::Words { index, lookup, range, reverse, .. } => {
+                let mut met = self.read(&Access::Ledger { range: *range, reverse: *reverse });
+                met.retain(|met| self.indexes[*index].selects(lookup, met.record.seq));
+                met
             }
         }
     }
@@ -276,7 +294,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(crate::cases::one_in(25, 5000)))]
 
     #[test]
-    fn a_plan_gives_exactly_what_the_filter_accepts_in_the_order_asked_for(case in case()) {
+    fn a_plan_gives_exactly_what_the_filter_accepts_in_the_order_asked_for(case in prop_oneof![3 => case(), 1 => case_with_words()]) {
         let model = case.model();
         let names: Vec<String> = (0..model.indexes.len()).map(|id| format!("i{id}")).collect();
         let stats: Vec<IndexStat<'_>> =

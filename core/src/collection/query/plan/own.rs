@@ -115,22 +115,38 @@ fn key_range(tests: &[&Test]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     to.as_ref().is_none_or(|to| from < *to).then_some((from, to))
 }
 
+/// The part of the ledger that the conditions on `$seq` and `$time` leave.
+pub(super) struct LedgerPart {
+    pub(super) range: LedgerRange,
+    /// The conditions from which the range was computed.
+    pub(super) places: Vec<usize>,
+    /// Those conditions that the range guarantees. Times remain in the filter, because the range found for them may be
+    /// inexact.
+    pub(super) exact: Vec<usize>,
+}
+
+impl LedgerPart {
+    /// Returns `None` if no record can match.
+    pub(super) fn of(conditions: &Conjunction<'_>) -> Option<Self> {
+        let seqs = Bounds::of(&conditions.tests(&Target::Seq), 0, i128::from(u64::MAX), number)?;
+        let (time_min, time_max) = (i128::from(i64::MIN), i128::from(i64::MAX));
+        let times = Bounds::of(&conditions.tests(&Target::Time), time_min, time_max, micros)?;
+        let range = LedgerRange {
+            after_seq: seqs.after().and_then(|seq| u64::try_from(seq).ok()),
+            until_seq: seqs.until().and_then(|seq| u64::try_from(seq).ok()),
+            after_us: times.after().and_then(|us| i64::try_from(us).ok()),
+            until_us: times.until().and_then(|us| i64::try_from(us).ok()),
+        };
+        Some(LedgerPart { range, places: [seqs.places, times.places].concat(), exact: seqs.exact })
+    }
+}
+
 /// Reads the ledger, within the limits for sequence numbers and times in the filter.
 fn through_ledger(conditions: &Conjunction<'_>, sort: &Sort, statistics: &dyn Statistics) -> Draft {
-    let seqs = Bounds::of(&conditions.tests(&Target::Seq), 0, i128::from(u64::MAX), number);
-    let (time_min, time_max) = (i128::from(i64::MIN), i128::from(i64::MAX));
-    let times = Bounds::of(&conditions.tests(&Target::Time), time_min, time_max, micros);
-    let (Some(seqs), Some(times)) = (seqs, times) else {
+    let Some(LedgerPart { range, places, exact }) = LedgerPart::of(conditions) else {
         return Draft::nothing("no record matches all conditions on $seq and $time");
     };
-    let range = LedgerRange {
-        after_seq: seqs.after().and_then(|seq| u64::try_from(seq).ok()),
-        until_seq: seqs.until().and_then(|seq| u64::try_from(seq).ok()),
-        after_us: times.after().and_then(|us| i64::try_from(us).ok()),
-        until_us: times.until().and_then(|us| i64::try_from(us).ok()),
-    };
-    // Times remain in the filter, because the range found for them may be inexact.
-    let residual = conditions.without(&seqs.exact);
+    let residual = conditions.without(&exact);
     let Directed { order, reverse } = order::of_ledger(sort);
     let bounded = range != LedgerRange::default();
     Draft {
@@ -140,7 +156,7 @@ fn through_ledger(conditions: &Conjunction<'_>, sort: &Sort, statistics: &dyn St
         order,
         entries: statistics.ledger_records(&range),
         index_name: None,
-        conditions: shown(conditions, &[seqs.places, times.places].concat()),
+        conditions: shown(conditions, &places),
         how: if bounded { "a part of the ledger" } else { "all records" }.to_owned(),
     }
 }

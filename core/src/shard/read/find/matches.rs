@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::places::{FieldRuns, Places};
+use super::postings::Postings;
 use super::revisions::Revisions;
 use super::{BATCH_MAX, Reads};
 use crate::collection::query::plan::LedgerRange;
@@ -27,6 +28,7 @@ type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
 enum Source {
     Nothing,
     Places(Box<Places>),
+    Postings(Box<Postings>),
     Keyed(Box<Records>),
     Points(std::vec::IntoIter<String>),
     Leaves(Leaves),
@@ -72,7 +74,30 @@ impl Source {
                 }
                 Source::Places(Box::new(places))
             }
+            Access::Words { lookup, range, reverse, .. } => {
+                let index = index.ok_or_else(|| missing_index(plan))?;
+                let (mut from_seq, mut end_seq) = view.stretch(range)?;
+                match (after, reverse) {
+                    (None, _) => {}
+                    (Some(leaf), false) => from_seq = leaf.seq.clamp(from_seq, end_seq),
+                    (Some(leaf), true) => end_seq = leaf.seq.clamp(from_seq, end_seq),
+                }
+                let postings = Postings::new(view, &index, lookup, from_seq..end_seq, *reverse)?;
+                Source::Postings(Box::new(postings))
+            }
         })
+    }
+
+    /// Returns the sequence number of the next entry of an index, and whether its record can match.
+    fn next_entry(&mut self, wanted: &Wanted) -> Result<Option<(u64, bool)>> {
+        match self {
+            Source::Places(places) => {
+                let Some(place) = places.next()? else { return Ok(None) };
+                Ok(Some((place.seq, !wanted.covered || places.decides(&wanted.filter, &place)?)))
+            }
+            Source::Postings(postings) => Ok(postings.next()?.map(|seq| (seq, true))),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -179,7 +204,10 @@ impl Matches {
         let runs = FieldRuns::of(plan);
         let in_order = plan.sorted || runs.is_some();
         let batch_max = limit.map_or(BATCH_MAX, |limit| limit.clamp(1, BATCH_MAX as u64) as usize);
-        let meets_revisions = matches!(plan.access, Access::Ledger { .. } | Access::Index { .. });
+        let meets_revisions = matches!(
+            plan.access,
+            Access::Ledger { .. } | Access::Index { .. } | Access::Words { .. }
+        );
         let wanted = Wanted {
             filter: plan.residual.clone(),
             covered: plan.covered,
@@ -208,7 +236,7 @@ impl Matches {
             supervision::check()?;
             let leaf = match &mut self.source {
                 Source::Nothing => None,
-                Source::Places(_) => {
+                Source::Places(_) | Source::Postings(_) => {
                     if !self.fill()? {
                         return Ok(None);
                     }
@@ -234,16 +262,15 @@ impl Matches {
 
     /// Resolves the next batch of index entries. Returns false if there were none.
     fn fill(&mut self) -> Result<bool> {
-        let Source::Places(places) = &mut self.source else { return Ok(false) };
         let (view, wanted, reads) = (&self.view, &self.wanted, &mut self.reads);
         let mut seqs = Vec::with_capacity(self.batch);
         let mut any = false;
         while seqs.len() < self.batch {
-            let Some(place) = places.next()? else { break };
+            let Some((seq, may_match)) = self.source.next_entry(wanted)? else { break };
             any = true;
             reads.entries += 1;
-            if !wanted.covered || places.decides(&wanted.filter, &place)? {
-                seqs.push(place.seq);
+            if may_match {
+                seqs.push(seq);
             }
         }
         self.batch = (self.batch * 2).min(self.batch_max);
@@ -271,12 +298,12 @@ impl Matches {
     /// Counts the matches. If index entries are enough to evaluate the filter, no records are read.
     pub fn count(&mut self) -> Result<u64> {
         let mut count = 0;
-        if let Source::Places(places) = &mut self.source
+        if matches!(self.source, Source::Places(_) | Source::Postings(_))
             && self.wanted.covered
             && !self.wanted.newest
         {
-            while let Some(place) = places.next()? {
-                count += u64::from(places.decides(&self.wanted.filter, &place)?);
+            while let Some((_, is_match)) = self.source.next_entry(&self.wanted)? {
+                count += u64::from(is_match);
             }
             return Ok(count);
         }

@@ -13,6 +13,7 @@
 mod grouped;
 mod matches;
 mod places;
+mod postings;
 mod revisions;
 mod sorted;
 
@@ -131,7 +132,9 @@ impl View {
         let figures = Figures { view: self, indexes: &indexes };
         let plan = choose(&stats, &figures);
         let used = match &plan.access {
-            Access::Index { index, .. } => indexes.get(*index).cloned(),
+            Access::Index { index, .. } | Access::Words { index, .. } => {
+                indexes.get(*index).cloned()
+            }
             _ => None,
         };
         Ok((plan, used))

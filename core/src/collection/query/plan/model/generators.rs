@@ -35,6 +35,55 @@ pub(super) fn case() -> impl Strategy<Value = Case> {
     )
 }
 
+/// A case in which `a` and `o` have texts, with word indexes next to the others, and searches next to other conditions.
+pub(super) fn case_with_words() -> impl Strategy<Value = Case> {
+    let texts = prop::collection::vec((text(0..6), text(0..4), text(0..4)), 17);
+    let fields = [&["$words"][..], &["$words(a)"], &["$words(o.x)"], &["$words(a)", "$words(o.x)"]];
+    let indexes = prop::collection::vec((select(fields.to_vec()), any::<bool>()), 0..3);
+    let searches = prop::collection::vec((search(), any::<bool>()), 10);
+    (case(), texts, indexes, searches).prop_map(|(mut case, texts, indexes, searches)| {
+        for (record, (a, first, second)) in case.records.values_mut().zip(texts) {
+            let mut object = record.document.to_object();
+            object.insert("a", a);
+            object.insert("o", [first, second].map(|x| Object::from_iter([("x", x)])).to_vec());
+            record.document = Document::from_value(&object).unwrap();
+        }
+        let owned = |fields: &[&str]| fields.iter().map(|field| (*field).to_owned()).collect();
+        case.indexes.extend(indexes.into_iter().map(|(fields, sparse)| (owned(fields), sparse)));
+        for ((filter, _), (search, is_alone)) in case.questions.iter_mut().zip(searches) {
+            let both = vec![search.clone(), std::mem::take(filter)];
+            *filter = if is_alone { search } else { Object::from_iter([("$and", both)]) };
+        }
+        case
+    })
+}
+
+/// Some words of a few, with and without spaces. The long ones differ after the part that an index stores.
+fn text(words: std::ops::Range<usize>) -> impl Strategy<Value = String> {
+    let long = "x".repeat(crate::limits::WORD_KEY_BYTES_MAX);
+    let short = ["a ", "A-", "ab ", "b ", "b", "北", "北", "京", "京 "].map(str::to_owned);
+    let all = [&short[..], &[format!("{long} "), format!("{long}y ")]].concat();
+    prop::collection::vec(select(all), words).prop_map(|words| words.concat())
+}
+
+/// Conditions with `$words`, also nested.
+fn search() -> impl Strategy<Value = Object> {
+    let operand = (select(vec!["", "\""]), text(1..4), select(vec!["", "", "*"]))
+        .prop_map(|(quote, text, star)| format!("{quote}{}{star}", text.trim_end()));
+    let one = (select(vec![None, Some("a"), Some("o.x")]), operand).prop_map(|(path, operand)| {
+        let words = Object::from_iter([("$words", operand)]);
+        path.map_or(words.clone(), |path| Object::from_iter([(path, words)]))
+    });
+    one.prop_recursive(2, 6, 3, |inner| {
+        let other = own().prop_map(|condition| Object::from_iter([condition]));
+        let branches = prop::collection::vec(prop_oneof![5 => inner.clone(), 1 => other], 2..4);
+        prop_oneof![
+            4 => (select(vec!["$and", "$or"]), branches).prop_map(|it| Object::from_iter([it])),
+            1 => inner.prop_map(|inner| Object::from_iter([("$not", inner)])),
+        ]
+    })
+}
+
 /// Amounts and times in all types that filters compare with each other.
 fn readable() -> impl Strategy<Value = Value> {
     const NOON: i64 = 1_772_625_600;

@@ -1,0 +1,43 @@
+//! Words in texts: the operator `$words`, and the keys of word indexes.
+//!
+//! ```text
+//!   "Zoë paid INC-4711" ── fold ──▶ " zoe paid inc 4711 " ──▶ keys 4711, inc, paid, zoe     a text
+//!   "inc-47*" ──────────── fold ──▶ " inc 47" ──────────────▶ Lookup: inc and 47…           a Phrase
+//! ```
+//!
+//! A text has a phrase if the folded text contains the folded phrase. A scan checks exactly this. An index only selects
+//! the records that have the keys of the phrase. It stores no positions, so these records are checked too, unless one key
+//! stands for the whole phrase.
+//!
+//! Scripts without spaces have no words that could be found without a dictionary. Each of their characters counts as a
+//! word, so a search finds any part of such a text. Single characters are too frequent to select records. Therefore the
+//! key of such a character includes the next one.
+
+mod fields;
+mod fold;
+mod letters;
+mod lookup;
+mod phrase;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+pub use self::fields::WordFields;
+pub use self::lookup::Lookup;
+pub(super) use self::phrase::Phrase;
+use crate::document::Value;
+
+/// The name of the operator. It also marks the fields of a word index.
+pub const WORDS: &str = "$words";
+/// The characters that begin and end a phrase. Keyboards of phones replace the first one by the others.
+pub const QUOTES: [char; 4] = ['"', '“', '”', '„'];
+
+/// Passes the texts in a value to `is_found` until it returns true. The names of fields are not texts.
+fn any_text(value: &Value, is_found: &mut impl FnMut(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => is_found(text),
+        Value::Array(items) => items.iter().any(|item| any_text(item, is_found)),
+        Value::Object(object) => object.iter().any(|(_, value)| any_text(value, is_found)),
+        _ => false,
+    }
+}

@@ -1,0 +1,89 @@
+//! Searches for words, prefixes and phrases must give the results of SQLite's FTS5, with and without word indexes.
+
+use super::*;
+
+const SEARCHED: [&str; 3] = ["description", "depends", "tags"];
+
+/// Creates the table `texts`, with a row for each text of a document.
+fn add_texts(sqlite: &Connection) {
+    let sql = "CREATE VIRTUAL TABLE texts USING fts5(owner UNINDEXED, path UNINDEXED, text);
+               INSERT INTO texts SELECT t.key, e.fullkey, e.atom FROM t, json_tree(doc) e WHERE e.type = 'text'";
+    sqlite.execute_batch(sql).expect("SQLite has FTS5");
+}
+
+/// Up to three successive words of a text in `field`. The last one may be cut to a prefix, or they may be reversed.
+fn phrase(chance: &mut Chance, documents: &[(String, Document)], field: &str) -> (String, bool) {
+    let text = match chance.pick(documents).1.get(field).expect("whole") {
+        Some(Value::Array(items)) if !items.is_empty() => chance.pick(&items).clone(),
+        value => value.unwrap_or_default(),
+    };
+    let text = text.as_str().filter(|text| text.is_ascii()).unwrap_or("absent");
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let words: Vec<&str> = words.collect();
+    let count = *chance.pick(&[1, 1, 2, 3]);
+    let mut words: Vec<&str> =
+        words[chance.below(words.len())..].iter().take(count).copied().collect();
+    if chance.below(6) == 0 {
+        words.reverse();
+    }
+    let is_prefix = chance.below(3) == 0;
+    if let Some(last) = words.last_mut().filter(|_| is_prefix) {
+        *last = &last[..1 + chance.below(last.len())];
+    }
+    (words.join(" ").to_uppercase(), is_prefix)
+}
+
+/// `$words` with one or two phrases, for one field or for all texts.
+fn condition(chance: &mut Chance, documents: &[(String, Document)]) -> Question {
+    let (field, is_everywhere) = (*chance.pick(&SEARCHED), chance.below(3) == 0);
+    let path = if is_everywhere { "*".to_owned() } else { format!("$.{field}*") };
+    let one = format!("key IN (SELECT owner FROM texts WHERE text MATCH ? AND path GLOB '{path}')");
+    let mut phrases = Vec::new();
+    for _ in 0..*chance.pick(&[1, 1, 2]) {
+        let (words, is_prefix) = phrase(chance, documents, field);
+        phrases.push(format!("\"{words}\"{}", if is_prefix { "*" } else { "" }));
+    }
+    let search = object("$words", phrases.join(" "));
+    Question {
+        filter: if is_everywhere { search } else { object(field, search) },
+        sql: format!("({})", vec![one; phrases.len()].join(" AND ")),
+        values: phrases.into_iter().map(Sql::Text).collect(),
+    }
+}
+
+#[test]
+fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
+    let seed = variable("BLOCKDB_SEED", 1);
+    let documents = packages();
+    let values = values_of(&documents);
+    let folder = tempfile::tempdir().expect("a folder");
+    let db = Db::open(folder.path()).expect("it opens");
+    let packages = collection(&db, true);
+    let mixed = |chance: &mut Chance| match chance.below(5) {
+        0 => Question::condition(chance, &values),
+        _ => condition(chance, &documents),
+    };
+    let ask = |chance: &mut Chance| Question::nested(chance, &mixed, 2);
+    let mut chance = Chance(seed);
+    let rounds: [(&str, &[&str], u64); 4] = [
+        ("none", &[], 8),
+        ("two_fields", &["$words(description)", "$words(tags)"], 15),
+        ("one_field", &["$words(depends)"], 15),
+        ("all_texts", &["$words"], 30),
+    ];
+    for (name, fields, questions) in rounds {
+        if !fields.is_empty() {
+            packages.create_index(name, fields, IndexOptions::default()).expect("it is built");
+        }
+        // These revisions are newer than the index, and hide records that it lists.
+        for _ in 0..100 {
+            let (key, _) = chance.pick(&documents);
+            let mut other = chance.pick(&documents).1.to_object();
+            other.insert("name", key.as_str());
+            packages.put(key, Document::from_value(&other).expect("encodes"), None).expect("put");
+        }
+        let sqlite = judge(&packages);
+        add_texts(&sqlite);
+        compare_asked(&packages, &sqlite, seed, name, questions, &ask);
+    }
+}
