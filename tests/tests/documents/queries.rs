@@ -12,11 +12,14 @@ mod moments;
 mod names;
 mod provenance;
 mod upgrade;
+mod words;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::{Collection, CollectionOptions, Db, Document, IndexOptions, Object, Options, Tuning, Value, doc};
+use blockdb::{
+    Collection, CollectionOptions, Db, Document, IndexOptions, Object, Options, Tuning, Value, doc,
+};
 use blockdb_tests::packages::packages;
 use rusqlite::types::Value as Sql;
 use rusqlite::{Connection, params};
@@ -417,7 +420,8 @@ fn queries_answer_as_sqlite_does_with_columns() {
     packages.configure(&[("columns".into(), FIELDS.join(",").into())]).expect("a setting");
     revise(&packages, seed);
     db.settle().expect("the columns are made");
-    let plan = packages.find(doc! { "section": "none" }).and_then(|it| it.explain()).expect("a plan");
+    let plan =
+        packages.find(doc! { "section": "none" }).and_then(|it| it.explain()).expect("a plan");
     assert_eq!(plan.plan["columns"], serde_json::json!(["section"]));
     let sqlite = judge(&packages);
     compare(&packages, &sqlite, seed, "with columns");

@@ -9,12 +9,20 @@ use crate::collection::query::column::{
     Column, FIRST, NULL, Numbers, OTHER, ROWS_MAX, Row, Selection, Stripe, first_code,
 };
 use crate::document::Value;
-use crate::error::Result;
+use crate::error::{Code, Error, Result};
 
 impl Filter {
-    /// The different values that the conditions need, in the order in which they occur.
+    /// The different values whose columns can narrow this filter, in the order in which they occur.
     pub fn targets(&self) -> Vec<Target> {
-        self.0.targets()
+        let mut found = Vec::new();
+        let usable = self.0.conjuncts().iter().filter(|node| !node.needs_record());
+        usable.for_each(|node| node.add_targets(&mut found));
+        found
+    }
+
+    /// Whether a condition needs the record, whichever columns there are.
+    pub fn needs_record(&self) -> bool {
+        self.0.needs_record()
     }
 
     /// Whether no row of a stripe can match. `range` returns the range of a column without reading it, if it is known.
@@ -34,7 +42,7 @@ impl Filter {
         for node in self.0.conjuncts() {
             let columns: Option<Vec<&Column>> =
                 node.targets().iter().map(|target| stripe.column(target)).collect();
-            let Some(columns) = columns else {
+            let Some(columns) = columns.filter(|_| !node.needs_record()) else {
                 is_complete = false;
                 continue;
             };
@@ -66,6 +74,11 @@ fn keep(rows: &mut Vec<Row>, accepted: &[bool]) {
 }
 
 impl Node {
+    /// Keys have no columns. Texts that are searched for words are rarely short enough for one.
+    fn needs_record(&self) -> bool {
+        self.conditions_any(&|node| matches!(node, Node::Words(..) | Node::Is(Target::Key, _)))
+    }
+
     fn targets(&self) -> Vec<Target> {
         let mut found = Vec::new();
         self.add_targets(&mut found);
@@ -78,6 +91,7 @@ impl Node {
             Node::Not(node) => node.add_targets(found),
             Node::Is(target, _) if found.contains(target) => {}
             Node::Is(target, _) => found.push(target.clone()),
+            Node::Words(..) => {}
         }
     }
 
@@ -96,6 +110,7 @@ impl Node {
             }
             Node::Not(node) => Ok(node.verdicts(stripe, rows)?.into_iter().map(|it| !it).collect()),
             Node::Is(target, test) => test.verdicts(stripe.needed(target)?, rows),
+            Node::Words(..) => Err(Error::new(Code::Internal, "words were searched in columns")),
         }
     }
 }

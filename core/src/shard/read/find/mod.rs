@@ -14,6 +14,7 @@
 mod grouped;
 mod matches;
 mod places;
+mod postings;
 mod replaced;
 mod revisions;
 mod sorted;
@@ -149,7 +150,9 @@ impl View {
         let figures = Figures { view: self, indexes: &indexes };
         let plan = choose(&stats, &figures);
         let used = match &plan.access {
-            Access::Index { index, .. } => indexes.get(*index).cloned(),
+            Access::Index { index, .. } | Access::Words { index, .. } => {
+                indexes.get(*index).cloned()
+            }
             _ => None,
         };
         Ok((plan, used))

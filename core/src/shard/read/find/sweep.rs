@@ -57,7 +57,7 @@ impl Usable {
             return Ok(None);
         }
         let mut fields: Vec<(Target, u64)> = Vec::new();
-        for target in filter.targets().iter().chain(values).filter(|it| **it != Target::Key) {
+        for target in filter.targets().iter().chain(values) {
             let id = field_id(target.as_str());
             if fields.len() < NAMED_COLUMNS_MAX && fields.iter().all(|(_, known)| *known != id) {
                 fields.push((target.clone(), id));
@@ -121,7 +121,7 @@ impl View {
         }
         let other = without_indexes();
         let Access::Ledger { range, .. } = &other.access else { return Ok(None) };
-        if other.residual.names_key() || values.contains(&Target::Key) {
+        if other.residual.needs_record() || values.contains(&Target::Key) {
             return Ok(None);
         }
         let Some(usable) = Usable::new(self, &other.residual, values)? else { return Ok(None) };
@@ -167,7 +167,8 @@ impl Sweep {
         filter: &Filter,
         values: Option<&[Target]>,
     ) -> Result<Option<Self>> {
-        let values = values.filter(|values| !values.contains(&Target::Key));
+        let values =
+            values.filter(|values| !values.contains(&Target::Key) && !filter.needs_record());
         let usable = Usable::new(view, filter, values.unwrap_or_default())?;
         Ok(usable.map(|usable| Sweep {
             view: view.clone(),

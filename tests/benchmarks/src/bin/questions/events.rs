@@ -12,7 +12,8 @@ pub const RARE: (&str, u64) = ("Quokka", 20);
 
 const USERS: u64 = 10_000;
 const ACTIONS: [&str; 12] = [
-    "login", "logout", "read", "list", "create", "update", "delete", "export", "approve", "pay", "refund", "grant",
+    "login", "logout", "read", "list", "create", "update", "delete", "export", "approve", "pay",
+    "refund", "grant",
 ];
 const THINGS: [&str; 8] =
     ["invoice", "order", "report", "contract", "account", "shipment", "ticket", "document"];

@@ -100,8 +100,15 @@ fn own(folder: &Path, total: u64, questions: &[Question]) -> Result<Vec<(f64, An
         answers.push((first_ms, Answer::new(ms, rows)));
     }
     let column_bytes = bytes(folder, Some("col"))?;
-    println!("| columns of five fields | {:.1} | {:.1} |", column_bytes / count, columns_ms * 1e3 / count);
-    println!("\nThe columns have {:.1} % of the collection's size.", column_bytes / collection_bytes * 100.0);
+    println!(
+        "| columns of five fields | {:.1} | {:.1} |",
+        column_bytes / count,
+        columns_ms * 1e3 / count
+    );
+    println!(
+        "\nThe columns have {:.1} % of the collection's size.",
+        column_bytes / collection_bytes * 100.0
+    );
     println!("The process has used up to {:.0} MB, with a budget of 268 MB.\n", peak_mb()?);
     db.close()?;
     Ok(answers)
@@ -134,12 +141,18 @@ fn main() -> Result<()> {
     let own = own(&folder.path().join("blockdb"), total, &questions)?;
     let sqlite = peers::sqlite(folder.path(), total, &questions)?;
     let duckdb = peers::duckdb(folder.path(), total, &questions)?;
-    println!("| milliseconds | first answer | BlockDB | SQLite | DuckDB |\n|---|---:|---:|---:|---:|");
+    println!(
+        "| milliseconds | first answer | BlockDB | SQLite | DuckDB |\n|---|---:|---:|---:|---:|"
+    );
     let mut logarithms = Vec::new();
     for (at, question) in questions.iter().enumerate() {
-        let (title, (first_ms, own), sqlite, duckdb) = (question.title, &own[at], &sqlite[at], &duckdb[at]);
+        let (title, (first_ms, own), sqlite, duckdb) =
+            (question.title, &own[at], &sqlite[at], &duckdb[at]);
         ensure!(own.rows == sqlite.rows && own.rows == duckdb.rows, "{title}: the answers differ");
-        println!("| {title} | {first_ms:.2} | {:.2} | {:.2} | {:.2} |", own.ms, sqlite.ms, duckdb.ms);
+        println!(
+            "| {title} | {first_ms:.2} | {:.2} | {:.2} | {:.2} |",
+            own.ms, sqlite.ms, duckdb.ms
+        );
         logarithms.extend(question.is_report.then(|| (own.ms / duckdb.ms).ln()));
     }
     let mean = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp();

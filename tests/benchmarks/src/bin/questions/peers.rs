@@ -24,7 +24,8 @@ pub fn sqlite(folder: &Path, total: u64, questions: &[Question]) -> Result<Vec<A
     let transaction = sqlite.transaction()?;
     let mut insert = transaction.prepare("INSERT INTO t VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)")?;
     for number in 0..total {
-        let Event { at, user, action, outcome, cents, ip, resource, region, message } = Event::new(number, total);
+        let Event { at, user, action, outcome, cents, ip, resource, region, message } =
+            Event::new(number, total);
         insert.execute(params![at, user, action, outcome, cents, ip, resource, region, message])?;
     }
     drop(insert);
@@ -75,7 +76,8 @@ pub fn duckdb(folder: &Path, total: u64, questions: &[Question]) -> Result<Vec<A
     let mut out = BufWriter::new(File::create(&path)?);
     writeln!(out, "{COLUMNS}")?;
     for number in 0..total {
-        let Event { at, user, action, outcome, cents, ip, resource, region, message } = Event::new(number, total);
+        let Event { at, user, action, outcome, cents, ip, resource, region, message } =
+            Event::new(number, total);
         writeln!(out, "{at},{user},{action},{outcome},{cents},{ip},{resource},{region},{message}")?;
     }
     out.flush()?;
@@ -83,7 +85,8 @@ pub fn duckdb(folder: &Path, total: u64, questions: &[Question]) -> Result<Vec<A
         let sql = question.sql.replace("{day}", "\"at\"::DATE").replace("{like}", "ILIKE");
         format!("{} {sql}", question.width())
     });
-    let ran = python().args(["-c", DUCKDB]).arg(&path).arg(ROUNDS.to_string()).args(queries).output()?;
+    let ran =
+        python().args(["-c", DUCKDB]).arg(&path).arg(ROUNDS.to_string()).args(queries).output()?;
     ensure!(ran.status.success(), "DuckDB failed: {}", String::from_utf8_lossy(&ran.stderr));
     let answer = |line: &str| {
         let (ms, rows) = line.split_once(' ').context("a time and the rows")?;
