@@ -345,6 +345,11 @@ impl App {
         self.caller.as_ref().is_none_or(|caller| caller.reads_quietly(collection))
     }
 
+    /// Like [`App::reads_quietly`], for receipts.
+    pub fn proves_quietly(&self, collection: &str) -> bool {
+        self.caller.as_ref().is_none_or(|caller| caller.uses_quietly(Permission::Prove, collection))
+    }
+
     /// Executes an operation that a client has requested. Returns the answer as JSON.
     pub fn perform(
         &self,

@@ -797,6 +797,26 @@ pub struct Receipt {
     #[prost(bytes = "bytes", tag = "1")]
     pub receipt: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProveEachRequest {
+    /// At most 1,000.
+    #[prost(message, repeated, tag = "1")]
+    pub proofs: ::prost::alloc::vec::Vec<ProveRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProveEachResponse {
+    /// One result for each proof, in the order of the request. Results for the last proofs are missing if the response
+    /// would exceed 4 MiB.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ProveEachResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProveEachResult {
+    /// Absent if the proof failed, if it has to wait for a signature or for the audit log, or if the others returned too
+    /// much data. `Prove` returns the error or the receipt.
+    #[prost(message, optional, tag = "1")]
+    pub found: ::core::option::Option<Receipt>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProveRangeRequest {
     #[prost(string, tag = "1")]
@@ -967,7 +987,7 @@ pub mod block_db_client {
     ///
     /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `VerifierKeyInParts`, `Perform`
     ///  and `PerformOnNode`, which return streams
-    /// * `FindPage`, `InsertEach` and `GetEach`
+    /// * `FindPage`, `InsertEach`, `GetEach` and `ProveEach`
     /// * `GetMany`, `History`, `ListCollections`, `ManageAccess` and `Verify` if the request has `in_parts` set
     ///
     /// A single item can be larger. It is then the only one in its message. A document has at most 16 MiB in CBOR. The
@@ -1855,6 +1875,32 @@ pub mod block_db_client {
             req.extensions_mut().insert(GrpcMethod::new("blockdb.v1.BlockDB", "Prove"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns receipts for independent callers, such as the threads of a program. Each has its own result, as with
+        /// `Prove`. The call does not wait for a signature.
+        pub async fn prove_each(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProveEachRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ProveEachResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/blockdb.v1.BlockDB/ProveEach",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("blockdb.v1.BlockDB", "ProveEach"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Streams consecutive leaves with their proofs. Waits until the last leaf is in a signed block.
         pub async fn prove_range(
             &mut self,
@@ -2383,6 +2429,15 @@ pub mod block_db_server {
             &self,
             request: tonic::Request<super::ProveRequest>,
         ) -> std::result::Result<tonic::Response<super::Receipt>, tonic::Status>;
+        /// Returns receipts for independent callers, such as the threads of a program. Each has its own result, as with
+        /// `Prove`. The call does not wait for a signature.
+        async fn prove_each(
+            &self,
+            request: tonic::Request<super::ProveEachRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ProveEachResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the ProveRange method.
         type ProveRangeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ProvenLeaves, tonic::Status>,
@@ -2500,7 +2555,7 @@ pub mod block_db_server {
     ///
     /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `VerifierKeyInParts`, `Perform`
     ///  and `PerformOnNode`, which return streams
-    /// * `FindPage`, `InsertEach` and `GetEach`
+    /// * `FindPage`, `InsertEach`, `GetEach` and `ProveEach`
     /// * `GetMany`, `History`, `ListCollections`, `ManageAccess` and `Verify` if the request has `in_parts` set
     ///
     /// A single item can be larger. It is then the only one in its message. A document has at most 16 MiB in CBOR. The
@@ -4169,6 +4224,49 @@ pub mod block_db_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/blockdb.v1.BlockDB/ProveEach" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProveEachSvc<T: BlockDb>(pub Arc<T>);
+                    impl<T: BlockDb> tonic::server::UnaryService<super::ProveEachRequest>
+                    for ProveEachSvc<T> {
+                        type Response = super::ProveEachResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProveEachRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlockDb>::prove_each(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProveEachSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

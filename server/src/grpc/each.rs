@@ -1,6 +1,7 @@
 //! Calls that carry the inserts or reads of several callers. Each of these has its own result. The server returns an
 //! empty one if it cannot finish an insert or a read at once, so that no caller waits for the locks of another one. The
 //! client then sends this insert or read in a call of its own. Each function answers the call of the same name.
+//! A request for a receipt counts as a read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tonic::{Response, Status};
 use crate::app::App;
 use crate::grpc::answers::{Answer, Form, Received, request_of};
 use crate::grpc::messages::part;
-use crate::grpc::records;
+use crate::grpc::{proofs, records};
 
 /// Maximum number of inserts or reads in one call. The first one waits for the last one.
 const EACH_MAX: usize = 1000;
@@ -147,49 +148,83 @@ fn result_of(each: Each, form: Form, sent: Option<Bytes>) -> v1::InsertEachResul
 
 pub async fn get_each(received: Received<v1::GetEachRequest>) -> Answer<v1::GetEachResponse> {
     let Received { app, form, request } = received;
-    let mut gets = request.gets;
+    let gets = request.gets;
     admit(&app, gets.len())?;
-    if gets.len() <= READS_IN_TURN {
+    let read = move |app: &App, get: &v1::GetRequest| {
+        // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the disk.
+        let is_quick = get.transaction.is_none() && app.reads_quietly(&get.collection);
+        // `Get` returns the error to the client.
+        v1::GetEachResult { found: is_quick.then(|| records::read(app, form, get).ok()).flatten() }
+    };
+    let results = if gets.len() <= READS_IN_TURN {
         let name = gets.first().map(|get| get.collection.clone()).unwrap_or_default();
-        let read = move |app: &App| read_in_turn(app, form, &gets, &AtomicUsize::new(0));
-        let results = app.look(&name, read).await;
-        let results = results.map_err(|error| status_of(&error))?;
-        return Ok(Response::new(v1::GetEachResponse { results }));
+        app.look(&name, move |app| read_in_turn(app, &gets, read, &AtomicUsize::new(0))).await
+    } else {
+        read_on_threads(&app, gets, read).await
+    };
+    let results = results.map_err(|error| status_of(&error))?;
+    Ok(Response::new(v1::GetEachResponse { results }))
+}
+
+pub async fn prove_each(received: Received<v1::ProveEachRequest>) -> Answer<v1::ProveEachResponse> {
+    let Received { app, request, .. } = received;
+    admit(&app, request.proofs.len())?;
+    // `Prove` returns the error to the client.
+    let read = |app: &App, proof: &v1::ProveRequest| v1::ProveEachResult {
+        found: prove_at_once(app, proof).ok().flatten(),
+    };
+    // Unlike a read, a proof takes locks that writers of checkpoints hold. So it never runs on this thread.
+    let results = read_on_threads(&app, request.proofs, read).await;
+    let results = results.map_err(|error| status_of(&error))?;
+    Ok(Response::new(v1::ProveEachResponse { results }))
+}
+
+/// Returns a receipt, unless this has to wait for the audit log or for a signature.
+fn prove_at_once(app: &App, request: &v1::ProveRequest) -> Result<Option<v1::Receipt>> {
+    let name = &request.collection;
+    if !app.proves_quietly(name) {
+        return Ok(None);
     }
+    let engine = app.reach("prove", name)?;
+    let receipt = engine.prove_if_signed(name, &request.key, &proofs::options_of(request))?;
+    Ok(receipt.map(|receipt| v1::Receipt { receipt: receipt.encode().into() }))
+}
+
+/// Distributes the reads of a call over threads. Returns the first results, as many as fit into a response.
+async fn read_on_threads<Q: Send + 'static, R: Message + Default + 'static>(
+    app: &App,
+    mut requests: Vec<Q>,
+    read: impl Fn(&App, &Q) -> R + Copy + Send + 'static,
+) -> Result<Vec<R>> {
     let bytes = Arc::new(AtomicUsize::new(0));
-    let in_turn = gets.len().div_ceil(THREADS_MAX).max(READS_IN_TURN);
+    let in_turn = requests.len().div_ceil(THREADS_MAX).max(READS_IN_TURN);
     let mut reading = Vec::new();
-    while !gets.is_empty() {
-        let next: Vec<_> = gets.drain(..gets.len().min(in_turn)).collect();
+    while !requests.is_empty() {
+        let next: Vec<_> = requests.drain(..requests.len().min(in_turn)).collect();
         let (count, bytes) = (next.len(), bytes.clone());
-        let read = app.call(move |app| read_in_turn(app, form, &next, &bytes));
+        let results = app.call(move |app| read_in_turn(app, &next, read, &bytes));
         reading.push(async move {
             // If these reads fail together, their results are empty, as if each had failed.
-            let mut results = read.await.unwrap_or_default();
-            results.resize(count, v1::GetEachResult::default());
+            let mut results = results.await.unwrap_or_default();
+            results.resize_with(count, R::default);
             results
         });
     }
     let results = join_all(reading).await.into_iter().flatten().map(Ok);
-    let (results, _) = part(results, true).map_err(|error| status_of(&error))?;
-    Ok(Response::new(v1::GetEachResponse { results }))
+    part(results, true).map(|(results, _)| results)
 }
 
-/// Reads records until their response would exceed 4 MiB, or until all threads of the call have read too much. `bytes`
-/// is the size of the records that they have read.
-fn read_in_turn(
+/// Reads until the response would exceed 4 MiB, or until all threads of the call have read too much. `bytes` is the size
+/// of the results that they have read.
+fn read_in_turn<Q, R: Message>(
     app: &App,
-    form: Form,
-    gets: &[v1::GetRequest],
+    requests: &[Q],
+    read: impl Fn(&App, &Q) -> R,
     bytes: &AtomicUsize,
-) -> Result<Vec<v1::GetEachResult>> {
-    let may_go_on = |_: &&v1::GetRequest| bytes.load(Ordering::Relaxed) < READ_BYTES_MAX;
-    let results = gets.iter().take_while(may_go_on).map(|get| {
-        // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the disk.
-        let is_quick = get.transaction.is_none() && app.reads_quietly(&get.collection);
-        // `Get` returns the error to the client.
-        let found = is_quick.then(|| records::read(app, form, get).ok()).flatten();
-        let result = v1::GetEachResult { found };
+) -> Result<Vec<R>> {
+    let may_go_on = |_: &&Q| bytes.load(Ordering::Relaxed) < READ_BYTES_MAX;
+    let results = requests.iter().take_while(may_go_on).map(|request| {
+        let result = read(app, request);
         bytes.fetch_add(result.encoded_len(), Ordering::Relaxed);
         Ok(result)
     });

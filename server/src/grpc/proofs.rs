@@ -51,17 +51,17 @@ pub async fn origin(received: Received<v1::CollectionRequest>) -> Answer<v1::Ori
 pub async fn prove(received: Received<v1::ProveRequest>) -> Answer<v1::Receipt> {
     let Received { app, request, .. } = received;
     answer(&app, move |app| {
-        let options = ProveOptions {
-            revision: request.revision,
-            since: request.since,
-            block: request.block,
-            cose: request.cose,
-        };
         let collection = app.db.collection(&request.collection);
-        let receipt = collection.prove_with(&request.key, &options)?;
+        let receipt = collection.prove_with(&request.key, &options_of(&request))?;
         Ok(v1::Receipt { receipt: receipt.into() })
     })
     .await
+}
+
+/// The optional parts of the receipt that a request asks for.
+pub fn options_of(request: &v1::ProveRequest) -> ProveOptions {
+    let v1::ProveRequest { revision, block, cose, .. } = *request;
+    ProveOptions { revision, since: request.since.clone(), block, cose }
 }
 
 pub async fn prove_range(

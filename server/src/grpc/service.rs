@@ -119,6 +119,7 @@ service! {
     each {
         insert_each: InsertEachRequest => v1::InsertEachResponse,
         get_each: GetEachRequest => v1::GetEachResponse,
+        prove_each: ProveEachRequest => v1::ProveEachResponse,
     }
     transactions {
         transact: TransactRequest => v1::TransactResponse,

@@ -2,6 +2,7 @@
 
 use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Db, doc};
+use blockdb_proto::v1;
 
 use crate::serving::Served;
 
@@ -65,4 +66,32 @@ fn calls_without_a_token_are_recorded_with_their_number() {
         "{refused:?}"
     );
     assert!(refused.len() == 2 && refused[1].contains(r#""repeated":49"#), "{refused:?}");
+}
+
+#[test]
+fn a_shared_call_returns_no_receipt_that_is_forbidden_or_has_to_be_recorded() {
+    let served = Served::new(|config| config.auth.audited_reads = vec!["audited".to_owned()]);
+    let names = ["events", "audited"];
+    served.db.create_collection("audited", Default::default()).unwrap();
+    served.db.collection("audited").insert(("e-1", doc! {})).unwrap();
+    names.iter().for_each(|name| drop(served.db.collection(name).checkpoint().unwrap()));
+    let receipts = |token: String| -> Vec<bool> {
+        let proofs = names.map(|name| v1::ProveRequest {
+            collection: name.to_owned(),
+            key: "e-1".to_owned(),
+            ..Default::default()
+        });
+        let mut request = tonic::Request::new(v1::ProveEachRequest { proofs: proofs.into() });
+        request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+        let answer = served.block_on(served.client().prove_each(request)).unwrap().into_inner();
+        answer.results.iter().map(|result| result.found.is_some()).collect()
+    };
+    assert_eq!(receipts(served.token("all", "auditor", "*")), [true, false]);
+    assert_eq!(receipts(served.token("other", "auditor", "other")), [false, false]);
+    assert_eq!(receipts(served.token("ops", "operator", "*")), [false, false]);
+
+    let auditor = served.connect(&served.token("seen", "auditor", "*")).unwrap();
+    auditor.collection("audited").get_verified("e-1").unwrap();
+    let events = served.events();
+    assert!(events.iter().any(|event| event["operation"] == "prove"), "{events:?}");
 }

@@ -8,7 +8,7 @@
 //!                     │          ├─ waiting: a caller blocks its thread, or needs none
 //!                     │          ├─ connections, pool: calls never wait for long streams
 //!                     │          └─ dialing: the server is another process that has a shared folder open
-//!                     ├─ shared: inserts and reads of several callers share gRPC calls
+//!                     ├─ shared: inserts, reads and proofs of several callers share gRPC calls
 //!                     ├─ lanes: each write has a request id, so a repeated one has one effect
 //!                     ├─ parts: long answers arrive in several messages
 //!                     └─ verified: receipts are checked here, with the keys that this client trusts

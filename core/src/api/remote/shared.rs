@@ -1,8 +1,8 @@
-//! Sends single inserts and reads of several callers in shared gRPC calls, because such a call costs more
-//! than the insert or read itself.
+//! Sends single inserts, reads and requests for receipts of several callers in shared gRPC calls, because such a call
+//! costs more than the work that it asks for.
 //!
 //! ```text
-//!   caller ──▶ queue ──▶ sender, a task ──▶ Insert or InsertEach, Get or GetEach
+//!   caller ──▶ queue ──▶ sender, a task ──▶ Insert or InsertEach, Get or GetEach, Prove or ProveEach
 //!      ▲                     │
 //!      └────── answer ◀──────┘    a caller without an answer makes the call itself
 //! ```
@@ -53,11 +53,16 @@ type Exchanged<A> = Act<Result<Vec<Option<Result<A>>>, Status>>;
 pub struct SharedCalls {
     inserts: SharedByGroup<v1::InsertRequest, v1::Record>,
     gets: SharedByGroup<v1::GetRequest, v1::GetResponse>,
+    proofs: SharedByGroup<v1::ProveRequest, v1::Receipt>,
 }
 
 impl Default for SharedCalls {
     fn default() -> Self {
-        SharedCalls { inserts: SharedByGroup::by(insert_all), gets: SharedByGroup::by(get_all) }
+        SharedCalls {
+            inserts: SharedByGroup::by(insert_all),
+            gets: SharedByGroup::by(get_all),
+            proofs: SharedByGroup::by(prove_all),
+        }
     }
 }
 
@@ -85,6 +90,19 @@ impl SharedCalls {
         }
         let to = line.reader_of(&request.collection);
         line.call(deadline, Repeat::Safe, &to, calling!(get, request)).await
+    }
+
+    /// Requests the receipt of a record.
+    pub async fn prove(&self, line: &Arc<Line>, request: v1::ProveRequest) -> Result<v1::Receipt> {
+        let deadline = Instant::now() + line.timeout();
+        let group = line.group_of(&request.collection);
+        if Running::remote().is_empty()
+            && let Some(receipt) = self.proofs.ask(line, group, &request, deadline).await?
+        {
+            return Ok(receipt);
+        }
+        let to = line.leader_of(&request.collection);
+        line.call(deadline, Repeat::Safe, &to, calling!(prove, request)).await
     }
 }
 
@@ -127,6 +145,25 @@ fn get_all(line: Arc<Line>, gets: Vec<v1::GetRequest>) -> Exchanged<v1::GetRespo
         };
         let request = v1::GetEachRequest { gets };
         let ask = |mut client: Client| async move { client.get_each(request).await };
+        let results = line.ask_once(&to, ask).await?.results.into_iter();
+        Ok(results.map(|result| result.found.map(Ok)).collect())
+    })
+}
+
+/// Sends a single request for a receipt with `Prove`, and several with `ProveEach`.
+fn prove_all(line: Arc<Line>, proofs: Vec<v1::ProveRequest>) -> Exchanged<v1::Receipt> {
+    Box::pin(async move {
+        let to = line.leader_of(proofs.first().map_or("", |first| &first.collection));
+        let proofs = match <[_; 1]>::try_from(proofs) {
+            Err(proofs) => proofs,
+            Ok([proof]) => {
+                let ask = |mut client: Client| async move { client.prove(proof).await };
+                let receipt = line.ask_once(&to, ask).await;
+                return Ok(vec![Some(receipt.map_err(|status| error_of(&status)))]);
+            }
+        };
+        let request = v1::ProveEachRequest { proofs };
+        let ask = |mut client: Client| async move { client.prove_each(request).await };
         let results = line.ask_once(&to, ask).await?.results.into_iter();
         Ok(results.map(|result| result.found.map(Ok)).collect())
     })

@@ -13,7 +13,7 @@ use self::erased::Search;
 pub(super) use self::erased::Searched;
 use crate::api::engine::Records;
 use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
-use crate::api::operation::proofs::{self, path_between, prove};
+use crate::api::operation::proofs::{self, path_between};
 use crate::api::operation::{Control, perform};
 use crate::api::record::Record;
 use crate::api::remote::client::Remote;
@@ -21,7 +21,6 @@ use crate::api::remote::line::{Repeat, calling};
 use crate::api::remote::status::error_of;
 use crate::api::remote::wire;
 use crate::api::trust::Trust;
-use crate::database::proofs::ProveOptions;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
@@ -33,7 +32,12 @@ use crate::proof::{
 
 /// Returns the newest revision of a key that the server has, after verifying that it is in the log.
 pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-    let receipt = Receipt::decode(&prove(remote, name, key, &ProveOptions::default())?)?;
+    let sent = remote.line.complete(|line| {
+        let (shared, collection, key) = (remote.shared.clone(), name.to_owned(), key.to_owned());
+        let request = v1::ProveRequest { collection, key, ..Default::default() };
+        async move { shared.prove(&line, request).await }
+    })?;
+    let receipt = Receipt::decode(&sent.receipt)?;
     let proof = TlogProof::parse(&receipt.proof)?;
     // The call waits without a thread for the proof, which can take long, but not for the next steps.
     let verified = suspension::blocking(|| observe(remote, name, &proof.checkpoint, trust))?;

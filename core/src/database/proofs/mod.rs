@@ -67,6 +67,14 @@ pub struct Proven {
 }
 
 impl Proven {
+    /// Reads the path of `leaf` in the tree of `note`, without verifying it.
+    fn new(view: View, leaf: StoredLeaf, note: Arc<SignedNote>) -> Result<Proven> {
+        let leaf_bytes = encoded(&view, &leaf)?;
+        let tiles = view.core.ledger.tiles();
+        let path = proof::inclusion_path(&tiles.path(), leaf.seq, note.signed.size)?;
+        Ok(Proven { leaf, leaf_bytes, path, note, view })
+    }
+
     /// Verifies the path, because tiles have no checksums.
     pub(super) fn check(&self) -> Result<()> {
         let Proven { leaf, leaf_bytes, path, note, view } = self;
@@ -192,6 +200,17 @@ impl Database {
 
     /// Like [`Database::prove_record`], for callers that check the proof themselves.
     pub fn locate_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
+        let (view, leaf) = self.leaf_to_prove(name, key, revision)?;
+        let (view, note) = self.signed_beyond(&view, leaf.seq)?;
+        Proven::new(view, leaf, note)
+    }
+
+    fn leaf_to_prove(
+        &self,
+        name: &str,
+        key: &str,
+        revision: Option<u64>,
+    ) -> Result<(View, StoredLeaf)> {
         self.check_open()?;
         let view = self.shard.readers().settled_view(name, Reach::Key(key.as_bytes()))?;
         view.check_live()?;
@@ -200,11 +219,7 @@ impl Database {
             let which = revision.map(|number| format!("revision {number} of ")).unwrap_or_default();
             Error::new(Code::NotFound, format!("collection {name:?} has no {which}key {key:?}"))
         })?;
-        let (view, note) = self.signed_beyond(&view, leaf.seq)?;
-        let leaf_bytes = encoded(&view, &leaf)?;
-        let tiles = view.core.ledger.tiles();
-        let path = proof::inclusion_path(&tiles.path(), leaf.seq, note.signed.size)?;
-        Ok(Proven { leaf, leaf_bytes, path, note, view })
+        Ok((view, leaf))
     }
 
     /// The newest checkpoint that contains leaf `seq`. Creates one if there is none.
@@ -258,17 +273,34 @@ impl Database {
     pub fn prove(&self, name: &str, key: &str, options: &ProveOptions) -> Result<Receipt> {
         let held = options.since.as_deref().map(held_size).transpose()?;
         let proven = self.prove_record(name, key, options.revision)?;
-        let proven = self.with_replacement(self.below_cosigned(proven)?)?;
-        let proven = self.with_timestamp(proven)?;
-        self.receipt(&proven, held, options)
+        self.receipt(proven, held, options)
+    }
+
+    /// Like [`Database::prove`], but never waits for a signature. Returns `None` unless the record is in the checkpoint
+    /// that is in memory.
+    pub fn prove_if_signed(
+        &self,
+        name: &str,
+        key: &str,
+        options: &ProveOptions,
+    ) -> Result<Option<Receipt>> {
+        let held = options.since.as_deref().map(held_size).transpose()?;
+        let (view, leaf) = self.leaf_to_prove(name, key, options.revision)?;
+        let note = view.core.note.load_full().filter(|note| note.signed.size > leaf.seq);
+        let Some(note) = note else { return Ok(None) };
+        let proven = Proven::new(view, leaf, note)?;
+        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
+        self.receipt(proven, held, options).map(Some)
     }
 
     fn receipt(
         &self,
-        proven: &Proven,
+        proven: Proven,
         held: Option<Checkpoint>,
         options: &ProveOptions,
     ) -> Result<Receipt> {
+        let proven = self.with_replacement(self.below_cosigned(proven)?)?;
+        let proven = &self.with_timestamp(proven)?;
         let Proven { leaf, leaf_bytes, path, note, view } = proven;
         let text = TlogProof::new(leaf.seq, path.clone(), note.text.clone())?;
         let mut receipt = Receipt::new(leaf_bytes.clone(), &text);

@@ -184,6 +184,11 @@ fn of_message(method: &str, message: Bytes) -> Option<Subject> {
             .into_iter()
             .next()
             .map_or(Root, |first| Collection(first.collection)),
+        "ProveEach" => read!(ProveEachRequest)
+            .proofs
+            .into_iter()
+            .next()
+            .map_or(Root, |first| Collection(first.collection)),
         "InsertMany" => Collection(read!(InsertManyRequest).options?.collection),
         "FindPage" => Collection(read!(FindPageRequest).query?.collection),
         "Feed" => match read!(FeedRequest).scope? {

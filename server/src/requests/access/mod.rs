@@ -47,8 +47,13 @@ pub struct Caller {
 impl Caller {
     /// Whether reading from the collection `name` records nothing in the audit log.
     pub fn reads_quietly(&self, name: &str) -> bool {
+        self.uses_quietly(Permission::Read, name)
+    }
+
+    /// Whether a read that needs `permission` records nothing in the audit log.
+    pub fn uses_quietly(&self, permission: Permission, name: &str) -> bool {
         let is_audited = self.guard.audited_reads.iter().any(|on| on.covers(name));
-        self.guard.principal.may(Permission::Read, name) && !is_audited
+        self.guard.principal.may(permission, name) && !is_audited
     }
 }
 

@@ -1,4 +1,4 @@
-//! Inserts and reads of several callers in one gRPC call. Each has its own result. Threads that share a client send
+//! Inserts, reads and proofs of several callers in one gRPC call. Each has its own result. Threads that share a client send
 //! such calls under load.
 
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use axum::middleware::{Next, from_fn};
 use axum::routing::post;
 use blockdb::api::remote::status::decode_error;
 use blockdb::api::remote::wire;
-use blockdb::{Code, CollectionOptions, Db, Document, doc};
+use blockdb::{Code, CollectionOptions, ConnectOptions, Db, Document, ProveOptions, doc};
 use blockdb_proto::v1::insert_each_result::Result as Inserted;
 use blockdb_proto::{Message, v1};
 use bytes::Bytes;
@@ -153,9 +153,38 @@ fn the_answer_to_many_reads_ends_before_it_is_too_large() {
     }
 }
 
+#[test]
+fn each_proof_of_a_call_has_its_own_result_and_none_waits_for_a_signature() {
+    let served = serve();
+    let options = CollectionOptions::new().seal_interval_ms(0);
+    let slow = served.db.create_collection("slow", options).unwrap();
+    slow.insert_many((0..40).map(|n| (n.to_string(), doc! { "n": n }))).unwrap();
+    let note = slow.checkpoint().unwrap();
+    slow.insert(("unsigned", doc! {})).unwrap();
+    let proof = |collection: &str, key: &str| v1::ProveRequest {
+        collection: collection.to_owned(),
+        key: key.to_owned(),
+        ..Default::default()
+    };
+    let mut proofs = vec![proof("slow", "unsigned"), proof("slow", "none"), proof("none", "1")];
+    proofs.push(v1::ProveRequest { block: true, ..proof("slow", "1") });
+    proofs.extend((0..40).map(|n| proof("slow", &n.to_string())));
+    let mut client = served.client();
+    let answer = served.block_on(client.prove_each(v1::ProveEachRequest { proofs })).unwrap();
+    let results = answer.into_inner().results.into_iter();
+    let found: Vec<_> = results.map(|result| Some(result.found?.receipt.to_vec())).collect();
+
+    let with_block = ProveOptions { block: true, ..Default::default() };
+    let mut expected = vec![None, None, None, Some(slow.prove_with("1", &with_block).unwrap())];
+    expected.extend((0..40).map(|n| Some(slow.prove(&n.to_string()).unwrap())));
+    assert_eq!(found, expected);
+    assert_eq!(slow.last_checkpoint().unwrap(), Some(note));
+}
+
 /// Inserts and reads with 16 threads that share one client. Each call must return its own record or error.
 fn work_with_threads(served: &Served) {
-    let db = Db::connect(&served.url).unwrap();
+    let key = served.db.verifier_key().unwrap();
+    let db = ConnectOptions::new().verifier_key(&key).connect(&served.url).unwrap();
     let (events, none) = (db.collection("events"), db.collection("none"));
     std::thread::scope(|scope| {
         for thread in 0..16 {
@@ -166,6 +195,13 @@ fn work_with_threads(served: &Served) {
                     let record = events.insert((key.clone(), document.clone())).unwrap();
                     let complete = doc! { "n": n, "of": thread, "kind": "plain" };
                     assert_eq!((&record.key, &record.document), (&key, &complete));
+                    if n % 4 == 0 {
+                        // The first read usually waits for a signature, and the second one does not.
+                        let verified = [(); 2].map(|()| events.get_verified(&key).unwrap());
+                        assert_eq!(verified.map(|it| it.document == complete), [true; 2]);
+                        let missing = events.get_verified(&format!("{key}?")).unwrap_err();
+                        assert_eq!(missing.code(), Code::NotFound);
+                    }
                     assert_eq!(events.get(&key).unwrap(), Some(record));
                     assert_eq!(events.get(&format!("{key}?")).unwrap(), None);
                     let again = events.insert((key.clone(), document)).unwrap_err();
@@ -195,7 +231,7 @@ fn threads_that_share_a_client_get_their_own_results() {
     let served = serve_with(|routes| routes.layer(from_fn(note)));
     work_with_threads(&served);
     let paths = paths.lock().unwrap();
-    for method in ["/InsertEach", "/GetEach"] {
+    for method in ["/InsertEach", "/GetEach", "/ProveEach"] {
         assert!(paths.iter().any(|path| path.ends_with(method)), "{method} was not called");
     }
 }
@@ -210,12 +246,13 @@ fn a_server_without_shared_calls_is_asked_for_them_once() {
     };
     let served = serve_with(|routes| {
         let routes = routes.route("/blockdb.v1.BlockDB/InsertEach", post(unknown.clone()));
+        let routes = routes.route("/blockdb.v1.BlockDB/ProveEach", post(unknown.clone()));
         routes.route("/blockdb.v1.BlockDB/GetEach", post(unknown))
     });
     work_with_threads(&served);
     // A slow answer can let a second call begin.
     let asked = *asked.lock().unwrap();
-    assert!((1..10).contains(&asked), "{asked} calls");
+    assert!((1..15).contains(&asked), "{asked} calls");
 }
 
 #[test]
