@@ -30,7 +30,7 @@ use crate::host::quick;
 use crate::host::sync::ArcSwap;
 use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::table::cache::{BlockCache, CacheKey};
+use crate::table::cache::{BlockCache, CacheKey, Kind};
 use crate::table::filter;
 
 /// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most files.
@@ -85,8 +85,9 @@ impl Store {
         position: LedgerPosition,
     ) -> Store {
         let view = View::at(position, &cache, 0);
-        let (epoch, rows_id) = (AtomicU64::new(view.epoch), AtomicU64::new(cache.new_file_id()));
-        let tiles_file_id = AtomicU64::new(cache.new_file_id());
+        let (epoch, rows_id) =
+            (AtomicU64::new(view.epoch), AtomicU64::new(cache.new_file_id(Kind::Records)));
+        let tiles_file_id = AtomicU64::new(cache.new_file_id(Kind::Tiles));
         let (view, appender) = (ArcSwap::from_pointee(view), Mutex::default());
         let compression = AtomicU8::new(options.compression as u8);
         Store {
@@ -161,7 +162,7 @@ impl Store {
         let epoch = view.epoch;
         self.view.store(Arc::new(view));
         if epoch != self.epoch() {
-            self.rows_id.store(self.cache.new_file_id(), Ordering::Release);
+            self.rows_id.store(self.cache.new_file_id(Kind::Records), Ordering::Release);
             self.epoch.store(epoch, Ordering::Release);
         }
     }
@@ -180,13 +181,13 @@ impl Store {
     /// Starts again at `position` and discards all cached knowledge of the files.
     pub fn restart(&self, position: LedgerPosition, appender: &mut Appender) {
         let epoch = self.current().epoch + 1;
-        self.tiles_file_id.store(self.cache.new_file_id(), Ordering::Release);
+        self.tiles_file_id.store(self.cache.new_file_id(Kind::Tiles), Ordering::Release);
         self.publish(View::at(position, &self.cache, epoch), appender);
     }
 
     /// Discards all cached tile hashes.
     pub fn forget_tiles(&self) {
-        self.tiles_file_id.store(self.cache.new_file_id(), Ordering::Release);
+        self.tiles_file_id.store(self.cache.new_file_id(Kind::Tiles), Ordering::Release);
     }
 
     /// Discards the loaded indexes of the segments.

@@ -10,7 +10,7 @@ use super::format::leaf::Tally;
 use super::position::LedgerPosition;
 use crate::disk::header::HEADER_BYTES;
 use crate::proof::Hash;
-use crate::table::cache::BlockCache;
+use crate::table::cache::{BlockCache, Kind};
 
 /// A finished segment, described by its trailer.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl View {
         let finished = position.segment.saturating_sub(1) as usize;
         let tail = (position.segment > 0).then(|| Tail {
             number: position.segment,
-            file_id: cache.new_file_id(),
+            file_id: cache.new_file_id(Kind::Frames),
             index: None,
         });
         let finished = Arc::new(vec![OnceLock::new(); finished]);

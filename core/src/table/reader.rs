@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::block::{Block, Lookup};
-use super::cache::BlockCache;
+use super::cache::{BlockCache, Kind};
 use super::files::TableFiles;
 use super::filter::{self, Probe};
 use super::footer::{FOOTER_BYTES, Footer, TableMeta};
@@ -54,7 +54,7 @@ impl Table {
             files: files.clone(),
             cache: cache.clone(),
             meta,
-            file_id: cache.new_file_id(),
+            file_id: cache.new_file_id(Kind::Tables),
             footer: OnceLock::new(),
             obsolete: AtomicBool::new(false),
         })

@@ -25,6 +25,7 @@ use crate::ledger::store::Store;
 use crate::ledger::view::{Segment, View};
 use crate::ledger::write::recover::purge_name;
 use crate::proof::Frontier;
+use crate::table::cache::Kind;
 
 impl Store {
     /// Erases all bodies, except for those of segments whose damage cannot be passed over. Then
@@ -63,7 +64,7 @@ impl Store {
         let _replacing = self.replacing.lock();
         self.rename_segment(&temporary, number)?;
         self.sync_dir(self.dir())?;
-        view.replace(Segment::new(number, self.cache().new_file_id(), trailer));
+        view.replace(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer));
         view.epoch += 1;
         self.publish(view, appender);
         Ok(())

@@ -37,6 +37,7 @@ use crate::ledger::view::{Segment, View};
 use crate::ledger::write::append::Appender;
 use crate::ledger::write::recover::purge_name;
 use crate::proof::{Frontier, Positions};
+use crate::table::cache::Kind;
 
 /// The appender waits while at most this many bytes are copied and synced, unless blocks are appended faster than copied.
 const LEFT_BYTES_MAX: u64 = 1 << 20;
@@ -190,7 +191,7 @@ impl Store {
                 let trailer = Trailer { footer_offset, entries, ..old };
                 let footer = copy.index.footer(&trailer);
                 copy.file.write_all_at(&footer, copy.to).during("write", &copy.path)?;
-                view.replace(Segment::new(number, self.cache().new_file_id(), trailer));
+                view.replace(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer));
                 old_file_id
             }
             false => {
@@ -199,7 +200,7 @@ impl Store {
                 let tail = view.tail.as_mut().ok_or_else(missing)?;
                 tail.index = Some(copy.index.clone());
                 view.end.offset = copy.to;
-                std::mem::replace(&mut tail.file_id, self.cache().new_file_id())
+                std::mem::replace(&mut tail.file_id, self.cache().new_file_id(Kind::Frames))
             }
         };
         if !is_synced {

@@ -17,6 +17,7 @@ use crate::ledger::position::LedgerPosition;
 use crate::ledger::store::Store;
 use crate::ledger::view::{Segment, View};
 use crate::ledger::write::append::Appender;
+use crate::table::cache::Kind;
 
 /// The position of a block.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +62,7 @@ impl Store {
             let at = window.file_bytes().saturating_sub(TRAILER_BYTES as u64);
             Error::corrupt(window.path(), at, "the finished segment has no valid trailer")
         })?;
-        let file_id = self.cache().new_file_id();
+        let file_id = self.cache().new_file_id(Kind::Frames);
         Ok(cell.get_or_init(|| Arc::new(Segment::new(number, file_id, trailer))))
     }
 

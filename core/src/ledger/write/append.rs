@@ -19,6 +19,7 @@ use crate::ledger::store::Store;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hash_offset, hashes_at};
 use crate::ledger::view::{Segment, View};
 use crate::proof::Hash;
+use crate::table::cache::Kind;
 
 /// Data that was written but not yet synced.
 #[derive(Debug, Default)]
@@ -121,7 +122,7 @@ impl Store {
             left.set_len(0).during("truncate", &path)?;
         }
         self.write(number, 0, &self.new_segment_header(number)?)?;
-        view.begin(number, self.cache().new_file_id());
+        view.begin(number, self.cache().new_file_id(Kind::Frames));
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use crate::ledger::tree::rebuild;
 use crate::ledger::tree::tiles::{self, LEVELS_MAX, Levels, hashes_at, named_level};
 use crate::ledger::view::View;
 use crate::proof::{Frontier, Hash};
+use crate::table::cache::Kind;
 
 /// The number in the name of a segment file.
 pub(in crate::ledger) fn segment_number(name: &str) -> Option<u32> {
@@ -197,7 +198,7 @@ impl Store {
             next.finish(segment);
         }
         let number = next.segment_count() + 1;
-        next.begin(number, self.cache().new_file_id());
+        next.begin(number, self.cache().new_file_id(Kind::Frames));
         let mut window = self.window(number, STREAM_BYTES)?;
         let head = window.head(HEADER_BYTES as u64, window.file_bytes())?;
         self.take(view, next, &mut window, head, frontier)

@@ -1,0 +1,86 @@
+//! Estimates what more memory would save for small pieces.
+//!
+//! A *ghost* is the key of a piece that was evicted lately. The ghosts cover a fixed number of bytes. If a lookup finds a
+//! ghost, a cache with so many more bytes would have had a hit. Only keys with certain hashes become ghosts, and each of
+//! them represents the others (Waldspurger et al., "Efficient MRC construction with SHARDS", FAST 2015).
+//!
+//! A race between threads can lose a ghost, which only makes the estimate a little less exact.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+
+use super::key::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind, hash};
+
+/// The sample is the smallest one that has this many bytes: 64 frames, or about 600 records.
+const SAMPLE_BYTES_MIN: u64 = 256 << 10;
+/// The sample has less than twice that size, so it leaves most of these slots free.
+const SLOTS_MAX: u64 = 4096;
+
+/// A slot contains a part of the hash, the length of the piece in KiB, and the clock at its eviction.
+const TAG_MASK: u64 = !0 << 44;
+const KIB_SHIFT: u32 = 32;
+const KIB_MAX: u64 = (1 << 12) - 1;
+
+/// A sample of the pieces that were evicted last.
+#[derive(Debug)]
+pub struct Ghosts {
+    slots: Box<[AtomicU64]>,
+    /// The bytes of all sampled pieces that were evicted. It wraps around.
+    clock: AtomicU32,
+    /// One in 2^`shift` keys is sampled.
+    shift: AtomicU32,
+    /// A ghost ends when the clock has advanced by this much.
+    sample_bytes: AtomicU32,
+}
+
+impl Ghosts {
+    /// Ghosts that cover `bytes`.
+    pub fn new(bytes: u64) -> Ghosts {
+        let slots = (bytes / 64).clamp(64, SLOTS_MAX);
+        let (clock, shift, sample_bytes) = Default::default();
+        let slots = (0..slots).map(|_| AtomicU64::new(0)).collect();
+        let ghosts = Ghosts { slots, clock, shift, sample_bytes };
+        ghosts.cover(bytes);
+        ghosts
+    }
+
+    /// Changes the number of bytes that the ghosts cover.
+    pub fn cover(&self, bytes: u64) {
+        let shift = (bytes / SAMPLE_BYTES_MIN).max(1).ilog2();
+        self.shift.store(shift, Relaxed);
+        self.sample_bytes.store((bytes >> shift) as u32, Relaxed);
+    }
+
+    /// Notes the eviction of a piece.
+    pub fn add(&self, key: CacheKey, bytes: u64) {
+        if let Some((slot, tag)) = self.slot(key) {
+            let clock = self.clock.fetch_add((bytes + ENTRY_OVERHEAD_BYTES) as u32, Relaxed);
+            slot.store(tag | (bytes >> 10).min(KIB_MAX) << KIB_SHIFT | u64::from(clock), Relaxed);
+        }
+    }
+
+    /// The time that the memory of the ghosts would have saved for a miss of `key`, and for the misses that it
+    /// represents.
+    #[inline]
+    pub fn missed_ns(&self, key: CacheKey) -> u64 {
+        let Some((slot, tag)) = self.slot(key) else { return 0 };
+        let ghost = slot.load(Relaxed);
+        let age = self.clock.load(Relaxed).wrapping_sub(ghost as u32);
+        if ghost & TAG_MASK != tag || age > self.sample_bytes.load(Relaxed) {
+            return 0;
+        }
+        let bytes = (ghost >> KIB_SHIFT & KIB_MAX) << 10;
+        Kind::of(key).miss_ns(bytes) << self.shift.load(Relaxed)
+    }
+
+    /// The slot and the tag of a key in the sample. A tag is never 0, so an empty slot matches no key.
+    #[inline]
+    fn slot(&self, key: CacheKey) -> Option<(&AtomicU64, u64)> {
+        // The second hash makes the sample independent of the shard, which follows from the first one.
+        let (hash, shift) = (hash((hash(key), 0)), self.shift.load(Relaxed));
+        if hash.trailing_zeros() < shift {
+            return None;
+        }
+        let slot = &self.slots[(hash >> shift) as usize % self.slots.len()];
+        Some((slot, hash & TAG_MASK | 1 << 63))
+    }
+}

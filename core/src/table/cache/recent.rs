@@ -1,0 +1,47 @@
+//! Remembers the keys of the last events, such as misses, in eight bytes each.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+
+use super::key::{CacheKey, hash};
+
+/// One key is remembered for this many bytes of the cache, about as many as it could hold frames.
+const BYTES_PER_KEY: u64 = 4 << 10;
+
+/// Recent keys. A key is forgotten when another one needs its slot.
+#[derive(Debug)]
+pub struct RecentKeys {
+    /// Half of the hash of a key, and the number of its event. The slot follows from the hash.
+    slots: Box<[AtomicU64]>,
+    events: AtomicU32,
+}
+
+impl RecentKeys {
+    /// The table for a cache of `capacity` bytes.
+    pub fn new(capacity: u64) -> RecentKeys {
+        let slots = (capacity / BYTES_PER_KEY).clamp(64, 1 << 20);
+        let slots = (0..slots).map(|_| AtomicU64::new(0)).collect();
+        RecentKeys { slots, events: AtomicU32::new(0) }
+    }
+
+    /// Notes an event of `key`. Returns whether one of the last `events` had this key too.
+    pub fn note(&self, key: CacheKey, events: u32) -> bool {
+        let (hash, number) = (hash(key), self.events.fetch_add(1, Relaxed));
+        let before = self.slot(hash).swap(hash >> 32 << 32 | u64::from(number), Relaxed);
+        before >> 32 == hash >> 32 && number.wrapping_sub(before as u32) <= events
+    }
+
+    /// Whether `key` is remembered.
+    pub fn contains(&self, key: CacheKey) -> bool {
+        let hash = hash(key);
+        self.slot(hash).load(Relaxed) >> 32 == hash >> 32
+    }
+
+    /// The number of events. It wraps around.
+    pub fn events(&self) -> u32 {
+        self.events.load(Relaxed)
+    }
+
+    fn slot(&self, hash: u64) -> &AtomicU64 {
+        &self.slots[hash as usize % self.slots.len()]
+    }
+}

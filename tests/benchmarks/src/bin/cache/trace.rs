@@ -1,0 +1,84 @@
+//! A trace is the sequence of pieces that the engine needs.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use blockdb::table::cache::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind};
+
+/// The time to find a record in tables and ledger if all their pieces are cached. Their misses are counted separately.
+const SEARCH_NS: u64 = 1500;
+/// The length of a frame or a table block.
+pub const BLOCK_BYTES: u32 = 4 << 10;
+
+/// When the engine offers a missed piece to a full cache.
+#[derive(Clone, Copy)]
+pub enum Admission {
+    Always,
+    /// A record: `BlockCache::is_wanted`.
+    IfWanted,
+    /// A frame that was among this many misses.
+    IfMissedAgain(u32),
+    /// A frame of a long scan.
+    Never,
+}
+
+/// One lookup.
+#[derive(Clone, Copy)]
+pub struct Access {
+    pub key: CacheKey,
+    pub bytes: u32,
+    pub admission: Admission,
+    /// The number of following accesses that only a miss of this one needs.
+    pub dependents: u8,
+}
+
+impl Access {
+    pub fn new(kind: Kind, file: u64, offset: u64, bytes: u32) -> Access {
+        let key = (kind.file_id(file), offset);
+        Access { key, bytes, admission: Admission::Always, dependents: 0 }
+    }
+
+    /// The memory of its piece in a cache.
+    pub fn weight(&self) -> u64 {
+        u64::from(self.bytes) + ENTRY_OVERHEAD_BYTES
+    }
+
+    /// The time for a miss, without the misses of its dependents.
+    pub fn miss_ns(&self) -> u64 {
+        match Kind::of(self.key) {
+            Kind::Records => SEARCH_NS,
+            kind => kind.miss_ns(self.bytes.into()),
+        }
+    }
+}
+
+/// Reads a file with one block number per line, as table blocks. Other lines are marks, and are left out.
+pub fn read(path: &Path) -> Result<Vec<Access>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    let numbers = text.lines().filter_map(|line| line.trim().parse().ok());
+    let trace: Vec<_> = numbers.map(|at| Access::new(Kind::Tables, 1, at, BLOCK_BYTES)).collect();
+    anyhow::ensure!(!trace.is_empty(), "{} has no line with a number", path.display());
+    Ok(trace)
+}
+
+/// The result of a replay.
+#[derive(Default)]
+pub struct Score {
+    hits: u64,
+    lookups: u64,
+    pub miss_ns: u64,
+}
+
+impl Score {
+    pub fn count(&mut self, access: &Access, is_hit: bool) {
+        self.lookups += 1;
+        match is_hit {
+            true => self.hits += 1,
+            false => self.miss_ns += access.miss_ns(),
+        }
+    }
+
+    pub fn hit_percent(&self) -> f64 {
+        100.0 * self.hits as f64 / self.lookups as f64
+    }
+}
