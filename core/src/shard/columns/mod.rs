@@ -41,6 +41,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Erasures;
 use crate::shard::core::Core;
+use crate::table::cache::Kind;
 
 pub use file::{ColumnFile, Content, field_id};
 pub use making::replaced_distance;
@@ -75,7 +76,7 @@ impl Columns {
     pub(super) fn new(work: &Arc<ColumnWork>) -> Self {
         Columns {
             work: work.clone(),
-            cache_id: work.cache.new_file_id(),
+            cache_id: work.cache.new_file_id(Kind::Columns),
             files: Mutex::default(),
             turn: Mutex::default(),
             demand: Mutex::default(),
