@@ -59,6 +59,7 @@ pub fn sqlite(folder: &Path, total: u64, questions: &[Question]) -> Result<Vec<A
 const DUCKDB: &str = "
 import duckdb, sys, time
 base = duckdb.connect(sys.argv[1] + '.duckdb')
+base.execute('SET enable_progress_bar = false')
 base.read_csv(sys.argv[1], header=True, dtype={'at': 'TIMESTAMP'}).create('t')
 base.execute('CHECKPOINT; SET threads = 1')
 for width, sql in (word.split(' ', 1) for word in sys.argv[3:]):
