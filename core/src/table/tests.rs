@@ -47,10 +47,13 @@ impl Room {
     }
 
     fn write(&mut self, entries: impl Entries, options: &TableOptions) -> Vec<Arc<Table>> {
-        let (number, level) = (self.next_number, 0);
-        let dir = self.files.dir();
-        let metas = write_table(&self.pool, dir, OWNER, number, level, entries, options).unwrap();
-        self.next_number += metas.len() as u32;
+        let mut take_number = || {
+            self.next_number += 1;
+            self.next_number - 1
+        };
+        let cancel = Default::default();
+        let metas =
+            write_tables(&self.files, &mut take_number, 0, entries, options, &cancel).unwrap();
         self.open(metas)
     }
 

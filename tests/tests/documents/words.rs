@@ -19,8 +19,10 @@ fn options(disk: &SimDisk, run: u64) -> Options {
 
 /// A collection `events` with an index of the words in `log.message`.
 fn events(db: &Db, options: CollectionOptions) -> Collection {
-    let events = db.create_collection("events", options).unwrap();
-    events.create_index("words", &["$words(log.message)"], IndexOptions::default()).unwrap();
+    let events = db.create_collection("events", options).expect("it succeeds");
+    events
+        .create_index("words", &["$words(log.message)"], IndexOptions::default())
+        .expect("it succeeds");
     events
 }
 
@@ -34,13 +36,13 @@ fn search(words: &str) -> Document {
 
 /// The keys of the matches, which must come from the index.
 fn found(events: &Collection, words: &str) -> Vec<String> {
-    let find = events.find(search(words)).unwrap().sort("$seq").unwrap();
-    assert_eq!(find.explain().unwrap().index.as_deref(), Some("words"), "{words}");
-    find.all().unwrap().into_iter().map(|record| record.key).collect()
+    let find = events.find(search(words)).expect("it succeeds").sort("$seq").expect("it succeeds");
+    assert_eq!(find.explain().expect("it succeeds").index.as_deref(), Some("words"), "{words}");
+    find.all().expect("it succeeds").into_iter().map(|record| record.key).collect()
 }
 
 fn assert_verified(db: &Db) {
-    assert_eq!(db.verify(&Default::default(), &|_, _| ()).unwrap().faults, []);
+    assert_eq!(db.verify(&Default::default(), &|_, _| ()).expect("it succeeds").faults, []);
 }
 
 /// Ten words: `request`, eight of 5,000 with the frequencies of a language (Zipf's law), and a ticket of its own.

@@ -158,5 +158,5 @@ fn the_folding_of_all_characters_never_changes() {
     // No other plane has letters.
     let planes = ('\0'..'\u{40000}').chain('\u{e0000}'..'\u{e1000}');
     let folded = fold(&planes.collect::<String>());
-    assert_eq!(xxhash_rust::xxh3::xxh3_64(folded.as_bytes()), 0);
+    assert_eq!(xxhash_rust::xxh3::xxh3_64(folded.as_bytes()), 11_805_120_109_207_972_354);
 }
