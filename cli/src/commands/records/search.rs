@@ -15,7 +15,7 @@ use crate::period::Period;
 #[command(after_help = "\
 Example:
   blockdb search events refund ada@example.com --limit 20
-  blockdb search events 'payment failed' 'INC-47*' --in message --since yesterday
+  blockdb search events 'payment failed' 'INC-47*' --in message
 
 A record must contain all words, in any letter case and with or without accents. An argument with
 several words is a phrase, and * at its end makes the last word a prefix. Texts are searched at

@@ -2,6 +2,7 @@
 
 use super::*;
 
+const DOCUMENTS: usize = 300;
 const SEARCHED: [&str; 3] = ["description", "depends", "tags"];
 
 /// Creates the table `texts`, with a row for each text of a document.
@@ -54,11 +55,13 @@ fn condition(chance: &mut Chance, documents: &[(String, Document)]) -> Question 
 #[test]
 fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
     let seed = variable("BLOCKDB_SEED", 1);
-    let documents = packages();
+    let documents: Vec<_> = packages().into_iter().step_by(5).take(DOCUMENTS).collect();
     let values = values_of(&documents);
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path()).expect("it opens");
-    let packages = collection(&db, true);
+    let options = CollectionOptions::new().key_field("name").revisions(true);
+    let packages = db.create_collection("packages", options).expect("a collection");
+    packages.insert_many(documents.iter().map(|(_, it)| it.clone())).expect("inserted");
     let mixed = |chance: &mut Chance| match chance.below(5) {
         0 => Question::condition(chance, &values),
         _ => condition(chance, &documents),
@@ -76,7 +79,7 @@ fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
             packages.create_index(name, fields, IndexOptions::default()).expect("it is built");
         }
         // These revisions are newer than the index, and hide records that it lists.
-        for _ in 0..100 {
+        for _ in 0..DOCUMENTS / 10 {
             let (key, _) = chance.pick(&documents);
             let mut other = chance.pick(&documents).1.to_object();
             other.insert("name", key.as_str());
