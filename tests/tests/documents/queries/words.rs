@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DOCUMENTS: usize = 300;
+const DOCUMENTS: usize = 500;
 const SEARCHED: [&str; 3] = ["description", "depends", "tags"];
 
 /// Creates the table `texts`, with a row for each text of a document.
@@ -34,9 +34,10 @@ fn phrase(chance: &mut Chance, documents: &[(String, Document)], field: &str) ->
     (words.join(" ").to_uppercase(), is_prefix)
 }
 
-/// `$words` with one or two phrases, for one field or for all texts.
-fn condition(chance: &mut Chance, documents: &[(String, Document)]) -> Question {
-    let (field, is_everywhere) = (*chance.pick(&SEARCHED), chance.below(3) == 0);
+/// `$words` with one or two phrases, for all texts or for one field, which is mostly one of `usual`.
+fn condition(chance: &mut Chance, documents: &[(String, Document)], usual: &[&str]) -> Question {
+    let fields = if chance.below(8) == 0 { &SEARCHED } else { usual };
+    let (field, is_everywhere) = (*chance.pick(fields), chance.below(6) == 0);
     let path = if is_everywhere { "*".to_owned() } else { format!("$.{field}*") };
     let one = format!("key IN (SELECT owner FROM texts WHERE text MATCH ? AND path GLOB '{path}')");
     let mut phrases = Vec::new();
@@ -55,38 +56,44 @@ fn condition(chance: &mut Chance, documents: &[(String, Document)]) -> Question 
 #[test]
 fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
     let seed = variable("BLOCKDB_SEED", 1);
-    let documents: Vec<_> = packages().into_iter().step_by(5).take(DOCUMENTS).collect();
+    let documents: Vec<_> = packages().into_iter().step_by(3).take(DOCUMENTS).collect();
     let values = values_of(&documents);
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path()).expect("it opens");
-    let options = CollectionOptions::new().key_field("name").revisions(true);
-    let packages = db.create_collection("packages", options).expect("a collection");
-    packages.insert_many(documents.iter().map(|(_, it)| it.clone())).expect("inserted");
-    let mixed = |chance: &mut Chance| match chance.below(5) {
-        0 => Question::condition(chance, &values),
-        _ => condition(chance, &documents),
-    };
-    let ask = |chance: &mut Chance| Question::nested(chance, &mixed, 2);
     let mut chance = Chance(seed);
-    let rounds: [(&str, &[&str], u64); 4] = [
-        ("none", &[], 8),
-        ("two_fields", &["$words(description)", "$words(tags)"], 15),
-        ("one_field", &["$words(depends)"], 15),
-        ("all_texts", &["$words"], 30),
+    let rounds: [(&str, &[&str], &[&str], u64); 4] = [
+        ("none", &[], &SEARCHED, 8),
+        ("one_field", &["$words(description)"], &["description"], 25),
+        ("two_fields", &["$words(description)", "$words(tags)"], &["description", "tags"], 25),
+        ("all_texts", &["$words"], &SEARCHED, 30),
     ];
-    for (name, fields, questions) in rounds {
+    for (name, fields, usual, questions) in rounds {
+        let options = CollectionOptions::new().key_field("name").revisions(true);
+        let packages = db.create_collection(name, options).expect("a collection");
         if !fields.is_empty() {
-            packages.create_index(name, fields, IndexOptions::default()).expect("it is built");
+            packages.create_index("words", fields, IndexOptions::default()).expect("it is built");
         }
-        // These revisions are newer than the index, and hide records that it lists.
+        packages.insert_many(documents.iter().map(|(_, it)| it.clone())).expect("inserted");
+        if name == "all_texts" {
+            // The planner overestimates rare words in tables, so the smaller indexes would rarely be used.
+            db.rotate(name).expect("the memtables are frozen");
+            db.settle().expect("they are written");
+        }
+        // These revisions hide records that the index lists.
         for _ in 0..DOCUMENTS / 10 {
             let (key, _) = chance.pick(&documents);
             let mut other = chance.pick(&documents).1.to_object();
             other.insert("name", key.as_str());
             packages.put(key, Document::from_value(&other).expect("encodes"), None).expect("put");
         }
+        let mixed = |chance: &mut Chance| match chance.below(8) {
+            0 => Question::condition(chance, &values),
+            _ => condition(chance, &documents, usual),
+        };
         let sqlite = judge(&packages);
         add_texts(&sqlite);
-        compare_asked(&packages, &sqlite, seed, name, questions, &ask);
+        compare_asked(&packages, &sqlite, seed, name, questions, &|chance| {
+            Question::nested(chance, &mixed, 1)
+        });
     }
 }
