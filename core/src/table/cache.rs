@@ -9,7 +9,7 @@
 //!
 //! Each [`Kind`] of pieces has a pool, and the cache learns how to divide its memory among them. Each pool has *ghosts*:
 //! the keys of the pieces that it would hold with more memory. A miss that finds a ghost is a *missed hit*. It earns its
-//! pool memory in proportion to the time that the miss costs. The memory comes from the pool that has earned least. The
+//! pool memory in proportion to the time that the miss costs. The other pools pay equal parts of it. The
 //! ghosts of all pools cover the same number of bytes. So the shares rest where more memory would save each pool the same
 //! time. A pool also gets memory that others leave free.
 //!
@@ -197,7 +197,7 @@ impl BlockCache {
         let (index, weight) = (Kind::of(key) as usize, weight_of(&block));
         let Some(pool) = self.pools.get(index) else { return self.insert_column(key, block) };
         let inserted_bytes = self.inserted_bytes[index].fetch_add(weight, Relaxed) + weight;
-        if inserted_bytes >= self.step_bytes.load(Relaxed) || pool.refuses(weight) {
+        if inserted_bytes >= self.step_bytes.load(Relaxed) || pool.is_large(weight) {
             self.inserted_bytes[index].store(0, Relaxed);
             self.make_room(key, weight);
         }
@@ -210,10 +210,12 @@ impl BlockCache {
         let (kind, mut budget) = (Kind::of(key), self.budget.lock());
         let pool = &self.pools[kind as usize];
         let needed = weight * pool.shards();
-        // The few pieces that are too large for their pool would rarely be in the sample of the ghosts.
-        if pool.refuses(weight)
+        // Large pieces are too few for a sample, so each miss counts that soon follows another one. A piece that would
+        // need most of the cache earns nothing.
+        let misses = (ghost_bytes(budget.own_bytes) / weight).clamp(16, u32::MAX.into()) as u32;
+        if pool.is_large(weight)
             && needed < budget.division.capacity() / 4 * 3
-            && self.is_missed_again(key, u32::MAX)
+            && self.is_missed_again(key, misses)
         {
             budget.division.reward(kind as usize, kind.miss_ns(weight));
         }

@@ -17,8 +17,8 @@ const EARNED_BYTES_PER_NS: u64 = 2;
 #[derive(Debug)]
 pub struct Division {
     shares: PerPool,
-    /// The bytes that each pool has earned by missed hits, and has not received yet.
-    earned: PerPool,
+    /// The bytes that each pool has earned and not received yet, or that it owes. Their sum is 0.
+    balances: [i64; POOLS],
 }
 
 impl Division {
@@ -26,7 +26,7 @@ impl Division {
     pub fn new(capacity: u64) -> Division {
         let mut shares = [capacity / POOLS as u64; POOLS];
         shares[0] += capacity % POOLS as u64;
-        Division { shares, earned: [0; POOLS] }
+        Division { shares, balances: [0; POOLS] }
     }
 
     pub fn shares(&self) -> PerPool {
@@ -42,21 +42,27 @@ impl Division {
         (self.capacity() / STEPS).max(1)
     }
 
-    /// Notes a missed hit of `pool` that has cost `missed_ns`. If the pool has now missed more than another one by a
-    /// step, it gets the difference from the pool that has missed least.
+    /// Notes a missed hit of `pool` that has cost `missed_ns`. All other pools that have memory owe it equal parts of the
+    /// reward. So a share grows if its pool misses more than the average. When a step is due, the largest debtor pays.
     pub fn reward(&mut self, pool: usize, missed_ns: u64) {
-        self.earned[pool] += missed_ns * EARNED_BYTES_PER_NS;
-        let givers = others(pool).filter(|other| self.shares[*other] > 0);
-        let Some(giver) = givers.min_by_key(|other| self.earned[*other]) else {
-            self.earned[pool] = 0;
-            return;
-        };
-        // Only differences count. So a pool cannot save up what it has earned while all pools missed as much.
-        let least = self.earned[giver].min(self.earned[pool]);
-        self.earned = self.earned.map(|earned| earned.saturating_sub(least));
-        if self.earned[pool] >= self.step() {
-            let earned = std::mem::take(&mut self.earned[pool]);
-            self.pass(giver, pool, earned.min(self.shares[giver]));
+        let shares = self.shares;
+        let debtors = || others(pool).filter(|other| shares[*other] > 0);
+        let reward = missed_ns * EARNED_BYTES_PER_NS;
+        let Some(part) = reward.checked_div(debtors().count() as u64) else { return };
+        for debtor in debtors() {
+            // A pool never owes more than it has.
+            let left = shares[debtor].saturating_add_signed(self.balances[debtor]);
+            self.balances[debtor] -= part.min(left) as i64;
+            self.balances[pool] += part.min(left) as i64;
+        }
+        while self.balances[pool] >= self.step() as i64 {
+            let giver = others(pool).min_by_key(|other| self.balances[*other]);
+            let giver = giver.expect("there are others");
+            // The balances add up to 0, so this is a debt. It lapses as far as the giver has lost its share meanwhile.
+            let due = self.balances[pool].min(-self.balances[giver]);
+            self.balances[pool] -= due;
+            self.balances[giver] += due;
+            self.pass(giver, pool, self.shares[giver].min(due as u64));
         }
     }
 

@@ -12,6 +12,8 @@ use super::key::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind, hash};
 
 /// The sample is the smallest one that has this many bytes: 64 frames, or about 600 records.
 const SAMPLE_BYTES_MIN: u64 = 256 << 10;
+/// Larger pieces do not become ghosts, because a few of them would be the whole sample.
+pub const PIECE_BYTES_MAX: u64 = SAMPLE_BYTES_MIN / 4;
 /// The sample has less than twice that size, so it leaves most of these slots free.
 const SLOTS_MAX: u64 = 4096;
 
@@ -52,9 +54,9 @@ impl Ghosts {
 
     /// Notes the eviction of a piece.
     pub fn add(&self, key: CacheKey, bytes: u64) {
-        if let Some((slot, tag)) = self.slot(key) {
+        if let Some((slot, tag)) = self.slot(key).filter(|_| bytes <= PIECE_BYTES_MAX) {
             let clock = self.clock.fetch_add((bytes + ENTRY_OVERHEAD_BYTES) as u32, Relaxed);
-            slot.store(tag | (bytes >> 10).min(KIB_MAX) << KIB_SHIFT | u64::from(clock), Relaxed);
+            slot.store(tag | (bytes >> 10) << KIB_SHIFT | u64::from(clock), Relaxed);
         }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 
-use super::ghosts::Ghosts;
+use super::ghosts::{Ghosts, PIECE_BYTES_MAX};
 use super::key::{CacheKey, Kind, PlaceHasher, weight_of};
 use super::recent::RecentKeys;
 
@@ -115,9 +115,9 @@ impl PiecePool {
         self.shard_bytes.store(shard_bytes, Relaxed);
     }
 
-    /// Whether a piece of this weight is too large for a shard.
-    pub fn refuses(&self, weight: u64) -> bool {
-        weight > self.shard_bytes.load(Relaxed) / COLD_ONE_IN * (COLD_ONE_IN - 1)
+    /// Whether a piece of this weight cannot become a ghost, or takes much of a shard.
+    pub fn is_large(&self, weight: u64) -> bool {
+        weight > PIECE_BYTES_MAX.min(self.shard_bytes.load(Relaxed) / 4)
     }
 
     /// The number of shards. Each has the same part of the capacity.

@@ -160,11 +160,11 @@ fn a_sweep_that_does_not_fit_keeps_a_part_and_is_replaced_by_the_next_one() {
 }
 
 #[test]
-fn the_index_of_a_table_enters_a_cache_whose_memory_belongs_to_another_kind() {
+fn the_indexes_of_tables_enter_a_cache_whose_memory_belongs_to_another_kind() {
     let cache = filled(32 * MIB);
     let file = cache.new_file_id(Kind::Tables);
-    read(&cache, file, std::iter::repeat_n(0, 100), 200_000);
-    assert!(cache.get((file, 0)).is_some(), "{cache:?}");
+    read(&cache, file, (0..5).cycle().take(500), 200_000);
+    assert_eq!(read(&cache, file, 0..5, 200_000), 5, "{cache:?}");
 }
 
 #[test]
