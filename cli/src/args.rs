@@ -269,6 +269,8 @@ To keep this database, name a new folder with --db.")]
     Count(find::Count),
     /// Show counts, sums and other values for groups of records
     Aggregate(aggregate::Aggregate),
+    /// Show the hours with unusually many or few records
+    Unusual(crate::commands::records::unusual::Unusual),
     /// Run SQL, or serve the PostgreSQL protocol (needs blockdb-sql)
     Sql(sql::Sql),
     /// Print records as they are committed

@@ -47,6 +47,12 @@ async function findIncident(page) {
   return download(page, button(page, 'Save evidence'))
 }
 
+test('the histogram marks the incident as unusual', async () => {
+  await page.getByText(/^\d+ unusual periods?$/).waitFor()
+  const tallest = await page.getByRole('slider').getAttribute('aria-valuetext')
+  assert.match(tallest, /Unusual: 245 in 1 hour, usually 0$/)
+})
+
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {
   const file = await findIncident(page)
   assert.ok(!page.url().includes('ticket'))

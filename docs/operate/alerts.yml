@@ -105,3 +105,7 @@ groups:
         expr: max by (job) (blockdb_alert{alert="elections"}) == 1
         labels: { severity: warning }
         annotations: { summary: "the cluster often elects a leader; the log of a node says how often" }
+      - alert: BlockDBUnusual
+        expr: max by (job) (blockdb_alert{alert="unusual"}) == 1
+        labels: { severity: warning }
+        annotations: { summary: "a collection or a token is far more or far less active than usual; /health/ready names it" }

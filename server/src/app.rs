@@ -26,6 +26,7 @@ use crate::requests::commits::Commits;
 use crate::requests::front::Presence;
 use crate::requests::inserts::Inserts;
 use crate::requests::sharing::Shares;
+use crate::requests::traffic::Traffic;
 use crate::requests::transactions::Transactions;
 
 /// The state of a server for one caller; cheap to clone.
@@ -67,6 +68,8 @@ pub struct ServerState {
     pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
     pub panics: Arc<AtomicU64>,
+    /// The requests of each token and collection.
+    pub(crate) traffic: Arc<Traffic>,
     /// The permits to run calls.
     pub(crate) shares: Arc<ArcSwap<Shares>>,
     /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
@@ -114,6 +117,7 @@ impl App {
             #[cfg(feature = "console")]
             verifications: Arc::default(),
             panics: Arc::default(),
+            traffic: Arc::default(),
             shares: Arc::new(ArcSwap::from_pointee(Shares::new(limits))),
             hub: None,
         };
@@ -166,6 +170,7 @@ impl App {
             #[cfg(feature = "console")]
             verifications: self.verifications.clone(),
             panics: self.panics.clone(),
+            traffic: self.traffic.clone(),
             shares: self.shares.clone(),
             hub: None,
         }
@@ -204,6 +209,11 @@ impl App {
             presence,
             ..self.clone()
         })
+    }
+
+    /// Counts the current request for `collection`.
+    pub(crate) fn count_for(&self, collection: &str) {
+        self.presence.iter().for_each(|it| it.account.set_collection(&self.traffic, collection));
     }
 
     /// The name of the caller; empty if the server does not authenticate.

@@ -20,6 +20,7 @@ use crate::health::metrics::Metrics;
 use crate::health::monitor::Report;
 use crate::jobs::attesting::Attesting;
 use crate::jobs::following::Followed;
+use crate::jobs::unusual::Unusual;
 use crate::node::cluster::Cluster;
 use crate::node::groups::{self, Replicas};
 use crate::transport::tls::Tls;
@@ -52,6 +53,8 @@ pub struct Running {
     pub attesting: Arc<Attesting>,
     /// The state of the followed PostgreSQL database.
     pub followed: Arc<Followed>,
+    /// The usual activity, and what differs from it.
+    pub(crate) unusual: Unusual,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<Cluster>>,
     /// The replicas of further groups on this node.
@@ -80,6 +83,7 @@ impl Running {
                 &followed,
             ),
             followed,
+            unusual: Unusual::default(),
             attesting,
             app,
             config,

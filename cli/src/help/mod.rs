@@ -27,7 +27,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
-        "import export follow compare insert put txn get scan find count aggregate sql history diff trace watch",
+        "import export follow compare insert put txn get scan find count aggregate unusual sql history diff trace watch",
     ),
     (
         "Proofs",

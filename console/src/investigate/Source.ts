@@ -19,6 +19,15 @@ export interface Group {
   max?: Json
 }
 
+/** Consecutive hours with unusually many or few records. */
+export interface Episode {
+  from: string
+  to: string
+  seen: number
+  usual: number
+  strong: boolean
+}
+
 export class Source {
   readonly client: Client
 
@@ -52,6 +61,11 @@ export class Source {
   async aggregate(body: object, signal: AbortSignal): Promise<Group[]> {
     const call = { body, signal, exact: true }
     return (await this.client.json<{ groups: Group[] }>(this.path('aggregate'), call)).groups
+  }
+
+  async unusual(body: object, signal: AbortSignal): Promise<Episode[]> {
+    const call = { body, signal }
+    return (await this.client.json<{ episodes: Episode[] }>(this.path('unusual'), call)).episodes
   }
 
   /** One page of a selection. A token without `read` gets the changes, newest first. */

@@ -2,6 +2,7 @@
 //! cluster also offer the service for operators.
 
 mod answers;
+mod collection_of;
 mod collections;
 mod database;
 mod each;

@@ -11,6 +11,7 @@ use tonic::{Request, Status, Streaming};
 
 use crate::app::App;
 use crate::grpc::answers::{Answer, Answers, Form, Received};
+use crate::grpc::collection_of::collection_of;
 use crate::grpc::{
     collections, database, each, feed, import, operations, proofs, records, transactions,
 };
@@ -28,10 +29,13 @@ impl Service {
     }
 
     /// Returns the message of a request, and the state for its caller.
-    fn received<T>(&self, request: Request<T>) -> Result<Received<T>, Status> {
+    fn received<T: 'static>(&self, request: Request<T>) -> Result<Received<T>, Status> {
         let mut app = self.app.of(request.extensions()).map_err(|error| status_of(&error))?;
         let inside = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
         app.inside = inside.map(Arc::from);
+        if let Some(collection) = collection_of(request.get_ref()) {
+            app.count_for(collection);
+        }
         let form = Form::of(&request);
         Ok(Received { app, form, request: request.into_inner() })
     }

@@ -67,6 +67,9 @@ impl Call {
             path.extend(params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
         let app = shared.app.of(&parts.extensions)?;
+        if let Some((_, name)) = path.iter().find(|(parameter, _)| parameter == "collection") {
+            app.count_for(name);
+        }
         let query = read_query(route, parts.uri.query().unwrap_or_default())?;
         let mut call = Call {
             is_head: parts.method == Method::HEAD,

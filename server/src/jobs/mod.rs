@@ -2,7 +2,7 @@
 //!
 //! `backups` follows a schedule, and `following` a PostgreSQL database. Three jobs ask outsiders to attest the logs: `cosigning` (witnesses), `publishing` (a
 //! place for copies of checkpoints) and `timestamping` (an authority). `driver` runs each of the three, `standing`
-//! records how an outsider answers, and `attesting` combines them for one group.
+//! records how an outsider answers, and `attesting` combines them for one group. `unusual` learns the usual activity.
 
 pub(crate) mod attesting;
 pub mod backups;
@@ -12,3 +12,4 @@ pub(crate) mod following;
 pub(crate) mod publishing;
 pub(crate) mod standing;
 pub(crate) mod timestamping;
+pub(crate) mod unusual;

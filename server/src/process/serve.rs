@@ -25,7 +25,7 @@ use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{self, Monitor};
-use crate::jobs::{backups, following};
+use crate::jobs::{backups, following, unusual};
 use crate::node::cluster::{self, Admin, Cluster};
 use crate::node::groups::Groups;
 use crate::requests::access::Access;
@@ -147,7 +147,7 @@ pub struct Server {
     running: Arc<Running>,
     connections: JoinHandle<()>,
     /// Background tasks that run as long as the server.
-    watching: [JoinHandle<()>; 5],
+    watching: [JoinHandle<()>; 6],
     /// The further groups of a node of a cluster.
     groups: Option<Arc<Groups>>,
 }
@@ -219,6 +219,7 @@ impl Server {
             tokio::spawn(running.attesting.clone().run()),
             tokio::spawn(backups::run(running.clone())),
             tokio::spawn(following::run(running.clone(), whole)),
+            tokio::spawn(unusual::run(running.clone())),
         ];
         let identity = Identity::of(running.database());
         let front =
@@ -303,6 +304,7 @@ impl Server {
         }
         self.watching.iter().for_each(JoinHandle::abort);
         self.running.app.access.clone().note_repeated(true).await;
+        unusual::finish(self.running.clone()).await;
         if let Some(groups) = &self.groups {
             groups.stop().await;
         }

@@ -3,6 +3,7 @@
 //! `front` applies limits and records the outcome, `identity` and `access` decide whether the request is served, and
 //! `sharing` and `calls` give it a thread. `inserts`, `transactions`, `commits`, `stream` and `cursors` have the state that
 //! outlasts one call of the engine. `agreed` and `forwarded` have the facts that a node of a cluster keeps with a request.
+//! `traffic` counts requests per token and collection.
 
 pub mod access;
 pub(crate) mod agreed;
@@ -19,4 +20,5 @@ pub(crate) mod otlp;
 pub(crate) mod problem;
 pub(crate) mod sharing;
 pub mod stream;
+pub(crate) mod traffic;
 pub mod transactions;

@@ -64,6 +64,8 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
         ("/v1/collections/events/export", "{}", [403, 403, 403]),
         ("/v1/collections/events/export", r#"{"all_revisions": true}"#, [403, 403, 403]),
         ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 403, 403]),
+        ("/v1/collections/events/unusual", "{}", [403, 403, 403]),
+        ("/v1/collections/acme.orders/unusual", "{}", [200, 403, 403]),
         ("/health/groups", "", [403, 403, 404]),
     ] {
         let found = [&reader, &auditor, &operator].map(|token| call(&served, token, path, body).0);

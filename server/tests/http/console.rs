@@ -65,6 +65,22 @@ fn the_drawn_path_is_that_of_the_receipt_and_asking_for_it_seals_nothing() {
 }
 
 #[test]
+fn unusual_hours_are_found_by_the_time_of_the_documents() {
+    let (server, events) = Served::with_events();
+    let hours = (0..240).chain([230; 150]);
+    events.insert_many(hours.map(|hour: i64| doc! { "at": 1_767_571_200 + 3600 * hour })).unwrap();
+    let ask = |body: Value| server.post("/v1/collections/events/unusual", &body.to_string());
+    let episode = json!({
+        "from": "2026-01-14T14:00:00.000000Z", "to": "2026-01-14T15:00:00.000000Z",
+        "seen": 151, "usual": 1, "strong": true,
+    });
+    let found = ask(json!({ "time": "at" })).json(200);
+    assert_eq!(found, json!({ "judged_hours": 48, "episodes": [episode] }));
+    assert_eq!(ask(json!({})).json(200), json!({ "judged_hours": 0, "episodes": [] }));
+    ask(json!({ "since": "soon" })).problem(400);
+}
+
+#[test]
 fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
     let (server, events) = Served::with_events();
     let first = events.put("a", doc! { "text": "=1+1", "n": i64::MAX }, None).unwrap();

@@ -12,5 +12,6 @@ pub mod sql;
 #[cfg(feature = "server")]
 pub mod trace;
 pub mod txn;
+pub mod unusual;
 pub mod watch;
 pub mod write;

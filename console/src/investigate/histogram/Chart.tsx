@@ -27,12 +27,35 @@ export interface Mark {
 export function merged(bars: Bar[], { anchor, cursor }: Mark): Bar {
   const marked = bars.slice(Math.min(anchor, cursor), Math.max(anchor, cursor) + 1)
   const count = marked.reduce((sum, bar) => sum + bar.count, 0)
-  return { start: marked[0]?.start ?? 0, end: marked.at(-1)?.end ?? 0, count }
+  const episode = anchor === cursor ? marked[0]?.episode : undefined
+  return { start: marked[0]?.start ?? 0, end: marked.at(-1)?.end ?? 0, count, episode }
 }
 
-export function describe({ start, end, count }: Bar): string {
+export function describe({ start, end, count, episode }: Bar): string {
   const minute = (time: number) => formatTime(time).slice(0, -3)
-  return `${minute(start)} to ${minute(end)}: ${counted(count, 'record')}`
+  const records = `${minute(start)} to ${minute(end)}: ${counted(count, 'record')}`
+  if (!episode) return records
+  const hours = counted((Date.parse(episode.to) - Date.parse(episode.from)) / 3_600_000, 'hour')
+  const [seen, usual] = [episode.seen, episode.usual].map(it => it.toLocaleString('en-US'))
+  const kind = episode.strong ? 'Unusual' : 'Slightly unusual'
+  return `${records}. ${kind}: ${seen} in ${hours}, usually ${usual}`
+}
+
+/** Shades the whole height of unusual bars, because a bar without records has no height. A line on top marks strong ones. */
+function shade(plot: uPlot, bars: Bar[], style: CSSStyleDeclaration): void {
+  const { ctx, bbox } = plot
+  const position = (time: number) => Math.round(plot.valToPos(time / 1000, 'x', true))
+  ctx.save()
+  for (const { start, end, episode } of bars) {
+    if (!episode) continue
+    const [left, width] = [position(start), position(end) - position(start)]
+    ctx.fillStyle = episode.strong ? style.stroke : style.floodColor
+    ctx.globalAlpha = 0.22
+    ctx.fillRect(left, bbox.top, width, bbox.height)
+    ctx.globalAlpha = 1
+    if (episode.strong) ctx.fillRect(left, 0, width, bbox.top / 2)
+  }
+  ctx.restore()
 }
 
 function tick(seconds: number): string {
@@ -46,7 +69,7 @@ function tick(seconds: number): string {
 }
 
 function draw(box: HTMLElement, bars: Bar[]): uPlot {
-  // A canvas knows no CSS variables, so the box has the three colours as ordinary properties.
+  // A canvas knows no CSS variables, so the box has the colours as ordinary properties.
   const style = getComputedStyle(box)
   const axis = {
     stroke: () => style.color,
@@ -61,6 +84,7 @@ function draw(box: HTMLElement, bars: Bar[]): uPlot {
     padding: [8, 16, 0, 0],
     legend: { show: false },
     cursor: { show: false },
+    hooks: { drawAxes: [plot => shade(plot, bars, style)] },
     tzDate: seconds => uPlot.tzDate(new Date(seconds * 1000), 'Etc/UTC'),
     scales: {
       x: { range: [start / 1000, end / 1000] },

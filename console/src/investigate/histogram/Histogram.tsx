@@ -1,7 +1,7 @@
 // The card with the number of records over time.
 
 import type { JSX } from 'preact'
-import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { counted } from '../../ui/format'
 import { Loaded } from '../../ui/parts'
 import { visible } from '../../ui/Text'
@@ -10,6 +10,7 @@ import { type Ask, parseMoment } from '../question/question'
 import { type Inquiry, useDetail } from '../useAnswer'
 import { type Bar, loadBars } from './bars'
 import { Chart, describe, type Mark, merged } from './Chart'
+import { loadEpisodes, withEpisodes } from './unusual'
 
 export function Histogram({
   inquiry,
@@ -22,6 +23,17 @@ export function Histogram({
 }): JSX.Element {
   const { source, question } = inquiry
   const load = useDetail(inquiry, (answer, signal) => loadBars(source, question, answer, signal))
+  const drawn = load.value
+  const unusual = useDetail(
+    inquiry,
+    drawn?.bars.length
+      ? (answer, signal) => loadEpisodes(source, question, answer, drawn, signal)
+      : undefined,
+  )
+  const bars = useMemo(
+    () => withEpisodes(drawn?.bars ?? [], unusual.value ?? []),
+    [drawn, unusual.value],
+  )
   const [mark, setMark] = useState<Mark>()
   const card = useRef<HTMLElement>(null)
   useLayoutEffect(() => setMark(undefined), [inquiry.subject])
@@ -41,7 +53,8 @@ export function Histogram({
     })
   }
 
-  const { bars = [], period, untimed = 0 } = load.value ?? {}
+  const { period, untimed = 0 } = drawn ?? {}
+  const strong = new Set(bars.map(bar => bar.episode).filter(episode => episode?.strong)).size
   return (
     <section ref={card} class="card histogram" aria-label="Histogram" tabIndex={-1}>
       <div class="row histogram-head">
@@ -63,6 +76,12 @@ export function Histogram({
         )}
         {untimed > 0 && (
           <span class="muted small">{counted(untimed, 'record')} without this time</span>
+        )}
+        {strong > 0 && <span class="small unusual">{counted(strong, 'unusual period')}</span>}
+        {unusual.error && (
+          <span class="muted small" title={unusual.error.message}>
+            Unusual periods could not be loaded
+          </span>
         )}
         {bars.length > 0 && (
           <p class="muted small push readout">

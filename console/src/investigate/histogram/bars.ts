@@ -2,13 +2,15 @@
 
 import { hasFields, type Json, tagged } from '../../api/json'
 import { parseMoment, type Question, timeTarget } from '../question/question'
-import type { Source } from '../Source'
+import type { Episode, Source } from '../Source'
 import type { Answer } from '../useAnswer'
 
 export interface Bar {
   start: number
   end: number
   count: number
+  /** Unusual hours that overlap the bar. */
+  episode?: Episode
 }
 
 export interface Bars {
@@ -17,6 +19,8 @@ export interface Bars {
   period: string
   /** The number of matching records that have no time in the chosen field. */
   untimed: number
+  /** The last moment of the chart. The last bar can end later. */
+  last: number
 }
 
 interface Step {
@@ -83,7 +87,7 @@ export async function loadBars(
   answer: Answer,
   signal: AbortSignal,
 ): Promise<Bars> {
-  if (answer.page.records.length === 0) return { bars: [], period: '', untimed: 0 }
+  if (answer.page.records.length === 0) return { bars: [], period: '', untimed: 0, last: 0 }
   let [first, last] = await spanOf(source, question, answer, signal)
   const fits = ({ per, times }: Step) => last - first <= BARS_MAX * times * LENGTHS_MS[per]
   const step = STEPS.find(fits) ?? { per: 'year', times: 100 }
@@ -106,5 +110,6 @@ export async function loadBars(
   for (let start = startOf(first, step); start <= last; start = startOf(start, step, 1)) {
     bars.push({ start, end: startOf(start, step, 1), count: counts.get(start) ?? 0 })
   }
-  return { bars, period: step.times === 1 ? step.per : `${step.times} ${step.per}s`, untimed }
+  const period = step.times === 1 ? step.per : `${step.times} ${step.per}s`
+  return { bars, period, untimed, last }
 }

@@ -145,6 +145,7 @@ impl Database {
             let what = match entry.name.as_str() {
                 "raft" => "the log of a node of a cluster",
                 "ended" => "notes that this node of a cluster must not run any more",
+                "activity" => "the usual activity that a server has learned; its start checks it",
                 _ => "not a file of BlockDB",
             };
             let path = dir.join(&entry.name);

@@ -89,6 +89,8 @@ pub enum Alert {
     Cluster,
     /// The cluster often changes its leader.
     Elections,
+    /// A collection or a token is far more or far less active than is usual at this time.
+    Unusual,
 }
 
 /// An alert that is raised.
@@ -127,6 +129,7 @@ impl Alert {
         Alert::NodeLost,
         Alert::Cluster,
         Alert::Elections,
+        Alert::Unusual,
     ];
 
     /// The name in metrics and in the log.
@@ -154,6 +157,7 @@ impl Alert {
             Alert::NodeLost => "node_lost",
             Alert::Cluster => "cluster",
             Alert::Elections => "elections",
+            Alert::Unusual => "unusual",
         }
     }
 
@@ -215,6 +219,8 @@ pub struct Figures {
     lost: Vec<String>,
     /// Problems of the cluster.
     cluster: Vec<String>,
+    /// What was seen, and what is usual.
+    unusual: Option<String>,
 }
 
 impl Figures {
@@ -265,6 +271,7 @@ impl Figures {
             leaderless: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost()),
             lost: lost.collect(),
             cluster: lasting_problems(status),
+            unusual: running.unusual.complaint(),
             recent: Counts {
                 requests: now.requests - before.requests,
                 failed: now.failed - before.failed,
@@ -375,6 +382,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
                 recent.terms
             ),
         ),
+        Alert::Unusual => figures.unusual.clone(),
     };
     let raise = |alert: &Alert| {
         let detail = detail_of(*alert)?;
@@ -438,6 +446,7 @@ mod tests {
         assert_eq!(with(|f| f.leaderless += Duration::from_secs(1)), [Alert::NoLeader]);
         assert_eq!(with(|f| f.lost = vec!["3".into()]), [Alert::NodeLost]);
         assert_eq!(with(|f| f.recent.terms += 1), [Alert::Elections]);
+        assert_eq!(with(|f| f.unusual = Some("0 writes".into())), [Alert::Unusual]);
         let late = |f: &mut Figures| {
             (f.leaderless, f.cluster) = (Duration::ZERO, vec!["node 2 is late".into()]);
         };

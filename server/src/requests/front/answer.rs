@@ -12,8 +12,8 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::TOO_LATE;
 use super::presence::Attended;
+use super::{Kind, Outcome, TOO_LATE};
 use crate::requests::problem::error_event;
 use crate::transport::connections::Busy;
 
@@ -46,6 +46,7 @@ pub struct Answer {
     /// Number of frames so far.
     frames: u32,
     form: Form,
+    kind: Kind,
     ended: bool,
 }
 
@@ -58,13 +59,27 @@ impl Answer {
         ending: Option<impl Future<Output = ()> + Send + 'static>,
         deadline: Option<Instant>,
         form: Form,
+        kind: Kind,
     ) -> Self {
         // The header is ready. hyper does not ask for the body before the client has read earlier responses.
         request.0.note_part(true);
         let ending = ending.map(|ending| Box::pin(ending) as _);
         let deadline = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
         let (refused, frames, ended) = (None, 0, false);
-        Answer { body, request, ending, deadline, refused, frames, form, ended }
+        Answer { body, request, ending, deadline, refused, frames, form, kind, ended }
+    }
+
+    /// Counts the data that the caller reads, and a gRPC stream that ends with a refusal.
+    fn count(&self, frame: &Frame<Bytes>) {
+        let account = &self.request.1.0.account;
+        if let Some(data) = frame.data_ref().filter(|_| self.kind != Kind::Write) {
+            account.count_sent(data.len());
+        }
+        let has_failed =
+            |trailers: &&HeaderMap| trailers.get("grpc-status").is_some_and(|it| it != "0");
+        if let Some(trailers) = frame.trailers_ref().filter(has_failed) {
+            account.count_outcome(Outcome::of_grpc(trailers));
+        }
     }
 
     /// Ends the body because of `error`.
@@ -120,6 +135,9 @@ impl HttpBody for Answer {
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         self.request.0.note_part(frame.is_ready());
+        if let Poll::Ready(Some(Ok(frame))) = &frame {
+            self.count(frame);
+        }
         self.frames = self.frames.saturating_add(1);
         if (frame.is_pending() || self.frames > FRAMES_UNCHECKED)
             && !matches!(frame, Poll::Ready(None))

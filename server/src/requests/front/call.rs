@@ -85,21 +85,26 @@ impl Outcome {
         }
     }
 
+    /// Classifies the gRPC status in headers or trailers.
+    pub fn of_grpc(headers: &HeaderMap) -> Outcome {
+        let status = tonic::Status::from_header_map(headers);
+        match status.map_or(tonic::Code::Ok, |status| status.code()) {
+            tonic::Code::Ok => Outcome::Ok,
+            tonic::Code::ResourceExhausted => Outcome::Limited,
+            tonic::Code::Unknown
+            | tonic::Code::Internal
+            | tonic::Code::Unavailable
+            | tonic::Code::DataLoss
+            | tonic::Code::DeadlineExceeded => Outcome::Failed,
+            _ => Outcome::Refused,
+        }
+    }
+
     /// Classifies a response by its header. A stream that fails later keeps this outcome.
     pub fn of<B>(protocol: Protocol, response: &Response<B>) -> Outcome {
         let status = response.status().as_u16();
         if protocol == Protocol::Grpc && status == 200 {
-            let status = tonic::Status::from_header_map(response.headers());
-            return match status.map_or(tonic::Code::Ok, |status| status.code()) {
-                tonic::Code::Ok => Outcome::Ok,
-                tonic::Code::ResourceExhausted => Outcome::Limited,
-                tonic::Code::Unknown
-                | tonic::Code::Internal
-                | tonic::Code::Unavailable
-                | tonic::Code::DataLoss
-                | tonic::Code::DeadlineExceeded => Outcome::Failed,
-                _ => Outcome::Refused,
-            };
+            return Outcome::of_grpc(response.headers());
         }
         match status {
             429 => Outcome::Limited,

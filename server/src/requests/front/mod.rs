@@ -138,6 +138,7 @@ impl Handler for Front {
         let took = begun.elapsed();
         let slow = took > ms(self.running.config.load().alerts.latency_ms_max);
         self.running.metrics.request(&call, outcome, took, slow);
+        attended.0.account_in(&self.running.app.traffic).count_request(call.kind, outcome, took);
         let (status, ms) = (response.status().as_u16(), took.as_secs_f64() * 1000.0);
         if outcome == Outcome::Failed {
             let id = shown.to_str().unwrap_or_default();
@@ -155,7 +156,7 @@ impl Handler for Front {
             Protocol::Http if has_events => Form::Events,
             Protocol::Http => Form::Http,
         };
-        response.map(|body| Answer::new(body, (busy, attended), ending, deadline, form))
+        response.map(|body| Answer::new(body, (busy, attended), ending, deadline, form, call.kind))
     }
 }
 

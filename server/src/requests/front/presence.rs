@@ -9,6 +9,8 @@ use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::requests::traffic::{Account, Traffic};
+
 /// How often the token of a request in progress is checked. The request ends within a second after a revocation.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -21,6 +23,8 @@ pub struct Presence {
     /// Why the caller has lost its rights.
     refusal: OnceLock<(Code, String)>,
     changed: Notify,
+    /// The token and the collection for which the request counts.
+    pub(crate) account: Account,
 }
 
 fn left() -> Error {
@@ -32,6 +36,12 @@ impl Presence {
     pub fn admit(&self, caller: &Arc<Guard>) {
         // A request that is answered twice, by this node and by the leader, has the same caller.
         let _ = self.caller.set(caller.clone());
+    }
+
+    /// The account of the request with its caller. Call this when the request has been admitted or refused.
+    pub(crate) fn account_in(&self, traffic: &Traffic) -> &Account {
+        self.account.set_caller(traffic, self.caller.get().map(|caller| &*caller.principal.name));
+        &self.account
     }
 
     /// Whether the request has an authenticated caller.

@@ -3,10 +3,14 @@
 mod caller;
 mod export;
 mod trust;
+mod unusual;
 
 use crate::http::route::Route;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    [caller::routes(), export::routes(), trust::routes()].into_iter().flatten().collect()
+    [caller::routes(), export::routes(), trust::routes(), unusual::routes()]
+        .into_iter()
+        .flatten()
+        .collect()
 }

@@ -1,0 +1,42 @@
+// Asks the server for the hours with unusually many or few records, and assigns them to bars.
+
+import { parseMoment, type Question, selectionOf } from '../question/question'
+import type { Episode, Source } from '../Source'
+import type { Answer } from '../useAnswer'
+import type { Bar, Bars } from './bars'
+
+/** Slight differences occur every few days, so they would mark all longer bars. */
+const SLIGHT_BAR_MS_MAX = 86_400_000
+
+export async function loadEpisodes(
+  source: Source,
+  question: Question,
+  { selection, collection }: Answer,
+  { bars, last }: Bars,
+  signal: AbortSignal,
+): Promise<Episode[]> {
+  // Time after the state that is shown is not silence.
+  const changed = selection.as_of ?? collection.last_changed_at ?? collection.created_at
+  const present = question.time ? Date.now() : Date.parse(changed)
+  const end = question.to ? Date.parse(parseMoment(question.to)) : last
+  const body = {
+    ...selection,
+    // The server learns from the records before the range.
+    filter: selectionOf({ ...question, from: '', to: '' }).filter,
+    time: question.time || undefined,
+    since: new Date(bars[0]?.start ?? last).toISOString(),
+    until: new Date(Math.min(end, present)).toISOString(),
+  }
+  return source.unusual(body, signal)
+}
+
+/** Adds to each bar an episode that overlaps it, if possible a strong one. */
+export function withEpisodes(bars: Bar[], episodes: Episode[]): Bar[] {
+  return bars.map(bar => {
+    const within = episodes.filter(
+      it => Date.parse(it.from) < bar.end && Date.parse(it.to) > bar.start,
+    )
+    const slight = bar.end - bar.start <= SLIGHT_BAR_MS_MAX ? within[0] : undefined
+    return { ...bar, episode: within.find(it => it.strong) ?? slight }
+  })
+}

@@ -1,0 +1,167 @@
+//! Scores the detector on the Numenta Anomaly Benchmark (NAB), in its standard profile:
+//!
+//! ```text
+//! git clone https://github.com/numenta/NAB
+//! cargo run -p blockdb-unusual --example nab -- NAB
+//! ```
+//!
+//! The scoring is that of Lavin and Ahmad, "Evaluating Real-time Anomaly Detection Algorithms" (2015). To check it, add the
+//! name and the threshold of a detector whose results NAB publishes, such as `numenta 0.5421876907348634`.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::Path;
+
+use blockdb::Timestamp;
+use blockdb::disk::found::read_found;
+use blockdb::host::Host;
+use blockdb_unusual::{Detector, Finding, Quantity};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// The cost of a false detection. A missed window costs 1, and a detection at the start of a window earns 1.
+const FALSE_COST: f64 = 0.11;
+/// The first 15 % of a series are not scored, but at most this many rows.
+const PROBATION_MAX: usize = 750;
+
+/// A series with the first and the last row of each labelled anomaly.
+struct Series {
+    name: String,
+    rows: Vec<(i64, f64)>,
+    windows: Vec<(usize, usize)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Score {
+    points: f64,
+    windows: usize,
+    found: usize,
+    false_detections: usize,
+}
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (root, published) = match &arguments[..] {
+        [root] => (Path::new(root), None),
+        [root, name, threshold] => (Path::new(root), Some((name, threshold.parse::<f64>()?))),
+        _ => return Err("usage: nab FOLDER_OF_NAB [DETECTOR THRESHOLD]".into()),
+    };
+    let all = read_series(root)?;
+    if let Some((name, threshold)) = published {
+        let detections = all.iter().map(|series| read_detections(root, series, name, threshold));
+        print_scores(name, &all, &detections.collect::<Result<Vec<_>>>()?);
+        return Ok(());
+    }
+    let episodes = all.iter().map(|series| detect(series, |finding| finding.is_new));
+    print_scores("the first finding of each episode", &all, &episodes.collect::<Vec<_>>());
+    let mut strong: Vec<_> = all.iter().map(|it| detect(it, |finding| finding.is_strong)).collect();
+    for rows in &mut strong {
+        *rows = rows.chunk_by(|row, next| row + 1 == *next).map(|run| run[0]).collect();
+    }
+    print_scores("only strong findings", &all, &strong);
+    Ok(())
+}
+
+/// The rows that have a wanted finding.
+fn detect(series: &Series, is_wanted: fn(Finding) -> bool) -> Vec<usize> {
+    let begun_s = series.rows.first().map_or(0, |(at_s, _)| *at_s);
+    let mut detector = Detector::new(Quantity::Level { rise_min: 0.0 }, begun_s);
+    let findings = series.rows.iter().map(|(at_s, value)| detector.observe(*at_s, *value));
+    findings.enumerate().filter(|(_, it)| it.is_some_and(is_wanted)).map(|(row, _)| row).collect()
+}
+
+/// The setting was chosen on the first, third, fifth … series in the order of their paths.
+fn print_scores(title: &str, all: &[Series], detections: &[Vec<usize>]) {
+    println!("{title}");
+    for (part, skipped, step) in [("chosen on", 0, 2), ("held out", 1, 2), ("all", 0, 1)] {
+        let mut score = Score::default();
+        let chosen = all.iter().zip(detections).skip(skipped).step_by(step);
+        let count = chosen.map(|(series, rows)| score.add(series, rows)).count();
+        let Score { points, windows, found, false_detections } = score;
+        // No detection scores 0, and a perfect detector 100.
+        let normalised = 50.0 * (points / windows as f64 + 1.0);
+        println!(
+            "  {part:9} {count} series: score {normalised:5.2}, {found} of {windows} anomalies, \
+             {false_detections} false detections"
+        );
+    }
+}
+
+/// Falls from almost 1 at the start of a window (-1) through 0 at its end to -1 far after it.
+fn weight(position: f64) -> f64 {
+    if position > 3.0 { -1.0 } else { 2.0 / (1.0 + (5.0 * position).exp()) - 1.0 }
+}
+
+impl Score {
+    fn add(&mut self, series: &Series, detections: &[usize]) {
+        let probation = (series.rows.len() * 15 / 100).min(PROBATION_MAX);
+        let mut earned = BTreeMap::new();
+        for &row in detections.iter().filter(|row| **row >= probation) {
+            match series.windows.iter().rfind(|(first, _)| *first <= row) {
+                Some(&(first, last)) if row <= last => {
+                    let position = -((last + 1 - row) as f64) / (last + 1 - first) as f64;
+                    // Only the first detection in a window counts.
+                    earned.entry(first).or_insert(weight(position) / weight(-1.0));
+                }
+                before => {
+                    let after = |&(first, last): &(usize, usize)| {
+                        weight((row - last) as f64 / (last - first) as f64)
+                    };
+                    self.points += FALSE_COST * before.map_or(-1.0, after);
+                    self.false_detections += 1;
+                }
+            }
+        }
+        let missed = series.windows.len() - earned.len();
+        self.points += earned.values().sum::<f64>() - missed as f64;
+        self.windows += series.windows.len();
+        self.found += earned.len();
+    }
+}
+
+fn read(path: &Path) -> Result<String> {
+    let bytes = read_found(&*Host::real().vfs, path, usize::MAX)?;
+    Ok(String::from_utf8(bytes.ok_or_else(|| format!("{} is missing", path.display()))?)?)
+}
+
+/// Parses a time such as `2014-04-10 07:15:00`.
+fn seconds(text: &str) -> Result<i64> {
+    Ok(Timestamp::parse(&format!("{}Z", text.replace(' ', "T")))?.micros() / 1_000_000)
+}
+
+fn read_series(root: &Path) -> Result<Vec<Series>> {
+    let labels = read(&root.join("labels/combined_windows.json"))?;
+    let labels: BTreeMap<String, Vec<(String, String)>> = serde_json::from_str(&labels)?;
+    let mut all = Vec::new();
+    for (name, labelled) in labels {
+        let mut rows = Vec::new();
+        for line in read(&root.join("data").join(&name))?.lines().skip(1) {
+            let (time, value) = line.split_once(',').ok_or("a row has no value")?;
+            rows.push((seconds(time)?, value.parse()?));
+        }
+        let row_of = |time: &str| -> Result<usize> {
+            let wanted_s = seconds(time)?;
+            Ok(rows.iter().position(|(at_s, _)| *at_s == wanted_s).ok_or("a label has no row")?)
+        };
+        let windows = labelled.iter().map(|(first, last)| Ok((row_of(first)?, row_of(last)?)));
+        let windows = windows.collect::<Result<_>>()?;
+        all.push(Series { name, rows, windows });
+    }
+    Ok(all)
+}
+
+/// The rows in which the published score of `detector` reaches `threshold`.
+fn read_detections(root: &Path, of: &Series, detector: &str, threshold: f64) -> Result<Vec<usize>> {
+    let name = of.name.replace('/', &format!("/{detector}_"));
+    let text = read(&root.join("results").join(detector).join(name))?;
+    let mut lines = text.lines().map(|line| line.split(','));
+    let column = lines.next().and_then(|mut names| names.position(|name| name == "anomaly_score"));
+    let mut rows = Vec::new();
+    for (row, mut cells) in lines.enumerate() {
+        let score = column.and_then(|column| cells.nth(column)).ok_or("a row has no score")?;
+        if score.parse::<f64>()? >= threshold {
+            rows.push(row);
+        }
+    }
+    Ok(rows)
+}

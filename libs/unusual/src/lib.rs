@@ -1,0 +1,22 @@
+//! Learns the usual rhythm of requests and records, and finds unusual activity. `docs/operate/unusual.md` describes the
+//! method and its results.
+//!
+//! ```text
+//!   counts of a server, every five minutes ──▶ Watch ───┐
+//!   groups of `aggregate`, per hour ─────────▶ stored ──┼─▶ one Detector per series ──▶ Finding
+//!   the series of NAB ───────────────────────▶ example ─┘
+//! ```
+//!
+//! Nothing here reads a clock, a file or a random number. So equal input gives equal findings.
+
+mod detector;
+pub mod stored;
+mod watch;
+
+pub use detector::{Detector, Finding, LEARNING_DAYS, Quantity};
+pub use watch::{Activity, Incident, Measure, STEP_S, SUBJECTS_MAX, Subject, Watch};
+
+const HOUR_S: i64 = 3600;
+const DAY_S: i64 = 24 * HOUR_S;
+const WEEK_S: i64 = 7 * DAY_S;
+const SECOND_US: i64 = 1_000_000;

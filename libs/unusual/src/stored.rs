@@ -1,0 +1,222 @@
+//! Finds the hours in which a collection has unusually many or few records. One call of `aggregate` counts the records per
+//! hour, so this works with folders and with servers. Each group is then replayed through a [`Detector`].
+
+use std::collections::BTreeMap;
+
+use blockdb::{Aggregate, Code, Collection, Error, Period, Result, Timestamp, Value, doc};
+
+use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity};
+use crate::{HOUR_S, SECOND_US};
+
+/// A strong rise has at least 100 more records in an hour than is ordinary.
+const RECORDS: Quantity = Quantity::Count { step_s: HOUR_S as u32, rise_min: 100.0 };
+/// A group with fewer records in total cannot differ from chance.
+const RECORDS_MIN: u64 = 16;
+const LEARNING_HOURS: i64 = LEARNING_DAYS * 24;
+/// A detector remembers five weeks, so earlier hours hardly change a finding.
+const MEMORY_HOURS: i64 = 5 * 7 * 24;
+/// The hours of all groups together. Replaying them takes some seconds.
+const HOURS_MAX: u64 = 5_000_000;
+/// A drop lasts while an hour has at most this share of the usual records.
+const DROP_SHARE: f64 = 0.1;
+
+/// The records to judge.
+#[derive(Clone, Debug, Default)]
+pub struct Question {
+    /// The records and their groups. Only `filter`, `by`, `time`, `all_revisions` and the moment may be set.
+    pub records: Aggregate,
+    /// Earlier hours are only learned.
+    pub since: Option<Timestamp>,
+    /// The end of the last hour to judge. The default is the hour of the newest record.
+    pub until: Option<Timestamp>,
+}
+
+/// Consecutive hours in which a group has unusually many or few records.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Episode {
+    /// The values of the group, as `aggregate` returns them. Null without `by`.
+    pub by: Value,
+    /// The start of the first hour.
+    pub from: Timestamp,
+    /// The end of the last hour.
+    pub to: Timestamp,
+    /// The number of records.
+    pub seen: u64,
+    /// The usual number in these hours.
+    pub usual: u64,
+    /// Whether a server would raise an alert for such a difference.
+    pub is_strong: bool,
+}
+
+/// The answer to a [`Question`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Judgement {
+    /// The hours from the first record to the end.
+    pub history_hours: u64,
+    /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`].
+    pub judged_hours: u64,
+    /// The number of groups.
+    pub groups: u64,
+    /// The episodes, ordered by their start.
+    pub episodes: Vec<Episode>,
+}
+
+/// The number of records of one group in each hour that has any.
+struct Series {
+    by: Value,
+    counts: BTreeMap<i64, u64>,
+}
+
+/// The hours to replay, numbered since 1970.
+#[derive(Clone, Copy)]
+struct Replay {
+    first: i64,
+    /// The first hour whose findings are returned.
+    judged: i64,
+    last: i64,
+    /// Whether no more records can arrive in the last hour. Otherwise it can only have too many.
+    is_complete: bool,
+}
+
+/// An [`Episode`] that can still grow.
+struct Growing {
+    first: i64,
+    end: i64,
+    seen: u64,
+    usual: f64,
+    is_rise: bool,
+    is_strong: bool,
+}
+
+fn hour_of(time: Timestamp) -> i64 {
+    time.micros().div_euclid(HOUR_S * SECOND_US)
+}
+
+fn start_of(hour: i64) -> Timestamp {
+    Timestamp::from_micros(hour * HOUR_S * SECOND_US)
+}
+
+/// Judges the records of `collection`. Records without a time are ignored. Fails like `aggregate`, and with `too_large` if
+/// the groups have too many hours together.
+pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
+    let all = count(collection, question)?;
+    let hours = || all.iter().flat_map(|series| series.counts.keys().copied());
+    let (Some(oldest), Some(newest)) = (hours().min(), hours().max()) else {
+        return Ok(Judgement::default());
+    };
+    // `until` can be the last moment of an hour, or the first one after it.
+    let after = |until: Timestamp, us| hour_of(Timestamp::from_micros(until.micros() + us));
+    let last = question.until.map_or(newest, |until| after(until, -1));
+    let is_complete = question.until.is_some_and(|until| after(until, 1) > last);
+    let judged = question.since.map_or(oldest, hour_of).max(oldest + LEARNING_HOURS);
+    let replay = Replay { first: oldest.max(judged - MEMORY_HOURS), judged, last, is_complete };
+    let hours_from = |first: i64| (last + 1 - first).max(0).unsigned_abs();
+    let mut judgement = Judgement {
+        history_hours: hours_from(oldest),
+        judged_hours: hours_from(judged),
+        groups: all.len() as u64,
+        episodes: Vec::new(),
+    };
+    if judgement.judged_hours == 0 {
+        return Ok(judgement);
+    }
+
+    let is_large = |series: &&Series| series.counts.values().sum::<u64>() >= RECORDS_MIN;
+    let large: Vec<&Series> = all.iter().filter(is_large).collect();
+    let (groups, hours) = (large.len() as u64, hours_from(replay.first));
+    if groups.saturating_mul(hours) > HOURS_MAX {
+        let detail = format!(
+            "too many hours to judge: {hours} in each of {groups} groups, the limit is {HOURS_MAX} in total; \
+             use a later start, a filter, or a field with fewer values"
+        );
+        return Err(Error::new(Code::TooLarge, detail));
+    }
+    for series in large {
+        blockdb::host::supervision::check_now()?;
+        judgement.episodes.extend(series.episodes(replay));
+    }
+    judgement.episodes.sort_by_key(|episode| episode.from);
+    Ok(judgement)
+}
+
+fn count(collection: &Collection, question: &Question) -> Result<Vec<Series>> {
+    let mut query = question.records.clone().per(Period::Hour);
+    // Commit times are ordered, so the engine can skip older records.
+    if let Some(since) = question.since.filter(|_| query.time.is_none()) {
+        let first = start_of(hour_of(since) - MEMORY_HOURS);
+        query.filter =
+            doc! { "$and": [query.filter], "$time": { "$gte": first } }.try_to_object()?;
+    }
+    let mut all: Vec<Series> = Vec::new();
+    // The groups are ordered by their values, and then by their time.
+    for group in collection.aggregate(&query)? {
+        let time = group.get("time")?.unwrap_or_default();
+        let Some(time) = time.as_str().map(Timestamp::parse).transpose()? else { continue };
+        let Some(Value::Int(count)) = group.get("count")? else {
+            return Err(Error::new(Code::Internal, "a group of the aggregation has no count"));
+        };
+        let by = group.get("by")?.unwrap_or_default();
+        let (hour, count) = (hour_of(time), count.unsigned_abs());
+        match all.last_mut().filter(|series| series.by == by) {
+            Some(series) => _ = series.counts.insert(hour, count),
+            None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
+        }
+    }
+    Ok(all)
+}
+
+impl Series {
+    fn count(&self, hour: i64) -> u64 {
+        self.counts.get(&hour).copied().unwrap_or(0)
+    }
+
+    fn episodes(&self, replay: Replay) -> Vec<Episode> {
+        let mut detector = Detector::new(RECORDS, replay.first * HOUR_S);
+        let mut found: Vec<Growing> = Vec::new();
+        for hour in replay.first..=replay.last {
+            let (count, is_open) =
+                (self.count(hour) as f64, hour == replay.last && !replay.is_complete);
+            let finding = detector.observe(hour * HOUR_S, count);
+            let usual = |hour: i64| detector.usual(hour * HOUR_S).unwrap_or(0.0);
+            if let Some(finding) = finding.filter(|it| !is_open || it.seen > it.usual) {
+                begin(&mut found, &finding);
+            } else {
+                // The detector gets used to a silence, but the episode lasts until records arrive again.
+                let is_drop = |it: &Growing| it.end == hour && it.is_strong && !it.is_rise;
+                if !found.last().is_some_and(is_drop) || count > DROP_SHARE * usual(hour) {
+                    continue;
+                }
+            }
+            let episode = found.last_mut().expect("an episode was begun or continues");
+            for added in episode.end..=hour {
+                episode.seen += self.count(added);
+                episode.usual += usual(added);
+            }
+            episode.end = hour + 1;
+        }
+        let judged = found.into_iter().filter(|it| it.end > replay.judged);
+        let episode = |it: Growing| Episode {
+            by: self.by.clone(),
+            from: start_of(it.first),
+            to: start_of(it.end),
+            seen: it.seen,
+            usual: it.usual.round() as u64,
+            is_strong: it.is_strong,
+        };
+        judged.map(episode).collect()
+    }
+}
+
+/// Makes the last episode of `found` the one of `finding`. A finding continues an episode that it touches, if both have the
+/// same direction and strength.
+fn begin(found: &mut Vec<Growing>, finding: &Finding) {
+    let (mut first, is_rise) = (finding.from_s.div_euclid(HOUR_S), finding.seen > finding.usual);
+    if let Some(last) = found.last().filter(|last| last.end >= first) {
+        if (last.is_rise, last.is_strong) == (is_rise, finding.is_strong) {
+            return;
+        }
+        first = last.end;
+    }
+    let is_strong = finding.is_strong;
+    found.push(Growing { first, end: first, seen: 0, usual: 0.0, is_rise, is_strong });
+}

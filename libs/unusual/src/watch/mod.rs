@@ -1,0 +1,192 @@
+//! Watches the activity of the collections and tokens of a server. The server supplies the counts and the time.
+
+mod incident;
+mod saved;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+pub use self::incident::Incident;
+use crate::detector::{Detector, Quantity};
+use crate::{HOUR_S, WEEK_S};
+
+/// The length of a step in seconds.
+pub const STEP_S: i64 = 300;
+/// The number of watched collections, and that of watched tokens. Each needs at most 20 KiB.
+pub const SUBJECTS_MAX: usize = 500;
+/// A subject without activity for this time is forgotten. Its detectors know only zeros by then.
+const IDLE_S_MAX: i64 = 4 * WEEK_S;
+/// An incident ends this long after its last finding. Long drops are only searched once an hour.
+const HOLD_S: i64 = HOUR_S + STEP_S;
+/// The mean latency of fewer requests depends too much on a single one.
+const TIMED_MIN: u64 = 20;
+/// Incidents that the text of the alert describes.
+const DESCRIBED_MAX: usize = 5;
+
+/// The owner of some series.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// The collection with this name.
+    Collection(String),
+    /// The token or the user with this name.
+    Token(String),
+    /// All clients without a valid token.
+    Anonymous,
+}
+
+/// One series of a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// The number of writes.
+    Writes,
+    /// The number of reads.
+    Reads,
+    /// The size of responses in KiB. One read can return a whole collection.
+    Sent,
+    /// The number of refused requests.
+    Refusals,
+    /// The mean time of a request in milliseconds.
+    Latency,
+}
+
+impl Measure {
+    const ALL: [Measure; 5] =
+        [Measure::Writes, Measure::Reads, Measure::Sent, Measure::Refusals, Measure::Latency];
+
+    fn quantity(self) -> Quantity {
+        let count = |rise_min| Quantity::Count { step_s: STEP_S as u32, rise_min };
+        match self {
+            Measure::Writes | Measure::Reads => count(1000.0),
+            Measure::Sent => count(10.0 * 1024.0),
+            Measure::Refusals => count(100.0),
+            Measure::Latency => Quantity::Level { rise_min: 50.0 },
+        }
+    }
+}
+
+/// The activity of a subject in one step. `None` means that a count was not observed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// The number of writes.
+    pub writes: Option<u64>,
+    /// The number of reads.
+    pub reads: Option<u64>,
+    /// The size of responses.
+    pub sent_bytes: Option<u64>,
+    /// The number of refused requests.
+    pub refusals: Option<u64>,
+    /// The number of requests whose time was measured.
+    pub timed: u64,
+    /// Their total time in microseconds.
+    pub timed_us: u64,
+}
+
+impl Activity {
+    fn value(&self, measure: Measure) -> Option<f64> {
+        match measure {
+            Measure::Writes => self.writes.map(|count| count as f64),
+            Measure::Reads => self.reads.map(|count| count as f64),
+            Measure::Sent => self.sent_bytes.map(|bytes| bytes as f64 / 1024.0),
+            Measure::Refusals => self.refusals.map(|count| count as f64),
+            Measure::Latency => {
+                (self.timed >= TIMED_MIN).then(|| self.timed_us as f64 / self.timed as f64 / 1000.0)
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        let counts = [self.writes, self.reads, self.sent_bytes, self.refusals];
+        counts.into_iter().flatten().all(|count| count == 0)
+    }
+}
+
+/// The state of one subject. Its arrays have the order of [`Measure::ALL`].
+#[derive(Debug, Default)]
+struct Watched {
+    /// The last step with activity.
+    active_s: i64,
+    detectors: [Option<Detector>; Measure::ALL.len()],
+    /// The last incident of each series, and the end of its last finding.
+    incidents: [Option<(Incident, i64)>; Measure::ALL.len()],
+}
+
+/// All that a server has learned about usual activity.
+#[derive(Debug, Default)]
+pub struct Watch {
+    subjects: BTreeMap<Subject, Watched>,
+}
+
+impl Watch {
+    /// Judges and learns the activity in the step that begins at `at_s`. Returns the incidents that begin with it.
+    ///
+    /// A subject is watched from its first activity, if [`Watch::has_room`]. From then on, the caller must also pass its
+    /// steps without activity.
+    pub fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
+        let (is_idle, mut begun) = (activity.is_idle(), Vec::new());
+        if !is_idle && !self.subjects.contains_key(subject) && self.has_room(subject) {
+            self.subjects.insert(subject.clone(), Watched::default());
+        }
+        let Some(watched) = self.subjects.get_mut(subject) else { return begun };
+        if !is_idle {
+            watched.active_s = at_s;
+        }
+        let series = watched.detectors.iter_mut().zip(&mut watched.incidents);
+        for (measure, (detector, last)) in Measure::ALL.into_iter().zip(series) {
+            let Some(value) = activity.value(measure) else { continue };
+            let detector = detector.get_or_insert_with(|| Detector::new(measure.quantity(), at_s));
+            let Some(finding) = detector.observe(at_s, value) else { continue };
+            // Fewer refusals are not a problem, and fewer responses are reported as fewer reads.
+            let is_rise = finding.seen > finding.usual;
+            if !finding.is_strong
+                || !(is_rise || matches!(measure, Measure::Writes | Measure::Reads))
+            {
+                continue;
+            }
+            let mut incident = Incident { subject: subject.clone(), measure, finding };
+            match last.take().filter(|(_, until_s)| is_recent(*until_s, at_s)) {
+                None => begun.push(incident.clone()),
+                // A rise is described by its peak, and not by its end.
+                Some((peak, _)) if is_rise && peak.finding.seen > finding.seen => incident = peak,
+                Some(_) => {}
+            }
+            *last = Some((incident, at_s + STEP_S));
+        }
+        begun
+    }
+
+    /// Whether `subject` is watched, or fewer than [`SUBJECTS_MAX`] of its kind are.
+    pub fn has_room(&self, subject: &Subject) -> bool {
+        let kind = std::mem::discriminant(subject);
+        let of_kind = self.subjects().filter(|it| std::mem::discriminant(*it) == kind);
+        self.subjects.contains_key(subject) || of_kind.count() < SUBJECTS_MAX
+    }
+
+    /// The watched subjects.
+    pub fn subjects(&self) -> impl Iterator<Item = &Subject> {
+        self.subjects.keys()
+    }
+
+    /// Forgets the subjects that have been idle for four weeks, and those for which `exists` returns false.
+    pub fn forget(&mut self, now_s: i64, exists: impl Fn(&Subject) -> bool) {
+        self.subjects.retain(|subject, it| now_s - it.active_s < IDLE_S_MAX && exists(subject));
+    }
+
+    /// The text of the alert, if an incident has not ended.
+    pub fn complaint(&self, now_s: i64) -> Option<String> {
+        let all = self.subjects.values().flat_map(|watched| watched.incidents.iter().flatten());
+        let mut current = all.filter(|(_, until_s)| is_recent(*until_s, now_s));
+        let described = current.by_ref().take(DESCRIBED_MAX);
+        let mut texts: Vec<String> = described.map(|(incident, _)| incident.to_string()).collect();
+        match current.count() {
+            0 => {}
+            more => texts.push(format!("{more} more are in the log")),
+        }
+        (!texts.is_empty()).then(|| texts.join("; "))
+    }
+}
+
+/// Whether an incident lasts at `now_s`. It also ends if the clock is set back by more than [`HOLD_S`].
+fn is_recent(until_s: i64, now_s: i64) -> bool {
+    (now_s - until_s).abs() < HOLD_S
+}

@@ -1,0 +1,149 @@
+//! Counts the requests of each token and collection, for the alert `unusual`. A request costs at most two lookups and a few
+//! atomic additions. `jobs/unusual` takes the counts every five minutes.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use blockdb_unusual::{Activity, SUBJECTS_MAX, Subject};
+
+use crate::requests::front::{Kind, Outcome};
+
+/// The watched tokens, and as many new ones. An identity provider can have any number of users.
+const TOKENS_MAX: usize = 2 * SUBJECTS_MAX;
+
+/// The counts of one subject in the current step.
+#[derive(Debug, Default)]
+struct Tally {
+    writes: AtomicU64,
+    reads: AtomicU64,
+    sent_bytes: AtomicU64,
+    refusals: AtomicU64,
+    timed_us: AtomicU64,
+}
+
+impl Tally {
+    fn take(&self) -> Activity {
+        let take = |count: &AtomicU64| count.swap(0, Relaxed);
+        let (writes, reads) = (take(&self.writes), take(&self.reads));
+        Activity {
+            writes: Some(writes),
+            reads: Some(reads),
+            sent_bytes: Some(take(&self.sent_bytes)),
+            refusals: Some(take(&self.refusals)),
+            timed: writes + reads,
+            timed_us: take(&self.timed_us),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Tallies(RwLock<HashMap<String, Arc<Tally>>>);
+
+impl Tallies {
+    fn get(&self, name: &str) -> Option<Arc<Tally>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    }
+
+    fn add(&self, name: &str) -> Option<Arc<Tally>> {
+        let mut tallies = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        (tallies.len() < TOKENS_MAX).then(|| tallies.entry(name.to_owned()).or_default().clone())
+    }
+
+    fn take(&self, subject: fn(String) -> Subject) -> Vec<(Subject, Activity)> {
+        let tallies = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        tallies.iter().map(|(name, tally)| (subject(name.clone()), tally.take())).collect()
+    }
+
+    fn set(&self, names: Vec<&String>) {
+        let mut tallies = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let kept = |name: &String| (name.clone(), tallies.get(name).cloned().unwrap_or_default());
+        *tallies = names.into_iter().map(kept).collect();
+    }
+}
+
+/// The counts of a server.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    tokens: Tallies,
+    /// Only the watched collections, because a request can contain any name.
+    collections: Tallies,
+    anonymous: Arc<Tally>,
+}
+
+impl Traffic {
+    /// Returns the counts since the last call.
+    pub fn take(&self) -> Vec<(Subject, Activity)> {
+        let mut all = self.tokens.take(Subject::Token);
+        all.extend(self.collections.take(Subject::Collection));
+        all.push((Subject::Anonymous, self.anonymous.take()));
+        all
+    }
+
+    /// Counts for these subjects from now on, and for new tokens.
+    pub fn count_for<'s>(&self, subjects: impl Iterator<Item = &'s Subject>) {
+        let (mut tokens, mut collections) = (Vec::new(), Vec::new());
+        for subject in subjects {
+            match subject {
+                Subject::Token(name) => tokens.push(name),
+                Subject::Collection(name) => collections.push(name),
+                Subject::Anonymous => {}
+            }
+        }
+        self.tokens.set(tokens);
+        self.collections.set(collections);
+    }
+}
+
+/// The subjects for which one request counts.
+#[derive(Debug, Default)]
+pub struct Account {
+    caller: OnceLock<Option<Arc<Tally>>>,
+    collection: OnceLock<Option<Arc<Tally>>>,
+}
+
+impl Account {
+    /// Names the collection of the request. Only the first call has an effect.
+    pub fn set_collection(&self, traffic: &Traffic, name: &str) {
+        self.collection.get_or_init(|| traffic.collections.get(name));
+    }
+
+    /// Names the caller. `None` is a client without a valid token. Only the first call has an effect.
+    pub fn set_caller(&self, traffic: &Traffic, name: Option<&str>) {
+        self.caller.get_or_init(|| match name {
+            Some(name) => traffic.tokens.get(name).or_else(|| traffic.tokens.add(name)),
+            None => Some(traffic.anonymous.clone()),
+        });
+    }
+
+    fn tallies(&self) -> impl Iterator<Item = &Arc<Tally>> {
+        [self.caller.get(), self.collection.get()].into_iter().flatten().flatten()
+    }
+
+    /// Counts a request whose response begins after `took`.
+    pub fn count_request(&self, kind: Kind, outcome: Outcome, took: Duration) {
+        self.count_outcome(outcome);
+        for tally in self.tallies().filter(|_| outcome == Outcome::Ok) {
+            match kind {
+                Kind::Write => tally.writes.fetch_add(1, Relaxed),
+                Kind::Read => tally.reads.fetch_add(1, Relaxed),
+                Kind::Feed | Kind::Other => return,
+            };
+            tally.timed_us.fetch_add(took.as_micros() as u64, Relaxed);
+        }
+    }
+
+    /// Counts a refusal, which can also be the end of a stream.
+    pub fn count_outcome(&self, outcome: Outcome) {
+        if matches!(outcome, Outcome::Refused | Outcome::Limited) {
+            self.tallies().for_each(|tally| _ = tally.refusals.fetch_add(1, Relaxed));
+        }
+    }
+
+    /// Counts a part of the response.
+    pub fn count_sent(&self, bytes: usize) {
+        self.tallies().for_each(|tally| _ = tally.sent_bytes.fetch_add(bytes as u64, Relaxed));
+    }
+}
