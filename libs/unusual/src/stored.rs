@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use blockdb::host::supervision;
 use blockdb::{Aggregate, Code, Collection, Error, Period, Result, Timestamp, Value, doc};
 
 use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity};
@@ -132,8 +133,7 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
         return Err(Error::new(Code::TooLarge, detail));
     }
     for series in large {
-        blockdb::host::supervision::check_now()?;
-        judgement.episodes.extend(series.episodes(replay));
+        judgement.episodes.extend(series.episodes(replay)?);
     }
     judgement.episodes.sort_by_key(|episode| episode.from);
     Ok(judgement)
@@ -170,10 +170,12 @@ impl Series {
         self.counts.get(&hour).copied().unwrap_or(0)
     }
 
-    fn episodes(&self, replay: Replay) -> Vec<Episode> {
+    fn episodes(&self, replay: Replay) -> Result<Vec<Episode>> {
         let mut detector = Detector::new(RECORDS, replay.first * HOUR_S);
         let mut found: Vec<Growing> = Vec::new();
         for hour in replay.first..=replay.last {
+            // A server ends the question if its client has disconnected.
+            supervision::check_now()?;
             let (count, is_open) =
                 (self.count(hour) as f64, hour == replay.last && !replay.is_complete);
             let finding = detector.observe(hour * HOUR_S, count);
@@ -203,7 +205,7 @@ impl Series {
             usual: it.usual.round() as u64,
             is_strong: it.is_strong,
         };
-        judged.map(episode).collect()
+        Ok(judged.map(episode).collect())
     }
 }
 

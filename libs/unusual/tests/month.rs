@@ -1,5 +1,6 @@
 //! Simulates the traffic of a server from a seed: eight days to learn, and a month after them. Ordinary traffic must raise at
 //! most one alert, and incidents must be found. `BLOCKDB_MONTHS=100` simulates that many months, each with its own seed.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::f64::consts::TAU;
 

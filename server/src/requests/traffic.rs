@@ -1,7 +1,7 @@
 //! Counts the requests of each token and collection, for the alert `unusual`. A request costs at most two lookups and a few
 //! atomic additions. `jobs/unusual` takes the counts every five minutes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -57,10 +57,13 @@ impl Tallies {
         tallies.iter().map(|(name, tally)| (subject(name.clone()), tally.take())).collect()
     }
 
-    fn set(&self, names: Vec<&String>) {
+    fn set(&self, names: HashSet<&String>) {
         let mut tallies = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let kept = |name: &String| (name.clone(), tallies.get(name).cloned().unwrap_or_default());
-        *tallies = names.into_iter().map(kept).collect();
+        // A request that still runs, such as a feed, continues to count in its tally.
+        tallies.retain(|name, tally| names.contains(name) || Arc::strong_count(tally) > 1);
+        for name in names {
+            tallies.entry(name.clone()).or_default();
+        }
     }
 }
 
@@ -84,11 +87,11 @@ impl Traffic {
 
     /// Counts for these subjects from now on, and for new tokens.
     pub fn count_for<'s>(&self, subjects: impl Iterator<Item = &'s Subject>) {
-        let (mut tokens, mut collections) = (Vec::new(), Vec::new());
+        let (mut tokens, mut collections) = (HashSet::new(), HashSet::new());
         for subject in subjects {
             match subject {
-                Subject::Token(name) => tokens.push(name),
-                Subject::Collection(name) => collections.push(name),
+                Subject::Token(name) => _ = tokens.insert(name),
+                Subject::Collection(name) => _ = collections.insert(name),
                 Subject::Anonymous => {}
             }
         }

@@ -13,7 +13,7 @@ use crate::{HOUR_S, WEEK_S};
 
 /// The length of a step in seconds.
 pub const STEP_S: i64 = 300;
-/// The number of watched collections, and that of watched tokens. Each needs at most 20 KiB.
+/// The number of watched collections, and that of watched tokens. Each needs about 20 KiB.
 pub const SUBJECTS_MAX: usize = 500;
 /// A subject without activity for this time is forgotten. Its detectors know only zeros by then.
 const IDLE_S_MAX: i64 = 4 * WEEK_S;
