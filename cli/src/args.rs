@@ -270,6 +270,7 @@ To keep this database, name a new folder with --db.")]
     /// Show counts, sums and other values for groups of records
     Aggregate(aggregate::Aggregate),
     /// Show the hours with unusually many or few records
+    #[cfg(feature = "server")]
     Unusual(crate::commands::records::unusual::Unusual),
     /// Run SQL, or serve the PostgreSQL protocol (needs blockdb-sql)
     Sql(sql::Sql),

@@ -44,6 +44,7 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Find(args) => args.run(cli, output),
         Command::Count(args) => args.run(cli, output),
         Command::Aggregate(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
         Command::Unusual(args) => args.run(cli, output),
         Command::Sql(args) => args.run(cli),
         Command::Watch(args) => args.run(cli, output),

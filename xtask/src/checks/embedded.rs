@@ -50,6 +50,7 @@ const VARIANTS: [Variant; 4] = [
             "blockdb_postgres",
             "blockdb_server",
             "blockdb_storage",
+            "blockdb_unusual",
         ],
     },
     // Packages for phones have only the feature `client`. The part `sql` checks the engine with only this feature.

@@ -12,6 +12,7 @@ pub mod sql;
 #[cfg(feature = "server")]
 pub mod trace;
 pub mod txn;
+#[cfg(feature = "server")]
 pub mod unusual;
 pub mod watch;
 pub mod write;
