@@ -112,7 +112,7 @@ fn overview(root: &Command) -> StyledStr {
         }
     }
     let usage = "blockdb [--db PATH|URL] [--output json] COMMAND ...";
-    lines.push(format!("\n{heading}Usage:{heading:#} {usage}\n{MORE_HELP}"));
+    lines.push(format!("{heading}Usage:{heading:#} {usage}\n{MORE_HELP}"));
     lines.join("\n").into()
 }
 

@@ -144,8 +144,9 @@ fn the_file_is_encrypted_with_the_database_and_replaced_if_it_is_damaged() {
         let file = path(served.db.database());
         let mut bytes = std::fs::read(&file).unwrap();
         assert_eq!(bytes.windows(6).any(|text| text == b"events"), name == "plain");
-        let middle = bytes.len() / 2;
-        bytes[middle..middle + 64].fill(0x55);
+        // Parts of an encrypted file are unused, so most of it is overwritten.
+        let kept = bytes.len() / 8;
+        bytes[kept..].fill(0x55);
         std::fs::write(&file, bytes).unwrap();
         let served = restart(served);
         assert_eq!(served.watched(), []);
