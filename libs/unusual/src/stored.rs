@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use blockdb::host::supervision;
 use blockdb::{Aggregate, Code, Collection, Error, Period, Result, Timestamp, Value, doc};
 
-use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity};
+use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity, is_chance};
 use crate::{HOUR_S, SECOND_US};
 
 /// A strong rise has at least 100 more records in an hour than is ordinary.
@@ -197,6 +197,8 @@ impl Series {
             episode.end = hour + 1;
         }
         let judged = found.into_iter().filter(|it| it.end > replay.judged);
+        // The sum of the usual hours can be nearer to the records than the detector expected.
+        let judged = judged.filter(|it| it.is_strong || !is_chance(it.seen as f64, it.usual));
         let episode = |it: Growing| Episode {
             by: self.by.clone(),
             from: start_of(it.first),

@@ -290,7 +290,7 @@ impl Detector {
 
     fn is_noise(&self, Finding { seen, usual, .. }: &Finding) -> bool {
         let is_count = matches!(self.quantity, Quantity::Count { .. });
-        is_count && (seen - usual).abs() <= NOISE * seen.max(*usual).sqrt()
+        is_count && is_chance(*seen, *usual)
     }
 
     /// Appends the state to `out`.
@@ -325,4 +325,9 @@ impl Detector {
             expected,
         })
     }
+}
+
+/// Whether chance explains the difference between two counts.
+pub(crate) fn is_chance(seen: f64, usual: f64) -> bool {
+    (seen - usual).abs() <= NOISE * seen.max(usual).sqrt()
 }
