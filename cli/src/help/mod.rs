@@ -27,7 +27,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
-        "import export follow compare insert put txn get scan find search count aggregate sql history diff trace watch",
+        "import export follow compare insert put txn get scan find search count aggregate unusual sql history diff trace watch",
     ),
     (
         "Proofs",
@@ -100,7 +100,7 @@ fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
 /// The text of `blockdb --help`. clap would list all commands under one heading.
 fn overview(root: &Command) -> StyledStr {
     let (heading, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-    let mut lines = vec![about(root), format!("\n{heading}Start here:{heading:#}\n{FIRST_STEPS}")];
+    let mut lines = vec![about(root), format!("{heading}Start here:{heading:#}\n{FIRST_STEPS}")];
     for (title, names) in HEADINGS {
         let mut commands = commands_of(root, names).peekable();
         if commands.peek().is_some() {
