@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Each leaf is a row, and each row has a code. Codes have the order of their values. A code stands for a number on a scale
-//! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code [`OTHER`]. Its
+//! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code `OTHER`. Its
 //! record must be read, so a column never changes a result.
 //!
 //! Columns decide nothing themselves. They call the code for records once for each different value, or for the few values
