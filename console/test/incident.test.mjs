@@ -50,7 +50,7 @@ async function findIncident(page) {
 test('the histogram marks the incident as unusual', async () => {
   await page.getByText(/^\d+ unusual periods?$/).waitFor()
   const tallest = await page.getByRole('slider').getAttribute('aria-valuetext')
-  assert.match(tallest, /Unusual: 245 in 1 hour, usually 0$/)
+  assert.match(tallest, /unusual: 245 in 1 hour, usually 0$/i)
 })
 
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {

@@ -41,7 +41,7 @@ export function describe({ start, end, count, episode }: Bar): string {
   return `${records}. ${kind}: ${seen} in ${hours}, usually ${usual}`
 }
 
-/** Shades the whole height of unusual bars, because a bar without records has no height. A line on top marks strong ones. */
+/** Shades the whole height of unusual bars, because a bar without records has no height. The line on top is thicker for strong ones. */
 function shade(plot: uPlot, bars: Bar[], style: CSSStyleDeclaration): void {
   const { ctx, bbox } = plot
   const position = (time: number) => Math.round(plot.valToPos(time / 1000, 'x', true))
@@ -53,7 +53,7 @@ function shade(plot: uPlot, bars: Bar[], style: CSSStyleDeclaration): void {
     ctx.globalAlpha = 0.22
     ctx.fillRect(left, bbox.top, width, bbox.height)
     ctx.globalAlpha = 1
-    if (episode.strong) ctx.fillRect(left, 0, width, bbox.top / 2)
+    ctx.fillRect(left, 0, width, bbox.top * (episode.strong ? 0.9 : 0.45))
   }
   ctx.restore()
 }

@@ -54,7 +54,7 @@ export function Histogram({
   }
 
   const { period, untimed = 0 } = drawn ?? {}
-  const strong = new Set(bars.map(bar => bar.episode).filter(episode => episode?.strong)).size
+  const marked = new Set(bars.flatMap(bar => bar.episode ?? [])).size
   return (
     <section ref={card} class="card histogram" aria-label="Histogram" tabIndex={-1}>
       <div class="row histogram-head">
@@ -77,7 +77,7 @@ export function Histogram({
         {untimed > 0 && (
           <span class="muted small">{counted(untimed, 'record')} without this time</span>
         )}
-        {strong > 0 && <span class="small unusual">{counted(strong, 'unusual period')}</span>}
+        {marked > 0 && <span class="small unusual">{counted(marked, 'unusual period')}</span>}
         {unusual.error && (
           <span class="muted small" title={unusual.error.message}>
             Unusual periods could not be loaded
