@@ -212,12 +212,12 @@ impl Series {
 }
 
 /// Makes the last episode of `found` the one of `finding`. A finding continues an episode that it touches, if both have the
-/// same direction. A strong finding makes a slight episode strong.
+/// same direction and strength. A strong finding replaces a slight episode that it touches.
 fn begin(found: &mut Vec<Growing>, finding: &Finding) {
     let (mut first, is_rise) = (finding.from_s.div_euclid(HOUR_S), finding.seen > finding.usual);
-    if let Some(last) = found.last_mut().filter(|last| last.end >= first) {
-        if last.is_rise == is_rise && (finding.is_strong || !last.is_strong) {
-            last.is_strong = finding.is_strong;
+    found.pop_if(|last| last.end >= first && finding.is_strong && !last.is_strong);
+    if let Some(last) = found.last().filter(|last| last.end >= first) {
+        if (last.is_rise, last.is_strong) == (is_rise, finding.is_strong) {
             return;
         }
         first = last.end;
