@@ -212,9 +212,10 @@ impl Series {
 }
 
 /// Makes the last episode of `found` the one of `finding`. A finding continues an episode that it touches, if both have the
-/// same direction and strength.
+/// same direction and strength. A strong finding replaces a slight episode that it touches.
 fn begin(found: &mut Vec<Growing>, finding: &Finding) {
     let (mut first, is_rise) = (finding.from_s.div_euclid(HOUR_S), finding.seen > finding.usual);
+    found.pop_if(|last| last.end >= first && finding.is_strong && !last.is_strong);
     if let Some(last) = found.last().filter(|last| last.end >= first) {
         if (last.is_rise, last.is_strong) == (is_rise, finding.is_strong) {
             return;
