@@ -113,8 +113,8 @@ fn each_kind_takes_the_memory_of_frames_that_are_not_needed_any_more() {
     for kind in KINDS {
         let cache = filled(4 * MIB);
         let file = cache.new_file_id(kind);
-        read(&cache, file, scattered(0..40_000, 2000), 1024);
-        let hits = read(&cache, file, scattered(40_000..42_000, 2000), 1024);
+        read(&cache, file, scattered(0..80_000, 2000), 1024);
+        let hits = read(&cache, file, scattered(80_000..82_000, 2000), 1024);
         assert!(hits > 1900, "{kind:?}: {hits}");
     }
 }
