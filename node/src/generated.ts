@@ -25,8 +25,8 @@ export interface CollectionInfo {
   /** Hash of the newest block header, hexadecimal; `null` before the first block. */
   head: string | null
   /** Its settings. */
-  settings: Required<Omit<Settings, 'personalKeys' | 'endedField'>> &
-    Pick<Settings, 'personalKeys' | 'endedField'>
+  settings: Required<Omit<Settings, 'personalKeys' | 'endedField' | 'columns'>> &
+    Pick<Settings, 'personalKeys' | 'endedField' | 'columns'>
   /** The current schema. */
   schema: {
     /** The version, from 1. Each record stores the version it was checked against. */

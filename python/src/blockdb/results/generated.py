@@ -65,6 +65,9 @@ class SettingsInfo:
     """Time after which a memtable is flushed, in milliseconds."""
     ended_field: str | None = None
     """The field that marks ended records, which scans, queries and counts leave out."""
+    columns: str | None = None
+    """Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*`
+    all others."""
     retain_min_days: int = 0
     """Days for which nobody can erase a record."""
     retain_max_days: int = 0

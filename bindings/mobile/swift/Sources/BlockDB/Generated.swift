@@ -53,6 +53,8 @@ public struct SettingsInfo: Codable, Hashable, Sendable {
     public let flushIntervalMs: Int64
     /// The field that marks ended records, which scans, queries and counts leave out.
     public let endedField: String?
+    /// Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others.
+    public let columns: String?
     /// Days for which nobody can erase a record.
     public let retainMinDays: Int64
     /// Days after which records are erased by themselves; 0 means never.

@@ -16,7 +16,7 @@ pub enum Indexes {
 }
 
 enum Call {
-    Groups(Aggregate),
+    Groups(Box<Aggregate>),
     /// A filter, a sort and a limit.
     Records(Document, &'static str, u64),
 }
@@ -39,7 +39,7 @@ pub fn questions() -> Vec<Question> {
         title,
         indexes: Indexes::None,
         is_report: true,
-        call: Call::Groups(groups),
+        call: Call::Groups(Box::new(groups)),
         sql: sql.to_owned(),
         columns,
     };

@@ -62,6 +62,8 @@ data class SettingsInfo(
     val flushIntervalMs: Long,
     /** The field that marks ended records, which scans, queries and counts leave out. */
     val endedField: String? = null,
+    /** Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others. */
+    val columns: String? = null,
     /** Days for which nobody can erase a record. */
     val retainMinDays: Long = 0,
     /** Days after which records are erased by themselves; 0 means never. */
