@@ -11,7 +11,7 @@ use blockdb_transfer::steps;
 use clap::error::ErrorKind as UsageKind;
 use serde_json::{Map, Value, json};
 
-use crate::args::Cli;
+use crate::args::{Cli, Command};
 use crate::output::{Format, printable};
 
 /// The reason why a command failed.
@@ -68,7 +68,7 @@ impl From<std::io::Error> for Failure {
 
 /// Reports the outcome of a command and returns its exit status.
 pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
-    let (format, advice) = (cli.output, |code| advice(code, &cli.program));
+    let (format, advice) = (cli.output, |code| advice(code, cli));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader has closed the pipe, because it needs no more output.
@@ -239,8 +239,9 @@ pub fn detail(error: &Error) -> String {
     whole.strip_prefix(&code).unwrap_or(&whole).to_owned()
 }
 
-/// Advice that names commands, which the engine's own messages cannot do. They begin with `program`.
-fn advice(code: Code, program: &str) -> Option<String> {
+/// Advice that names commands, which the engine's own messages cannot do. They begin like the user's own command.
+fn advice(code: Code, cli: &Cli) -> Option<String> {
+    let program = &cli.program;
     let text = match code {
         Code::CollectionNotFound => {
             format!(
@@ -253,9 +254,14 @@ fn advice(code: Code, program: &str) -> Option<String> {
         Code::Locked => {
             "wait for that process or stop it; commands that only read still work".to_owned()
         }
-        Code::Corrupt | Code::IntegrityViolation => format!(
-            "{program} verify lists all faults; restore the named file from a copy that you trust"
-        ),
+        Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Verify(_)) => {
+            format!(
+                "{program} repair rebuilds damaged tables, indexes and columns; restore anything else from a copy that you trust"
+            )
+        }
+        Code::Corrupt | Code::IntegrityViolation => {
+            format!("{program} verify lists all faults, and says what helps")
+        }
         Code::StorageFull => "free some disk space; acknowledged writes are safe".to_owned(),
         Code::StorageFailed => {
             "check the disk and its permissions, then run the command again".to_owned()

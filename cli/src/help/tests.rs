@@ -84,8 +84,8 @@ fn parse(line: &str) -> String {
 fn the_overview_begins_with_the_first_steps_and_fits_a_screen_and_a_half() {
     let overview = help("--help");
     let lines: Vec<&str> = overview.lines().collect();
-    assert_eq!(lines[2], "Start here:");
-    assert!(lines[3].starts_with("  blockdb demo "), "{overview}");
+    assert_eq!(lines[1], "Start here:");
+    assert!(lines[2].starts_with("  blockdb demo "), "{overview}");
     assert!(lines.len() <= OVERVIEW_LINES_MAX, "{} lines:\n{overview}", lines.len());
     assert_eq!(lines.iter().find(|line| line.chars().count() > COLUMNS_MAX), None);
     assert_eq!([help("-h"), help("help")], [overview.clone(), overview]);

@@ -38,11 +38,13 @@ impl ColumnChoice {
         let count = choice.named.len().max(choice.forbidden.len());
         check_limit("the number of fields in the setting columns", count, NAMED_COLUMNS_MAX)?;
         for (at, target) in choice.named.iter().enumerate() {
-            let fault = match target {
-                Target::Key => "cannot have a column, because the tables of keys find it",
-                _ if choice.named[..at].contains(target) => "is given twice",
-                _ if choice.is_forbidden(target) => "is both named and forbidden",
-                _ => continue,
+            let fault = match (target, choice.forbidding(target)) {
+                (Target::Key, _) => {
+                    "cannot have a column, because the tables of keys find it".into()
+                }
+                _ if choice.named[..at].contains(target) => "is given twice".into(),
+                (_, Some(forbidden)) => format!("is named, but forbidden by -{forbidden}"),
+                (_, None) => continue,
             };
             return Err(Error::invalid(format!("invalid setting columns: {target} {fault}")));
         }
@@ -56,14 +58,14 @@ impl ColumnChoice {
 
     /// Whether a field may get a column because it is used.
     pub fn leaves_open(&self, target: &Target) -> bool {
-        !self.forbids_others && !self.named.contains(target) && !self.is_forbidden(target)
+        !self.forbids_others && !self.named.contains(target) && self.forbidding(target).is_none()
     }
 
-    /// Whether the column of `target` could contain a value of a forbidden field.
-    fn is_forbidden(&self, target: &Target) -> bool {
-        self.forbidden.iter().any(|forbidden| match (forbidden.field(), target.field()) {
+    /// A forbidden field of which the column of `target` could contain a value.
+    fn forbidding(&self, target: &Target) -> Option<&Target> {
+        self.forbidden.iter().find(|forbidden| match (forbidden.field(), target.field()) {
             (Some(a), Some(b)) => a.is_or_passes(b) || b.is_or_passes(a),
-            _ => forbidden == target,
+            _ => *forbidden == target,
         })
     }
 }
@@ -90,7 +92,7 @@ mod tests {
     fn an_invalid_setting_names_its_fault() {
         for (setting, fault) in [
             ("a,a", "a is given twice"),
-            ("a.b,-a", "a.b is both named and forbidden"),
+            ("a.b,-a", "a.b is named, but forbidden by -a"),
             ("$key", "$key cannot have a column"),
             ("a,,b", "invalid field path"),
             ("*", "all fields"),

@@ -76,11 +76,21 @@ impl Search {
         let count = output.records_with(columns, find.into_iter())?;
         output.flush()?;
         if count == 0 && self.limit != Some(0) && output.is_terminal() {
-            note(output.format(), "no record has these words; to find a beginning, write 'WORD*'");
+            note(output.format(), self.advice());
             let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
             sentences.iter().for_each(|sentence| note(output.format(), sentence));
         }
         Ok(())
+    }
+
+    /// The likeliest reason why nothing was found.
+    fn advice(&self) -> &'static str {
+        match self.words.iter().any(|word| word.parse::<f64>().is_ok_and(f64::is_finite)) {
+            true => {
+                "no text has these words; a field with a number is compared by --filter '{\"FIELD\": 42}'"
+            }
+            false => "no record has these words; to find a beginning, write 'WORD*'",
+        }
     }
 
     /// One filter for each argument. Different arguments may be found in different fields.

@@ -1,5 +1,6 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
+use blockdb::database::guests::Participant;
 use blockdb::shard::repair::rebuild::Lost;
 use blockdb::{Code, Error, Options};
 use clap::Args;
@@ -17,10 +18,10 @@ Example:
   blockdb repair
   blockdb repair packages
 
-Tables, indexes, tiles, statistics and rendered files are rebuilt from the ledger. In the ledger
-itself, single wrong bytes are corrected. Larger damage remains, and repair keeps all other records.
-It lists the damaged ones with their keys and sequence numbers, and ends with status 3. The command
-needs the folder, and no other process may have the database open.")]
+Tables, indexes, columns, tiles, statistics and rendered files are rebuilt from the ledger. In the
+ledger itself, single wrong bytes are corrected. Larger damage remains, and repair keeps all other
+records. It lists the damaged ones with their keys and sequence numbers, and ends with status 3.
+The command needs the folder, and no other process may have the database open.")]
 pub struct Repair {
     /// Only this collection; all by default
     name: Option<String>,
@@ -28,7 +29,7 @@ pub struct Repair {
 
 impl Repair {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let options = Options::new().wait_ms(cli.wait_ms());
+        let options = Options::new().participant(Participant::Command).wait_ms(cli.wait_ms());
         let report = options.repair(cli.folder()?, self.name.as_deref())?;
         output.list(&report.collections, &["collection", "records", "indexes"], |each| {
             vec![each.name.clone(), each.records.to_string(), each.indexes.to_string()]

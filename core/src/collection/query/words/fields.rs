@@ -35,7 +35,10 @@ impl WordFields {
             return Ok(WordFields::All);
         }
         let mut paths = Vec::with_capacity(fields.len());
-        for field in fields {
+        // Next to a field that is not for words, that one is named as the fault.
+        let (for_words, others): (Vec<&str>, _) =
+            fields.iter().partition(|it| Self::is_meant_by(it));
+        for field in others.into_iter().chain(for_words) {
             let path = argument(WORDS, field).map(FieldPath::parse).transpose()?;
             let Some(path) = path.filter(|path| path.reading().is_none()) else {
                 return Err(Error::invalid(format!(

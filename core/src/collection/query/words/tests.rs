@@ -115,6 +115,7 @@ fn invalid_searches_and_indexes_are_refused_with_the_reason() {
     }
     for (fields, reason) in [
         (&["$words(a)", "b"][..], "cannot have the field b"),
+        (&["$words", "b"], "cannot have the field b"),
         (&["$words", "$words(a)"], "cannot have the field $words;"),
         (&["-$words(a)"], "cannot have the field -$words(a)"),
         (&["$words($time(a))"], "cannot have the field"),

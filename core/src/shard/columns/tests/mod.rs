@@ -7,11 +7,10 @@ mod lives;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::database::verify::Fault;
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::{Collection, Db, Document, EraseOptions, Options, Result, Tuning};
+use crate::{Collection, Db, Document, EraseOptions, Fault, Options, Result, Tuning};
 
 /// The leaves of a stripe.
 const ROWS: u64 = 256;
