@@ -249,6 +249,7 @@ impl Shard {
         }
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
+        self.env.columns.note_published();
         Ok(())
     }
 

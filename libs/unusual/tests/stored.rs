@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use blockdb::{Aggregate, Code, Collection, Db, Timestamp, doc};
-use blockdb_unusual::stored::{Question, judge};
+use blockdb_unusual::stored::{Judgement, Question, judge};
 
 fn time(hour: i64) -> Timestamp {
     Timestamp::from_micros(hour * 3_600_000_000)
@@ -49,4 +49,49 @@ fn each_group_has_its_own_episodes_within_the_period_of_the_question() {
     assert_eq!((early.history_hours, early.judged_hours, early.episodes.len()), (100, 0, 0));
     let endless = judge(&events, &question(None, Some(3_000_000))).unwrap_err();
     assert_eq!(endless.code(), Code::TooLarge);
+}
+
+#[test]
+fn a_source_that_a_filter_selects_is_judged_over_the_history_of_the_collection() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path()).unwrap();
+    let events = sensors(&db);
+    events.insert_many(vec![doc! { "sensor": "roof", "at": time(300) }; 500]).unwrap();
+    let first = |sensor: &str| {
+        let mut question = question(None, None);
+        question.records.filter = doc! { "sensor": sensor }.try_to_object().unwrap();
+        let judgement = judge(&events, &question).unwrap();
+        assert_eq!((judgement.history_hours, judgement.end), (360, Some(time(360))));
+        let strong = judgement.episodes.into_iter().find(|it| it.is_strong);
+        strong.map(|it| (it.from, it.to, it.seen))
+    };
+    assert_eq!(first("gate"), Some((time(250), time(360), 0)));
+    assert_eq!(first("roof"), Some((time(300), time(301), 500)));
+    assert_eq!(first("none"), None);
+}
+
+#[test]
+fn a_few_times_far_from_all_others_change_no_finding() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path()).unwrap();
+    let events = sensors(&db);
+    let clean = judge(&events, &question(None, None)).unwrap();
+    assert_eq!((clean.untimed, clean.strays), (1, 0));
+    let strays = [-16 * 24, -400_000, 800_000, 70_000_000];
+    events.insert_many(strays.map(|hour| doc! { "sensor": "gate", "at": time(hour) })).unwrap();
+    assert_eq!(judge(&events, &question(None, None)).unwrap(), Judgement { strays: 4, ..clean });
+}
+
+#[test]
+fn a_missed_job_counts_once_if_the_next_one_is_late() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Db::open(folder.path()).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    for day in (0..15).filter(|day| *day != 12) {
+        let at = time(24 * day + if day < 12 { 2 } else { 3 });
+        events.insert_many(vec![doc! { "sensor": "job", "at": at }; 150]).unwrap();
+    }
+    let episodes = judge(&events, &question(None, None)).unwrap().episodes;
+    let strong = episodes.iter().filter(|it| it.is_strong).map(|it| (it.seen, it.usual));
+    assert_eq!(Vec::from_iter(strong), [(0, 150)]);
 }

@@ -97,6 +97,10 @@ impl Verify {
             }
         }
         match (report.faults.first(), &report.interrupted, compared) {
+            (Some(first), _, Ok(_)) if keys.is_some() && has_only_wrong_signatures(&report) => {
+                let advice = "first check that the verifier key is that of this database";
+                Err(violation(&report, first).note(advice).into())
+            }
             (Some(first), _, Ok(_)) => Err(violation(&report, first).into()),
             (Some(first), _, Err(error)) => {
                 Err(violation(&report, first).note(error.detail()).into())
@@ -211,6 +215,10 @@ pub fn describe(fault: &Fault) -> String {
         place += &format!(", seq {seq}");
     }
     printable(&format!("{place}: {}", fault.what))
+}
+
+fn has_only_wrong_signatures(report: &VerifyReport) -> bool {
+    report.faults.iter().all(|fault| fault.what.contains("invalid signature"))
 }
 
 fn violation(report: &VerifyReport, first: &Fault) -> Error {

@@ -36,7 +36,7 @@ pub struct Unusual {
     /// Use only records that match this JSON object
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
-    /// Only learn from hours before this time: yesterday, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
+    /// Show only periods after this time: yesterday, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
     since: Option<When>,
     /// Judge up to this time [default: now, or with --time the newest record]
@@ -72,7 +72,14 @@ impl Unusual {
             output.rows(&headings.collect::<Vec<_>>(), rows)?;
         }
         output.flush()?;
-        note(output.format(), &summary(&judgement, shown.len()));
+        note(output.format(), &summary(&judgement, shown.len(), time.as_deref()));
+        let Judgement { untimed, strays, .. } = judgement;
+        for (count, why) in [(untimed, "without a time"), (strays, "with a time far from all others")]
+        {
+            if count > 0 && judgement.end.is_some() {
+                note(output.format(), &format!("left out {} {why}", counted(count, "record")));
+            }
+        }
         named.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, true)?;
         sentences.iter().for_each(|sentence| note(output.format(), sentence));
@@ -96,7 +103,7 @@ fn document_of(episode: &Episode) -> Result<Document> {
         fields.insert("by", episode.by.clone());
     }
     for (name, time) in [("from", episode.from), ("to", episode.to)] {
-        fields.insert(name, time.to_string().replace(".000000", ""));
+        fields.insert(name, to_second(time));
     }
     fields.insert("seen", Value::try_from(episode.seen)?);
     fields.insert("usual", Value::try_from(episode.usual)?);
@@ -111,27 +118,45 @@ fn row(by: &[String], episode: &Document) -> Result<Vec<String>> {
     paths.map(|path| Ok(text(cell(&episode.get(&path)?.unwrap_or_default())))).collect()
 }
 
-/// States what was judged, so that an empty result is not taken for ordinary activity.
-fn summary(judgement: &Judgement, shown: usize) -> String {
-    let Judgement { history_hours, judged_hours, groups, episodes } = judgement;
-    let counted =
-        |count: u64, unit: &str| format!("{count} {unit}{}", if count == 1 { "" } else { "s" });
+fn to_second(time: Timestamp) -> String {
+    time.to_string().replace(".000000", "")
+}
+
+fn counted(count: u64, unit: &str) -> String {
+    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
+}
+
+/// States what was judged, so that an empty result is not taken for ordinary activity. `time` is the field with the times.
+fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
+    let Judgement { history_hours, judged_hours, groups, episodes, .. } = judgement;
     let length = |hours: u64| match hours {
         ..48 => counted(hours, "hour"),
         _ => counted(hours / 24, "day"),
     };
+    let Some(end) = judgement.end.map(to_second) else {
+        return match time {
+            Some(field) => format!("nothing to judge: no record has a time in {field:?}"),
+            None => "nothing to judge: the collection has no records in this period".to_owned(),
+        };
+    };
+    if *groups == 0 {
+        return "nothing to judge: no record with a time matches the filter".to_owned();
+    }
     if *history_hours == 0 {
-        return "nothing to judge: no matching record has a time before the end".to_owned();
+        return format!("nothing to judge: all records are after the end, {end}; use a later --until");
     }
     if *history_hours <= 24 * LEARNING_DAYS.unsigned_abs() {
+        let advice = "; if they have a time of their own, name its field with --time";
         return format!(
-            "too little history to judge: the records cover {}, and more than {LEARNING_DAYS} days are needed; \
-             if they have a time of their own, name its field with --time",
-            length(*history_hours)
+            "too little history to judge: the records cover {}, and more than {LEARNING_DAYS} days are needed{}",
+            length(*history_hours),
+            if time.is_none() { advice } else { "" }
         );
     }
     if *judged_hours == 0 {
-        return "nothing to judge: --since is after the end; use an earlier time".to_owned();
+        return format!(
+            "nothing to judge: --since is after the end, {end}; use an earlier --since or a later --until"
+        );
     }
     let found = match shown {
         0 => "nothing unusual".to_owned(),
@@ -141,5 +166,8 @@ fn summary(judgement: &Judgement, shown: usize) -> String {
         0 => String::new(),
         count => format!("; --all also shows {}", counted(count as u64, "slight difference")),
     };
-    format!("{found} in {} of {}{hidden}", length(*judged_hours), counted(*groups, "group"))
+    let (judged, groups) = (length(*judged_hours), counted(*groups, "group"));
+    // Without `--time` the end is the present.
+    let until = time.map(|_| format!(", until {end}")).unwrap_or_default();
+    format!("{found} in {judged} of {groups}{until}{hidden}")
 }

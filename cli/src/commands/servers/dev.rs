@@ -42,7 +42,7 @@ pub struct Dev {
     #[arg(long, default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Port of the first node; the other nodes use the following ports
+    /// Port of the first node; the others follow, and each also uses its port plus 10
     #[arg(long, default_value_t = 7420)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     port: u16,

@@ -19,13 +19,15 @@ export async function loadEpisodes(
   const changed = selection.as_of ?? collection.last_changed_at ?? collection.created_at
   const present = question.time ? Date.now() : Date.parse(changed)
   const end = question.to ? Date.parse(parseMoment(question.to)) : last
+  const [since, until] = [bars[0]?.start ?? last, Math.min(end, present)]
+  if (since > until) return []
   const body = {
     ...selection,
     // The server learns from the records before the range.
     filter: selectionOf({ ...question, from: '', to: '' }).filter,
     time: question.time || undefined,
-    since: new Date(bars[0]?.start ?? last).toISOString(),
-    until: new Date(Math.min(end, present)).toISOString(),
+    since: new Date(since).toISOString(),
+    until: new Date(until).toISOString(),
   }
   return source.unusual(body, signal)
 }

@@ -72,19 +72,24 @@ impl Shard {
 }
 
 impl Core {
-    /// Lets a worker look at the columns, if there are any or if `descriptor` names some.
+    /// Whether the collection has columns, or `descriptor` names some.
+    fn may_have_columns(&self, descriptor: &Descriptor) -> bool {
+        descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
+    }
+
+    /// Lets a worker look at the columns as soon as the new `descriptor` is published.
     pub(in crate::shard) fn review_columns(&self, descriptor: &Descriptor, is_urgent: bool) {
-        if descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
-        {
-            self.columns.work.add(self.id, is_urgent);
+        if self.may_have_columns(descriptor) {
+            self.columns.work.add_when_published(self.id, is_urgent);
         }
     }
 
-    /// Notes a new block with these leaves, which may complete a stripe.
+    /// Notes a new block with these leaves. It may complete a stripe, or make the collection large enough for columns.
     pub(in crate::shard) fn note_block(&self, descriptor: &Descriptor, seqs: Range<u64>) {
-        let rows = self.columns.stripe_rows();
-        if seqs.start / rows != seqs.end / rows {
-            self.review_columns(descriptor, false);
+        let (rows, rows_min) = (self.columns.stripe_rows(), self.columns.rows_min());
+        let is_due = seqs.start / rows != seqs.end / rows || seqs.contains(&(rows_min - 1));
+        if is_due && self.may_have_columns(descriptor) {
+            self.columns.work.add(self.id, false);
         }
     }
 }

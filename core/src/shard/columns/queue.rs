@@ -33,6 +33,8 @@ pub struct ColumnWork {
     /// Wakes the workers; `None` if the database is read-only.
     signal: Option<Arc<Signal>>,
     queue: Mutex<Queue>,
+    /// Collections whose new descriptor is not published yet. A worker that began now would see the old one.
+    unpublished: Mutex<Vec<(CollectionId, bool)>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +56,8 @@ impl ColumnWork {
         let in_memory = tuning.memory_bytes / MEMORY_SHARE / ROW_MEMORY_BYTES;
         let rows = in_memory.min(tuning.ledger_segment_bytes / SEGMENT_BYTES_PER_ROW);
         let rows = 1 << rows.clamp(ROWS_MIN, ROWS_MAX).ilog2();
-        ColumnWork { pool, cache, clock, rows, signal, queue: Mutex::default() }
+        let (queue, unpublished) = Default::default();
+        ColumnWork { pool, cache, clock, rows, signal, queue, unpublished }
     }
 
     /// Lets a worker look at a collection.
@@ -68,6 +71,17 @@ impl ColumnWork {
             }
         }
         signal.notify();
+    }
+
+    /// Like [`ColumnWork::add`], but only after the next state of the shard is published.
+    pub(super) fn add_when_published(&self, id: CollectionId, is_urgent: bool) {
+        self.unpublished.lock().push((id, is_urgent));
+    }
+
+    /// Notes that a state of the shard was published.
+    pub(in crate::shard) fn note_published(&self) {
+        let due = std::mem::take(&mut *self.unpublished.lock());
+        due.into_iter().for_each(|(id, is_urgent)| self.add(id, is_urgent));
     }
 
     /// Calls `step` for the next collection, if one is due. It returns whether that collection needs another step. Returns

@@ -101,6 +101,7 @@ impl Shard {
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
         self.env.published.notify();
+        self.env.columns.note_published();
     }
 
     /// Replaces the memtables of `ids` by empty ones if no records were added since the last block. Otherwise the next

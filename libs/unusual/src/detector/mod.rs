@@ -167,7 +167,7 @@ impl Detector {
         Some(Finding { is_new, is_strong: strong.is_some(), ..finding })
     }
 
-    /// The usual value of a step in the hour of `at_s`, which must not be later than the newest value.
+    /// The usual value of a step in the hour of `at_s`, which must be less than a day after the newest value.
     pub(crate) fn usual(&self, at_s: i64) -> Option<f64> {
         self.hours.usual(at_s.div_euclid(HOUR_S), 1).map(f64::from)
     }

@@ -102,7 +102,7 @@ impl Activity {
 }
 
 /// The state of one subject. Its arrays have the order of [`Measure::ALL`].
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Watched {
     /// The last step with activity.
     active_s: i64,
@@ -111,27 +111,9 @@ struct Watched {
     incidents: [Option<(Incident, i64)>; Measure::ALL.len()],
 }
 
-/// All that a server has learned about usual activity.
-#[derive(Debug, Default)]
-pub struct Watch {
-    subjects: BTreeMap<Subject, Watched>,
-}
-
-impl Watch {
-    /// Judges and learns the activity in the step that begins at `at_s`. Returns the incidents that begin with it.
-    ///
-    /// A subject is watched from its first activity, if [`Watch::has_room`]. From then on, the caller must also pass its
-    /// steps without activity.
-    pub fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
-        let (is_idle, mut begun) = (activity.is_idle(), Vec::new());
-        if !is_idle && !self.subjects.contains_key(subject) && self.has_room(subject) {
-            self.subjects.insert(subject.clone(), Watched::default());
-        }
-        let Some(watched) = self.subjects.get_mut(subject) else { return begun };
-        if !is_idle {
-            watched.active_s = at_s;
-        }
-        let series = watched.detectors.iter_mut().zip(&mut watched.incidents);
+impl Watched {
+    fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
+        let (series, mut begun) = (self.detectors.iter_mut().zip(&mut self.incidents), Vec::new());
         for (measure, (detector, last)) in Measure::ALL.into_iter().zip(series) {
             let Some(value) = activity.value(measure) else { continue };
             let detector = detector.get_or_insert_with(|| Detector::new(measure.quantity(), at_s));
@@ -153,6 +135,48 @@ impl Watch {
             *last = Some((incident, at_s + STEP_S));
         }
         begun
+    }
+}
+
+/// All that a server has learned about usual activity.
+#[derive(Debug, Default)]
+pub struct Watch {
+    subjects: BTreeMap<Subject, Watched>,
+    /// The series of a token that has never been used.
+    unused: Watched,
+}
+
+impl Watch {
+    /// Judges and learns the activity in the step that begins at `at_s`. Returns the incidents that begin with it.
+    ///
+    /// A collection or a token is watched from its first activity, if [`Watch::has_room`]. From then on, the caller must also
+    /// pass its steps without activity. [`Subject::Anonymous`] is watched from its first step, because it is usually idle.
+    pub fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
+        let is_kept = !activity.is_idle() || *subject == Subject::Anonymous;
+        if is_kept && !self.subjects.contains_key(subject) && self.has_room(subject) {
+            self.subjects.insert(subject.clone(), Watched::default());
+        }
+        let Some(watched) = self.subjects.get_mut(subject) else { return Vec::new() };
+        if is_kept {
+            watched.active_s = at_s;
+        }
+        watched.observe(subject, at_s, activity)
+    }
+
+    /// Learns that the tokens that are not watched sent no request in the step that begins at `at_s`.
+    pub fn observe_unused(&mut self, at_s: i64) {
+        let none = Some(0);
+        let (writes, reads, sent_bytes, refusals) = (none, none, none, none);
+        let idle = Activity { writes, reads, sent_bytes, refusals, ..Activity::default() };
+        self.unused.observe(&Subject::Anonymous, at_s, &idle);
+    }
+
+    /// Begins to watch an old token with the history of [`Watch::observe_unused`], so that its first activity is judged.
+    /// Without this call it learns for [`LEARNING_DAYS`](crate::LEARNING_DAYS) first, as a new token should.
+    pub fn wake(&mut self, token: &Subject, activity: &Activity) {
+        if !activity.is_idle() && !self.subjects.contains_key(token) && self.has_room(token) {
+            self.subjects.insert(token.clone(), self.unused.clone());
+        }
     }
 
     /// Whether `subject` is watched, or fewer than [`SUBJECTS_MAX`] of its kind are.

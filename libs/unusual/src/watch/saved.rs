@@ -1,33 +1,31 @@
-//! The state of a [`Watch`] as bytes: a magic text with the version, the subjects with their detectors, and the CRC-32C of
-//! all before it. Incidents are not saved. One that continues after a restart is found again.
+//! The state of a [`Watch`] as bytes: a magic text with the version, the series of an unused token, the subjects with their
+//! series, and the CRC-32C of all before it. A series is its detector and its last incident.
 
 use blockdb::disk::fields::Field;
 use blockdb::{Code, Error, Result};
 
-use super::{Measure, SUBJECTS_MAX, Subject, Watch, Watched};
-use crate::detector::Detector;
+use super::{Incident, Measure, SUBJECTS_MAX, Subject, Watch, Watched};
+use crate::detector::{Detector, Finding};
 
 const MAGIC: &[u8] = b"BlockDB activity 1\n";
 
 impl Watch {
     /// No saved state is longer.
-    pub const BYTES_MAX: usize = (2 * SUBJECTS_MAX + 1) * (32 << 10);
+    pub const BYTES_MAX: usize = (2 * SUBJECTS_MAX + 2) * (32 << 10);
 
     /// Returns all that was learned.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
+        self.unused.save(&mut out);
         for (subject, watched) in &self.subjects {
             let (kind, name) = match subject {
                 Subject::Collection(name) => (0_u8, name.as_str()),
                 Subject::Token(name) => (1, name.as_str()),
                 Subject::Anonymous => (2, ""),
             };
-            (kind, watched.active_s, name.len() as u32).put(&mut out);
+            (kind, name.len() as u32).put(&mut out);
             out.extend_from_slice(name.as_bytes());
-            for detector in &watched.detectors {
-                u8::from(detector.is_some()).put(&mut out);
-                detector.iter().for_each(|detector| detector.save(&mut out));
-            }
+            watched.save(&mut out);
         }
         crc32c::crc32c(&out).put(&mut out);
         out
@@ -46,9 +44,10 @@ impl Watch {
 }
 
 fn take_watch(mut from: &[u8]) -> Option<Watch> {
-    let mut watch = Watch::default();
+    let unused = Watched::load(&Subject::Anonymous, &mut from)?;
+    let mut watch = Watch { unused, ..Watch::default() };
     while !from.is_empty() {
-        let (kind, active_s, length): (u8, i64, u32) = Field::take(&mut from)?;
+        let (kind, length): (u8, u32) = Field::take(&mut from)?;
         let name = str::from_utf8(from.split_off(..length as usize)?).ok()?.to_owned();
         let subject = match kind {
             0 => Subject::Collection(name),
@@ -56,13 +55,41 @@ fn take_watch(mut from: &[u8]) -> Option<Watch> {
             2 => Subject::Anonymous,
             _ => return None,
         };
-        let mut watched = Watched { active_s, ..Watched::default() };
-        for (measure, detector) in Measure::ALL.into_iter().zip(&mut watched.detectors) {
-            if u8::take(&mut from)? != 0 {
-                *detector = Some(Detector::load(measure.quantity(), &mut from)?);
-            }
-        }
+        let watched = Watched::load(&subject, &mut from)?;
         watch.subjects.insert(subject, watched);
     }
     Some(watch)
+}
+
+impl Watched {
+    fn save(&self, out: &mut Vec<u8>) {
+        self.active_s.put(out);
+        for (detector, incident) in self.detectors.iter().zip(&self.incidents) {
+            (detector.is_some(), incident.is_some()).put(out);
+            detector.iter().for_each(|detector| detector.save(out));
+            if let Some((Incident { finding, .. }, until_s)) = incident {
+                (finding.from_s, finding.to_s, *until_s).put(out);
+                (finding.seen.to_bits(), finding.usual.to_bits()).put(out);
+            }
+        }
+    }
+
+    fn load(subject: &Subject, from: &mut &[u8]) -> Option<Watched> {
+        let mut watched = Watched { active_s: Field::take(from)?, ..Watched::default() };
+        let series = watched.detectors.iter_mut().zip(&mut watched.incidents);
+        for (measure, (detector, incident)) in Measure::ALL.into_iter().zip(series) {
+            let (has_detector, has_incident): (bool, bool) = Field::take(from)?;
+            if has_detector {
+                *detector = Some(Detector::load(measure.quantity(), from)?);
+            }
+            if has_incident {
+                let (from_s, to_s, until_s) = Field::take(from)?;
+                let (seen, usual) = Field::take(from)?;
+                let (seen, usual) = (f64::from_bits(seen), f64::from_bits(usual));
+                let finding = Finding { from_s, to_s, seen, usual, is_strong: true, is_new: false };
+                *incident = Some((Incident { subject: subject.clone(), measure, finding }, until_s));
+            }
+        }
+        Some(watched)
+    }
 }

@@ -27,9 +27,33 @@ fn the_alert_names_the_peak_and_the_usual_count_and_ends_after_the_incident() {
 }
 
 #[test]
+fn the_first_activity_of_an_old_token_or_without_a_token_is_judged_but_not_that_of_a_new_one() {
+    let (mut watch, now_s) = (Watch::default(), 40 * DAY_S);
+    let refused = |count| Activity { refusals: Some(count), ..Activity::default() };
+    for at_s in (0..now_s).step_by(STEP_S as usize) {
+        watch.observe(&Subject::Anonymous, at_s, &refused(0));
+        watch.observe_unused(at_s);
+        watch.forget(at_s, |_| true);
+    }
+    let mut watch = Watch::from_bytes(&watch.to_bytes()).unwrap();
+    watch.wake(&token(1), &reads(5000));
+    watch.observe(&token(1), now_s, &reads(5000));
+    watch.observe(&token(2), now_s, &reads(5000));
+    watch.observe(&Subject::Anonymous, now_s, &refused(300));
+    let complaint = watch.complaint(now_s + STEP_S).unwrap();
+    assert_eq!(
+        complaint,
+        "token \"app1\": 5000 reads in the hour until 1970-02-10T00:05:00Z, usually 0; \
+         clients without a valid token: 300 refusals in the hour until 1970-02-10T00:05:00Z, usually 0"
+    );
+    let restarted = Watch::from_bytes(&watch.to_bytes()).unwrap();
+    assert_eq!(restarted.complaint(now_s + STEP_S), Some(complaint));
+}
+
+#[test]
 fn the_number_of_subjects_is_limited_and_idle_or_removed_ones_are_forgotten() {
     let mut watch = Watch::default();
-    watch.observe(&Subject::Anonymous, 0, &reads(0));
+    watch.observe(&Subject::Collection("idle".to_owned()), 0, &reads(0));
     for number in 0..=SUBJECTS_MAX {
         watch.observe(&token(number), 0, &reads(1));
     }

@@ -5,15 +5,15 @@
 
 #[cfg(test)]
 mod tests;
+mod tokens;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
-use blockdb::access::{AccessRequest, Answer};
 use blockdb::collection::CollectionId;
 use blockdb::database::Database;
 use blockdb::disk::found::read_found;
@@ -21,6 +21,7 @@ use blockdb::disk::replace::{Readers, Replacement};
 use blockdb::shard::operations::Counted;
 use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
+use self::tokens::Tokens;
 use crate::running::Running;
 
 const SAVE_EVERY_S: i64 = 3600;
@@ -104,7 +105,12 @@ impl Unusual {
         }
         let requests = running.app.traffic.take();
         if let Some(start) = start.take().filter(|start| start.is_step_until(&end)) {
+            let tokens = Tokens::of(running, end.at_s);
             for (subject, activity) in activities(&start, &end, requests) {
+                // Beyond the limit, a token that is not watched may have been active.
+                if tokens.is_old(&subject) && !*has_logged_limit {
+                    watch.wake(&subject, &activity);
+                }
                 for incident in watch.observe(&subject, start.at_s, &activity) {
                     tracing::warn!("unusual activity of {incident}");
                 }
@@ -115,7 +121,10 @@ impl Unusual {
                     );
                 }
             }
-            forget_removed(watch, running, &end);
+            if start.is_in_charge && end.is_in_charge {
+                watch.observe_unused(start.at_s);
+            }
+            forget_removed(watch, &tokens, &end);
             *is_changed = true;
         }
         running.app.traffic.count_for(watch.subjects());
@@ -221,21 +230,10 @@ fn activities(
 }
 
 /// Forgets dropped collections, and tokens that were revoked or have expired, because their silence is intended.
-fn forget_removed(watch: &mut Watch, running: &Running, now: &Reading) {
-    let ended = ended_tokens(running).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the tokens cannot be listed; revoked ones are still watched");
-        BTreeSet::new()
-    });
+fn forget_removed(watch: &mut Watch, tokens: &Tokens, now: &Reading) {
     watch.forget(now.at_s, |subject| match subject {
         Subject::Collection(name) => now.collections.contains_key(name),
-        Subject::Token(name) => !ended.contains(name),
+        Subject::Token(name) => !tokens.has_ended(name),
         Subject::Anonymous => true,
     });
-}
-
-fn ended_tokens(running: &Running) -> Result<BTreeSet<String>> {
-    let Answer::Tokens(tokens) = running.app.db.manage_access(&AccessRequest::Tokens {})? else {
-        return Ok(BTreeSet::new());
-    };
-    Ok(tokens.into_iter().filter(|token| token.state != "valid").map(|token| token.name).collect())
 }

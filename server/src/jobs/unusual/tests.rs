@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::access::NewToken;
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::host::{Clock, Host};
 use blockdb::{ConnectOptions, Db, Durability, MasterKey, Options, doc};
 use tokio::runtime::Runtime;
@@ -82,7 +82,8 @@ impl Served {
 
     fn watched(&self) -> Vec<Subject> {
         let learner = self.server.running().unusual.learner();
-        learner.watch.as_ref().unwrap().subjects().cloned().collect()
+        let subjects = learner.watch.as_ref().unwrap().subjects();
+        subjects.filter(|subject| **subject != Subject::Anonymous).cloned().collect()
     }
 
     fn stop(self) {
@@ -120,6 +121,21 @@ fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
     served.db.manage_access(&AccessRequest::RevokeToken { name: "shop".to_owned() }).unwrap();
     assert_eq!(served.live(now + 2 * HOUR..now + 2 * HOUR + 1, 0, 0), None);
     assert_eq!(served.watched(), []);
+    served.stop();
+}
+
+#[test]
+fn an_old_token_that_was_never_used_raises_the_alert_which_lasts_over_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let served = Served::start(folder.path(), Options::new());
+    served.prepare();
+    assert_eq!(served.live(0..8 * DAY + 6, 0, 0), None);
+    let complaint = served.live(8 * DAY + 6..8 * DAY + 7, 0, 3000).unwrap();
+    assert!(complaint.starts_with("token \"shop\": 3000 reads in the hour"), "{complaint}");
+    served.stop();
+
+    let served = Served::start(folder.path(), Options::new());
+    assert_eq!(served.live(8 * DAY + 8..8 * DAY + 8, 0, 0), Some(complaint));
     served.stop();
 }
 

@@ -6,6 +6,7 @@ use super::{ROWS, column_files, erase, open, options, used, verify};
 use crate::disk::header::{HEADER_BYTES, with_body};
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::host::simulated::SimClock;
+use crate::host::sync::atomic::AtomicBool;
 use crate::{Aggregate, Code, Collection, CollectionOptions, Db, MasterKey, Result, doc};
 
 const RECORDS: i64 = 600;
@@ -92,6 +93,32 @@ fn a_field_that_exceeds_the_budget_gets_columns_only_if_it_is_named() {
     events.configure(&[("columns".into(), "-*".into())]).unwrap();
     assert_eq!(std::iter::repeat_with(ask).nth(5).unwrap(), [""; 0]);
     assert_eq!(column_files(&disk).len(), 0);
+}
+
+#[test]
+fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
+    let disk = SimDisk::new();
+    let db = open(&disk);
+    let (events, shard) = (filled(&db, "kind"), db.database().shard.clone());
+    for (columns, files) in [("-*", 0), ("kind", 3)] {
+        let worker = shard.clone();
+        let look = move || while worker.make_columns(&AtomicBool::new(false)).unwrap() {};
+        *shard.committer.before_publish.lock() = Some(Box::new(look));
+        events.configure(&[("columns".into(), columns.into())]).unwrap();
+        db.settle().unwrap();
+        assert_eq!(column_files(&disk).len(), files);
+    }
+}
+
+#[test]
+fn a_named_field_gets_columns_before_the_first_stripe_is_full() {
+    let db = open(&SimDisk::new());
+    let events =
+        db.create_collection("e", CollectionOptions::new().set("columns", "kind")).unwrap();
+    db.settle().unwrap();
+    insert(&events, 0..ROWS as i64 / 8).unwrap();
+    db.settle().unwrap();
+    assert_eq!(used(&events, doc! { "kind": 7 }), (vec!["kind".to_owned()], 1));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The route that returns the hours with unusually many or few records, as `blockdb unusual` finds them.
 
 use axum::http::Method;
-use blockdb::{Aggregate, Code, Result, Timestamp};
+use blockdb::{Aggregate, Code, Error, Result, Timestamp};
 use blockdb_unusual::stored::{self, Episode, Question};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -40,7 +40,7 @@ pub fn routes() -> Vec<Route> {
         .gives(
             200,
             "The episodes, the oldest first. `judged_hours` is 0 if the history is too short.",
-            object(json!({ "judged_hours": count(), "episodes": list(episode) })),
+            object(json!({ "judged_hours": count(), "left_out": count(), "episodes": list(episode) })),
         )
         .fails(&[Code::PreconditionFailed]),
     ]
@@ -70,12 +70,23 @@ fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
     let filter = filter(raw)?;
     let records = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let moment = |text: Option<String>| text.as_deref().map(Timestamp::parse).transpose();
-    let question = Question { records, since: moment(since)?, until: moment(until)? };
+    let (since, until) = (moment(since)?, moment(until)?);
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        return Err(Error::invalid("`since` is after `until`"));
+    }
+    let question = Question { records, since, until };
     let judgement = stored::judge(&app.db.collection(name), &question)?;
+    if let Some(field) = &question.records.time
+        && judgement.end.is_none()
+        && judgement.untimed > 0
+    {
+        return Err(Error::invalid(format!("no record has a time in {field:?}")));
+    }
     let shown = |Episode { from, to, seen, usual, is_strong, .. }| {
         let (from, to) = (from.to_string(), to.to_string());
         json!({ "from": from, "to": to, "seen": seen, "usual": usual, "strong": is_strong })
     };
     let episodes: Vec<Value> = judgement.episodes.into_iter().map(shown).collect();
-    Ok(json!({ "judged_hours": judgement.judged_hours, "episodes": episodes }))
+    let left_out = judgement.untimed + judgement.strays;
+    Ok(json!({ "judged_hours": judgement.judged_hours, "left_out": left_out, "episodes": episodes }))
 }

@@ -1,11 +1,14 @@
-//! Finds the hours in which a collection has unusually many or few records. One call of `aggregate` counts the records per
-//! hour, so this works with folders and with servers. Each group is then replayed through a [`Detector`].
+//! Finds the hours in which a collection has unusually many or few records. `aggregate` counts the records per hour, so this
+//! works with folders and with servers. Each group is then replayed through a [`Detector`].
+
+mod history;
 
 use std::collections::BTreeMap;
 
 use blockdb::host::supervision;
 use blockdb::{Aggregate, Code, Collection, Error, Period, Result, Timestamp, Value, doc};
 
+use self::history::History;
 use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity, is_chance};
 use crate::{HOUR_S, SECOND_US};
 
@@ -20,6 +23,8 @@ const MEMORY_HOURS: i64 = 5 * 7 * 24;
 const HOURS_MAX: u64 = 5_000_000;
 /// A drop lasts while an hour has at most this share of the usual records.
 const DROP_SHARE: f64 = 0.1;
+/// The hours by which usual records may be late.
+const LATE_HOURS: i64 = 2;
 
 /// The records to judge.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +33,8 @@ pub struct Question {
     pub records: Aggregate,
     /// Earlier hours are only learned.
     pub since: Option<Timestamp>,
-    /// The end of the last hour to judge. The default is the hour of the newest record.
+    /// The end of the last hour to judge. The default is the hour of the collection's newest record, even if it does not
+    /// match the filter.
     pub until: Option<Timestamp>,
 }
 
@@ -52,8 +58,14 @@ pub struct Episode {
 /// The answer to a [`Question`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Judgement {
-    /// The hours from the first record to the end.
+    /// The hours from the collection's first record to the end.
     pub history_hours: u64,
+    /// The end of the last hour. `None` if no record has a time.
+    pub end: Option<Timestamp>,
+    /// The matching records that were left out, because they have no time.
+    pub untimed: u64,
+    /// The matching records that were left out, because their time is far from that of all others.
+    pub strays: u64,
     /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`].
     pub judged_hours: u64,
     /// The number of groups.
@@ -97,13 +109,11 @@ fn start_of(hour: i64) -> Timestamp {
     Timestamp::from_micros(hour * HOUR_S * SECOND_US)
 }
 
-/// Judges the records of `collection`. Records without a time are ignored. Fails like `aggregate`, and with `too_large` if
-/// the groups have too many hours together.
+/// Judges the records of `collection`. Fails like `aggregate`, and with `too_large` if the groups have too many hours together.
 pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
-    let all = count(collection, question)?;
-    let hours = || all.iter().flat_map(|series| series.counts.keys().copied());
-    let (Some(oldest), Some(newest)) = (hours().min(), hours().max()) else {
-        return Ok(Judgement::default());
+    let (all, untimed) = count(collection, question.records.clone(), question.since)?;
+    let Some(History { oldest, newest }) = history(collection, question, &all)? else {
+        return Ok(Judgement { untimed, ..Judgement::default() });
     };
     // `until` can be the last moment of an hour, or the first one after it.
     let after = |until: Timestamp, us| hour_of(Timestamp::from_micros(until.micros() + us));
@@ -112,8 +122,13 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
     let judged = question.since.map_or(oldest, hour_of).max(oldest + LEARNING_HOURS);
     let replay = Replay { first: oldest.max(judged - MEMORY_HOURS), judged, last, is_complete };
     let hours_from = |first: i64| (last + 1 - first).max(0).unsigned_abs();
+    let is_stray = |hour: i64| hour < oldest || (hour > last && question.until.is_none());
+    let counts = all.iter().flat_map(|series| &series.counts);
     let mut judgement = Judgement {
         history_hours: hours_from(oldest),
+        end: Some(start_of(last + 1)),
+        untimed,
+        strays: counts.filter(|(hour, _)| is_stray(**hour)).map(|(_, count)| count).sum(),
         judged_hours: hours_from(judged),
         groups: all.len() as u64,
         episodes: Vec::new(),
@@ -128,7 +143,7 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
     if groups.saturating_mul(hours) > HOURS_MAX {
         let detail = format!(
             "too many hours to judge: {hours} in each of {groups} groups, the limit is {HOURS_MAX} in total; \
-             use a later start, a filter, or a field with fewer values"
+             use a later start or an earlier end, a filter, or a field with fewer values"
         );
         return Err(Error::new(Code::TooLarge, detail));
     }
@@ -139,21 +154,53 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
     Ok(judgement)
 }
 
-fn count(collection: &Collection, question: &Question) -> Result<Vec<Series>> {
-    let mut query = question.records.clone().per(Period::Hour);
+/// The hours that the collection covers. `matching` alone would hide a source that began late or has stopped.
+fn history(
+    collection: &Collection,
+    question: &Question,
+    matching: &[Series],
+) -> Result<Option<History>> {
+    let unfiltered;
+    let mut all = matching;
+    if !question.records.filter.is_empty() {
+        let (filter, by) = Default::default();
+        let records = Aggregate { filter, by, ..question.records.clone() };
+        unfiltered = count(collection, records, question.since)?.0;
+        all = &unfiltered;
+    }
+    let mut counts = BTreeMap::new();
+    for (hour, count) in all.iter().flat_map(|series| &series.counts) {
+        *counts.entry(*hour).or_default() += count;
+    }
+    Ok(match question.records.time {
+        Some(_) => History::without_strays(&counts),
+        None => History::whole(&counts),
+    })
+}
+
+/// Returns the series of each group, and the number of records without a time.
+fn count(
+    collection: &Collection,
+    records: Aggregate,
+    since: Option<Timestamp>,
+) -> Result<(Vec<Series>, u64)> {
+    let mut query = records.per(Period::Hour);
     // Commit times are ordered, so the engine can skip older records.
-    if let Some(since) = question.since.filter(|_| query.time.is_none()) {
+    if let Some(since) = since.filter(|_| query.time.is_none()) {
         let first = start_of(hour_of(since) - MEMORY_HOURS);
         query.filter =
             doc! { "$and": [query.filter], "$time": { "$gte": first } }.try_to_object()?;
     }
-    let mut all: Vec<Series> = Vec::new();
+    let (mut all, mut untimed) = (Vec::<Series>::new(), 0);
     // The groups are ordered by their values, and then by their time.
     for group in collection.aggregate(&query)? {
-        let time = group.get("time")?.unwrap_or_default();
-        let Some(time) = time.as_str().map(Timestamp::parse).transpose()? else { continue };
         let Some(Value::Int(count)) = group.get("count")? else {
             return Err(Error::new(Code::Internal, "a group of the aggregation has no count"));
+        };
+        let time = group.get("time")?.unwrap_or_default();
+        let Some(time) = time.as_str().map(Timestamp::parse).transpose()? else {
+            untimed += count.unsigned_abs();
+            continue;
         };
         let by = group.get("by")?.unwrap_or_default();
         let (hour, count) = (hour_of(time), count.unsigned_abs());
@@ -162,7 +209,7 @@ fn count(collection: &Collection, question: &Question) -> Result<Vec<Series>> {
             None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
         }
     }
-    Ok(all)
+    Ok((all, untimed))
 }
 
 impl Series {
@@ -185,7 +232,11 @@ impl Series {
             } else {
                 // The detector gets used to a silence, but the episode lasts until records arrive again.
                 let is_drop = |it: &Growing| it.end == hour && it.is_strong && !it.is_rise;
-                if !found.last().is_some_and(is_drop) || count > DROP_SHARE * usual(hour) {
+                let more = |later: i64| self.count(later) as f64 - usual(later);
+                let late: f64 = (hour + 1..=hour + LATE_HOURS).map(more).sum();
+                let is_late = usual(hour) > 0.0 && late > usual(hour) / 2.0;
+                if !found.last().is_some_and(is_drop) || count > DROP_SHARE * usual(hour) || is_late
+                {
                     continue;
                 }
             }
