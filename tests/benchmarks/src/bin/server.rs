@@ -189,6 +189,21 @@ impl Http {
     }
 }
 
+/// Like [`rate_of_connections`], with a thread for each client. The connections are new, because the server closes idle ones.
+fn rate_of_threads(
+    seconds: f64,
+    address: &str,
+    status: &str,
+    request: fn(u64, u64) -> String,
+) -> Result<f64> {
+    let open = (0..CLIENTS).map(|_| Http::connect(address).map(std::sync::Mutex::new));
+    let open = open.collect::<Result<Vec<_>>>()?;
+    rate(seconds, CLIENTS, |client, number| {
+        let mut http = open[client as usize].lock().map_err(|_| anyhow!("poisoned"))?;
+        http.exchange(&request(client, number), status).map(|()| 1)
+    })
+}
+
 fn post(number: u64) -> String {
     let body = format!("{{\"document\":{}}}", document(number).to_json());
     format!(
@@ -264,13 +279,8 @@ fn main() -> Result<()> {
         Ok(())
     };
     show("inserts, gRPC, event loop", &|| rate_of_tasks(seconds, &url, tasks), &insert)?;
-    let open = (0..CLIENTS).map(|_| Http::connect(&address).map(std::sync::Mutex::new));
-    let open = open.collect::<Result<Vec<_>>>()?;
-    let rest = |client: u64, number| {
-        let mut http = open[client as usize].lock().map_err(|_| anyhow!("poisoned"))?;
-        http.exchange(&post(number), " 201 ").map(|()| 1)
-    };
-    show("inserts, HTTP", &|| rate(seconds, CLIENTS, rest), &insert)?;
+    let rest = || rate_of_threads(seconds, &address, " 201 ", |_, number| post(number));
+    show("inserts, HTTP", &rest, &insert)?;
     let tasks = || rate_of_connections(seconds, &address, "201", |_, number| post(number));
     show("inserts, HTTP, event loop", &tasks, &insert)?;
 
@@ -293,11 +303,8 @@ fn main() -> Result<()> {
         Ok(())
     };
     show("point reads, gRPC, event loop", &|| rate_of_tasks(seconds, &url, tasks), &embedded)?;
-    let rest = |client: u64, number| {
-        let mut http = open[client as usize].lock().map_err(|_| anyhow!("poisoned"))?;
-        http.exchange(&get(client, number), " 200 ").map(|()| 1)
-    };
-    show("point reads, HTTP", &|| rate(seconds, CLIENTS, rest), &embedded)?;
+    let rest = || rate_of_threads(seconds, &address, " 200 ", get);
+    show("point reads, HTTP", &rest, &embedded)?;
     let tasks = || rate_of_connections(seconds, &address, "200", get);
     show("point reads, HTTP, event loop", &tasks, &embedded)?;
     let verified = |c, n| Ok(of(c, "records").get_verified(&some_key(c, n)).map(|_| 1)?);

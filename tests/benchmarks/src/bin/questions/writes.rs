@@ -1,7 +1,7 @@
 //! What columns cost durable writes. Databases with and without them take turns.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use blockdb::{CollectionOptions, Db};
@@ -9,19 +9,22 @@ use blockdb::{CollectionOptions, Db};
 use crate::events::Event;
 
 const FIVE_FIELDS: &str = "at,user,action,outcome,cents";
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 3;
+/// The worker makes the columns of a stripe in less than a second, and then rests for about 20. A run must contain both.
+const RUN: Duration = Duration::from_secs(30);
+/// The events repeat after this number.
+const EVENTS: u64 = 10_000_000;
 
 /// Prints a table with the medians.
 pub fn compare(folder: &Path) -> Result<()> {
     println!(
         "| durable inserts per second | without columns | with five | ratio |\n|---|---:|---:|---:|"
     );
-    let loads = [("eight writers", 8, 1, 140_000), ("batches of 100", 1, 100, 400_000)];
-    for (title, writers, batch, total) in loads {
+    for (title, writers, batch) in [("eight writers", 8, 1), ("batches of 100", 1, 100)] {
         let mut rates = [Vec::new(), Vec::new()];
         for round in 0..ROUNDS {
             for at in [round % 2, 1 - round % 2] {
-                rates[at].push(rate(folder, ["-*", FIVE_FIELDS][at], (writers, batch, total))?);
+                rates[at].push(rate(folder, ["-*", FIVE_FIELDS][at], writers, batch)?);
             }
         }
         let [without, with] = rates.map(|mut rates| {
@@ -33,27 +36,30 @@ pub fn compare(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn rate(folder: &Path, columns: &str, (writers, batch, total): (u64, u64, u64)) -> Result<f64> {
+fn rate(folder: &Path, columns: &str, writers: u64, batch: u64) -> Result<f64> {
     let folder = tempfile::tempdir_in(folder)?;
     let db = Db::open(folder.path().join("db"))?;
     let events =
         &db.create_collection("events", CollectionOptions::new().set("columns", columns))?;
-    let write = move |writer: u64| -> Result<()> {
-        for first in (writer * batch..total).step_by((writers * batch) as usize) {
-            let mut documents = (first..first + batch).map(|at| Event::new(at, total).document());
+    let started = Instant::now();
+    let write = move |writer: u64| -> Result<u64> {
+        let mut written = 0;
+        while started.elapsed() < RUN {
+            let first = written * writers + writer * batch;
+            let event = |at: u64| Event::new(at % EVENTS, EVENTS).document();
+            let mut documents = (first..first + batch).map(event);
             match batch {
                 1 => documents.try_for_each(|document| events.insert(document).map(drop))?,
                 _ => drop(events.insert_many(documents)?),
             }
+            written += batch;
         }
-        Ok(())
+        Ok(written)
     };
-    let started = Instant::now();
-    std::thread::scope(|scope| {
+    let total: u64 = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..writers).map(|at| scope.spawn(move || write(at))).collect();
-        threads
-            .into_iter()
-            .try_for_each(|it| it.join().map_err(|_| anyhow!("a writer has failed"))?)
+        let ended = threads.into_iter().map(|thread| thread.join());
+        ended.map(|it| it.map_err(|_| anyhow!("a writer has failed"))?).sum::<Result<_>>()
     })?;
     let rate = total as f64 / started.elapsed().as_secs_f64();
     db.close()?;
