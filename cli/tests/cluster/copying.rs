@@ -22,7 +22,7 @@ use crate::shell::{Shell, process};
 pub fn interrupt_copy(data: &Path) {
     let leader = Vote::new_committed(u64::MAX, 1);
     let missing = MissingEntries { leader, last: LogId::new_term_index(u64::MAX, u64::MAX) };
-    let folder = ReceivingFolder::of_node(data, &Options::new(), &missing).unwrap().unwrap();
+    let folder = ReceivingFolder::of_node(data, &Options::new(), Some(&missing)).unwrap().unwrap();
     drop(folder.begin().unwrap());
 }
 

@@ -123,3 +123,28 @@ fn a_backup_of_any_node_becomes_a_cluster_again() {
     events.insert(("new", doc! {})).unwrap();
     assert_eq!(ask(&server.url, Question::Status).unwrap().nodes.len(), 1);
 }
+
+#[test]
+fn a_follower_creates_an_administrator_after_the_token_was_lost() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::start_with(&shell.path(""), None, |db| {
+        let roles = vec!["admin".to_owned(), "operator".to_owned()];
+        let new = NewToken { name: "lost".to_owned(), roles, ..NewToken::default() };
+        let Ok(Answer::Issued(issued)) = db.manage_access(&AccessRequest::CreateToken(new)) else {
+            panic!("no token")
+        };
+        ConnectOptions::new().token(&issued.token)
+    });
+    let node = cluster.leader() % 3 + 1;
+    cluster.kill(node);
+    let refused = shell.run(&format!("blockdb --db node-{node}/data token create me --role admin"));
+    assert!(refused.stderr.contains("--new-admin"), "{refused:?}");
+    cluster.start_node_with(node, &["--new-admin"]);
+    let begun = std::time::Instant::now();
+    while !cluster.log(node).contains("created an administrator") {
+        assert!(begun.elapsed().as_secs() < 60, "{}", cluster.logs());
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+    let (urls, file) = (cluster.urls(), format!("node-{node}/data/global_metadata/admin.token"));
+    shell.ok(&format!("blockdb --db {urls} --token-file {file} token revoke lost"));
+}

@@ -121,7 +121,8 @@ impl Cluster {
         self.running.keys().map(end).collect()
     }
 
-    fn start_node_with(&mut self, node: u64, more: &[&str]) {
+    /// [`Cluster::start_node`] with further arguments.
+    pub fn start_node_with(&mut self, node: u64, more: &[&str]) {
         let folder = self.folder.join(format!("node-{node}"));
         let mut arguments = [&["--listen", &self.addresses[&node]], more].concat();
         if let Some(certs) = &self.certs {

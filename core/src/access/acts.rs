@@ -1,7 +1,6 @@
 //! Management of tokens, roles and tenants. Each change is a record of the system collection that names the user who
 //! made it.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -14,17 +13,13 @@ use super::role::{BUILT_IN, Grant, built_in};
 use super::tenant::Tenant;
 use crate::collection::name::validate_name;
 use crate::database::Database;
-use crate::disk::found::found;
 use crate::document::{Document, Timestamp};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, Result};
 use crate::shard;
 use crate::shard::commit::entry::Actor;
 
 /// Names are stored in every record that their owner writes, so their length is limited.
 const NAME_BYTES_MAX: usize = 128;
-/// The name of the first administrator.
-const ADMINISTRATOR: &str = "admin";
-const ADMINISTRATOR_FILE: &str = "admin.token";
 
 /// A token to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -293,42 +288,6 @@ fn roles(table: &Table) -> Vec<RoleInfo> {
     built_in.chain(own).collect()
 }
 
-/// Creates the first administrator if no valid token can manage tokens. The token is written to a file that only its
-/// owner can read. Returns the path of that file.
-pub fn ensure_administrator(database: &Database) -> Result<Option<PathBuf>> {
-    let manager = Manager::begin(database, &None)?;
-    let table = manager.table()?;
-    if table.has_administrator(manager.now_us()) {
-        return Ok(None);
-    }
-    // Choose a name that no token has had.
-    let names = table.by_name();
-    let numbered = (2..).map(|number| format!("{ADMINISTRATOR}-{number}"));
-    let mut candidates = std::iter::once(ADMINISTRATOR.to_owned()).chain(numbered);
-    let name = candidates.find(|name| !names.contains_key(name.as_str()));
-    let new = NewToken {
-        name: name.unwrap_or_default(),
-        roles: vec![ADMINISTRATOR.to_owned()],
-        ..NewToken::default()
-    };
-    let (text, stored) = manager.prepare_token(&new)?;
-    let env = &database.shard.env;
-    let folder = env.dir.join("global_metadata");
-    let path = folder.join(ADMINISTRATOR_FILE);
-    let vfs = &*env.host.vfs;
-    let write = || {
-        found(vfs.unlink(&path))?;
-        let file = vfs.create(&path, true)?;
-        file.write_all_at(format!("{text}\n").as_bytes(), 0)?;
-        file.sync_data()?;
-        vfs.sync_dir(&folder)
-    };
-    // Write the file first. If writing it failed after the token was stored, the token would be lost.
-    write().during("write", &path)?;
-    manager.store(TOKEN, &stored.name, &stored)?;
-    Ok(Some(path))
-}
-
 fn tenant_info(database: &Database, tenant: &Tenant) -> TenantInfo {
     let usage = tenant.usage(database);
     TenantInfo {
@@ -345,14 +304,14 @@ fn tenant_info(database: &Database, tenant: &Tenant) -> TenantInfo {
 }
 
 /// Changes tokens, roles and tenants, one change at a time.
-struct Manager<'a> {
+pub(super) struct Manager<'a> {
     database: &'a Database,
     turn: shard::commit::acts::Act<'a>,
 }
 
 impl<'a> Manager<'a> {
     /// Waits until no other change of access is running, so that nothing changes between reading and writing.
-    fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
+    pub fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
         database.check_writable()?;
         Ok(Manager {
             database,
@@ -360,20 +319,20 @@ impl<'a> Manager<'a> {
         })
     }
 
-    fn now_us(&self) -> i64 {
+    pub fn now_us(&self) -> i64 {
         latest_us(&self.database.shard)
     }
 
-    fn table(&self) -> Result<std::sync::Arc<Table>> {
+    pub fn table(&self) -> Result<std::sync::Arc<Table>> {
         Registry::new(&self.database.shard).table()
     }
 
-    fn store(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {
+    pub fn store(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {
         let body = Document::from_serialize(value)?;
         self.turn.record_system(&format!("{prefix}{name}"), &body)
     }
 
-    fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {
+    pub fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {
         check_name(&new.name)?;
         let (table, now_us) = (self.table()?, self.now_us());
         if table.by_name().get(new.name.as_str()).is_some_and(|token| token.is_valid(now_us)) {

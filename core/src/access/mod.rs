@@ -10,6 +10,7 @@
 //! takes effect on a node as soon as the node has applied it. Only hashes of tokens are stored.
 
 mod acts;
+pub(crate) mod administrator;
 mod audit;
 mod guard;
 mod lists;
@@ -31,8 +32,9 @@ mod tests;
 pub use acts::AccessRequest as Act;
 pub use acts::{
     AccessRequest, Answer, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
-    carry_out, ensure_administrator,
+    carry_out,
 };
+pub use administrator::ensure_administrator;
 pub use audit::{AUDIT_NAME, AuditLog, Event, Outcome};
 pub use guard::{Guard, Part};
 pub use pattern::Pattern;

@@ -215,7 +215,7 @@ fn other_kind(dir: &Path, is_member: bool) -> Error {
     Error::invalid(match is_member {
         true => format!(
             "{dir} belongs to a node of a cluster; start it with `blockdb --db {dir} serve` and \
-             connect to it, or open it read-only"
+             connect to it, or open it read-only. If the administrator's token is lost, add `--new-admin` to `serve`"
         ),
         false => format!(
             "{dir} belongs to no cluster; `blockdb --db {dir} cluster init` makes it the first node \

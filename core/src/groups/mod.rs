@@ -15,6 +15,7 @@
 //! | `whole/` | operations on the whole database |
 //! | `transactions/` | a transaction on the node of its client, and its parts on the leaders of the groups |
 //! | `placement/` | finding and moving collections; where replicas and leaders are |
+//! | `healing/` | replacing nodes that stay silent, also in a cluster with one group |
 //! | `raft.rs` | the Raft group of a replica |
 //!
 //! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always read through calls.
@@ -22,12 +23,14 @@
 //! Everything here blocks its thread and has no threads of its own. The network and pauses are behind [`Links`]. So a simulation
 //! runs the same code as a server, and repeats it from a seed.
 
+mod healing;
 mod messages;
 pub mod placement;
 mod raft;
 mod transactions;
 mod whole;
 
+pub use healing::Healer;
 pub use messages::calls::may_wait;
 pub use messages::hub::Hub;
 pub use messages::links::{Change, Lead, Links, Members, Message, NodeFacts};

@@ -40,7 +40,7 @@ fn failed(error: impl ToString) -> Error {
 
 impl<C: GroupTypes, N: RaftNetworkFactory<C>, W> RaftLead<C, N, W> {
     async fn apply(&self, change: Change) -> Result<()> {
-        let one = |id| BTreeSet::from([id]);
+        let (one, stays) = (|id| BTreeSet::from([id]), matches!(change, Change::Demote(_)));
         let change = match change {
             Change::HandOver(to) => {
                 return self.node.trigger().transfer_leader(to).await.map_err(failed);
@@ -58,13 +58,14 @@ impl<C: GroupTypes, N: RaftNetworkFactory<C>, W> RaftLead<C, N, W> {
                 return self.node.add_learner(id, member, false).await.map(drop).map_err(failed);
             }
             Change::Promote(id) => ChangeMembers::AddVoterIds(one(id)),
+            Change::Demote(id) => ChangeMembers::RemoveVoters(one(id)),
             Change::Remove(id) if self.known_members().voters.contains(&id) => {
                 ChangeMembers::RemoveVoters(one(id))
             }
             Change::Remove(id) => ChangeMembers::RemoveNodes(one(id)),
             Change::Complete => ChangeMembers::AddVoterIds(BTreeSet::new()),
         };
-        self.node.change_membership(change, false).await.map(drop).map_err(failed)
+        self.node.change_membership(change, stays).await.map(drop).map_err(failed)
     }
 
     fn known_members(&self) -> Members {

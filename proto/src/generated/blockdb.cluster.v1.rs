@@ -524,7 +524,7 @@ pub struct GroupStatus {
     /// The nodes whose replicas are about to be removed.
     #[prost(uint64, repeated, tag = "5")]
     pub leaving: ::prost::alloc::vec::Vec<u64>,
-    /// Whether the group has a leader and all the replicas that are planned for it.
+    /// Whether the group has a leader and all the replicas that are planned for it, and all of them answer.
     #[prost(bool, tag = "6")]
     pub is_complete: bool,
     /// The number of its collections, and the size of their documents. 0 if it has no leader.
@@ -535,6 +535,9 @@ pub struct GroupStatus {
     /// The region in which it should have its leader.
     #[prost(string, optional, tag = "9")]
     pub lead_in: ::core::option::Option<::prost::alloc::string::String>,
+    /// The nodes among `voters` that do not answer.
+    #[prost(uint64, repeated, tag = "10")]
+    pub silent: ::prost::alloc::vec::Vec<u64>,
 }
 /// The place of a collection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -161,6 +161,9 @@ settings! {
         /// How long the leader keeps erased documents in its log while another node lacks these entries, in seconds. After that,
         /// the node has to copy all data again.
         start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
+        /// After a node has been silent for this many seconds, other nodes take its replicas and its vote. With 0, only operators
+        /// change the nodes and their shares. The value of the node that leads group 0 counts.
+        live replace_after_s: u32 = 600;
     }
     /// Witnesses, which cosign the checkpoints of all collections. See `docs/audit/witnesses.md`.
     witness: WitnessSettings {

@@ -46,6 +46,7 @@ fn group_to_json(group: &GroupStatus) -> Value {
         "voters": group.voters,
         "joining": group.joining,
         "leaving": group.leaving,
+        "silent": group.silent,
         "is_complete": group.is_complete,
         "collections": group.collections,
         "bytes": group.bytes,

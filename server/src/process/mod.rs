@@ -38,8 +38,9 @@ const LOOK_AT_FILE: Duration = Duration::from_secs(3);
 enum Ended {
     /// A signal asked the process to end.
     Asked,
-    /// The node lacks log entries that the leader has deleted, so it must copy the data of another node.
-    CopyWanted(MissingEntries),
+    /// The node must copy the data of another one: it lacks log entries that the leader has deleted, or it is a light node
+    /// that is to vote.
+    CopyWanted(Option<MissingEntries>),
 }
 
 /// The folder of a node of a cluster.
@@ -55,13 +56,15 @@ pub struct NodeFolder {
     pub request: JoinRequest,
     /// The token of an administrator, which a new node without a certificate needs.
     pub credentials: Credentials,
+    /// Whether the node creates a further administrator when it runs, because the last token was lost.
+    pub wants_administrator: bool,
 }
 
 /// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`.
 pub fn run(db: Db, sources: &Sources, config: Config) -> Result<()> {
     on_runtime(&config.log.clone(), async |logs| {
         let mut signals = Signals::new()?;
-        serve(db, sources, config, &mut signals, logs).await.map(drop)
+        serve(db, sources, config, &mut signals, logs, |_| {}).await.map(drop)
     })
 }
 
@@ -74,7 +77,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
         if !founding::is_member(options, dir)? {
             let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
             let joining = tokio::spawn(async move {
-                let NodeFolder { dir, options, seeds, request, credentials } = &new;
+                let NodeFolder { dir, options, seeds, request, credentials, .. } = &new;
                 let certificate = certificate.as_deref();
                 cluster::join(dir, options, seeds, request, certificate, credentials).await
             });
@@ -91,6 +94,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
                 return Ok(());
             }
         }
+        let mut wants_administrator = folder.wants_administrator;
         loop {
             let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
             let opening = tokio::task::spawn_blocking(move || opening.open(place));
@@ -101,19 +105,26 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
                 let differing = differing_addresses(&own, &folder.request);
                 differing.iter().for_each(|warning| tracing::warn!("{warning}"));
             }
-            let ended = serve(db, sources, config.clone(), &mut signals, logs).await?;
+            let when_ready = |server: &Server| {
+                if std::mem::take(&mut wants_administrator) {
+                    server.create_administrator();
+                }
+            };
+            let ended = serve(db, sources, config.clone(), &mut signals, logs, when_ready).await?;
             let Ended::CopyWanted(missing) = ended else { return Ok(()) };
-            let (target, mut addresses) = members::sources(&database, &missing)?;
+            let (target, mut addresses) = members::sources(&database, missing.as_ref())?;
             drop(database);
-            let Some(folder) = ReceivingFolder::of_node(dir, options, &missing)? else {
+            let Some(folder) = ReceivingFolder::of_node(dir, options, missing.as_ref())? else {
                 tracing::warn!(
                     "the request to copy all data is outdated: this node keeps its data and starts again"
                 );
                 continue;
             };
-            tracing::warn!(
-                "the other nodes cannot send all log entries that this one lacks; copying the ledgers of another node"
-            );
+            let reason = match missing {
+                Some(_) => "the other nodes cannot send all log entries that this one lacks",
+                None => "this light node takes the place of a voter",
+            };
+            tracing::warn!("{reason}; copying the ledgers of another node");
             addresses.extend_from_slice(seeds);
             if copy(folder, addresses, target, &config, &mut signals).await?.is_none() {
                 return Ok(());
@@ -200,6 +211,7 @@ async fn serve(
     config: Config,
     signals: &mut Signals,
     logs: &Logs,
+    when_ready: impl FnOnce(&Server),
 ) -> Result<Ended> {
     let mut text = sources.text()?;
     // A node of a cluster finishes opening its database, and logs the warnings, when it starts.
@@ -214,19 +226,23 @@ async fn serve(
     };
     let server = match started {
         Ok(server) => server,
-        Err(missing) => return Ok(Ended::CopyWanted(missing)),
+        Err(missing) => return Ok(Ended::CopyWanted(Some(missing))),
     };
     if !opened.can_sign() {
         tracing::warn!("the signing key is missing: nothing is signed");
     }
     tell_warnings(&server.running().config.load());
     tracing::info!(address = %server.address(), "the server is ready");
+    when_ready(&server);
     // Run until a signal, a failure, or the need for a copy of the data ends this.
     let mut look = interval(LOOK_AT_FILE);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut ended = loop {
         tokio::select! {
-            Wanted::Copy(missing) = server.wanted() => break Ended::CopyWanted(missing),
+            wanted = server.wanted() => break Ended::CopyWanted(match wanted {
+                Wanted::Copy(missing) => Some(missing),
+                Wanted::Fill => None,
+            }),
             error = server.broken() => {
                 // A command would take the code `corrupt` for the result of a verification.
                 return Err(Error::new(Code::StorageFailed, format!("the server must stop: {error}")));

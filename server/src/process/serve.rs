@@ -276,6 +276,13 @@ impl Server {
         Ok(waiting)
     }
 
+    /// Creates a further administrator in the background, if the server is a node of a cluster.
+    pub(crate) fn create_administrator(&self) {
+        if let Some(groups) = &self.groups {
+            tokio::spawn(groups.clone().create_administrator());
+        }
+    }
+
     /// Waits for a request of another node that needs a restart.
     pub async fn wanted(&self) -> Wanted {
         match &self.running.cluster {

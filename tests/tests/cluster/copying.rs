@@ -57,7 +57,7 @@ impl World {
         self.crash(node, None);
         let seat = &self.seats[&node];
         let options = options(&seat.disk, &seat.clock, self.now_us);
-        let folder = ReceivingFolder::of_node(FOLDER.as_ref(), &options, &missing);
+        let folder = ReceivingFolder::of_node(FOLDER.as_ref(), &options, Some(&missing));
         let Some(folder) = folder.map_err(text)? else {
             self.start(node).map_err(|error| format!("node {node} with its data: {error}"))?;
             self.count("outdated request to copy");

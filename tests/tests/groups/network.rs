@@ -114,6 +114,10 @@ impl Links for Process {
         Ok(NODES.into_iter().map(|node| (node, true)).collect())
     }
 
+    fn wrong_clocks(&self) -> std::collections::BTreeSet<u64> {
+        Default::default()
+    }
+
     fn facts(&self) -> NodeFacts {
         NodeFacts::default()
     }

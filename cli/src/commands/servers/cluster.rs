@@ -1,5 +1,6 @@
 //! `cluster`: creates and administers a cluster.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use blockdb::cluster::Member;
@@ -12,6 +13,7 @@ use blockdb_server::node::cluster::{
     full_status, running_cluster, status_to_json,
 };
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
 use super::groups;
 use crate::args::{Cli, DB_DEFAULT};
@@ -205,7 +207,7 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
         )
     })?;
     let options = cli.connect_options()?;
-    let node = ask_as(url, Question::Drain, &options)?.node;
+    let node = ask_as(url, Question::Status, &options)?.node;
     remove(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     note(output.format(), &text);
@@ -216,6 +218,7 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
 fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
     let (dir, options) = (cli.folder()?, cli.writing()?);
     let Newest { term, entry, node } = recovering::newest(dir, &options)?;
+    let groups = recovering::newest_of_groups(dir, &options)?;
     let silent = refuse_running(cli, dir, &options)?;
     if !silent.is_empty() {
         let text = format!(
@@ -229,8 +232,13 @@ fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         recovering::continue_alone(dir, &options)?;
     }
     if output.is_json() {
-        let found = serde_json::json!({ "node": node, "term": term, "entry": entry });
+        let end_of = |(group, end): (&u32, &Option<Newest>)| json!({ "group": group, "term": end.map(|it| it.term), "entry": end.map(|it| it.entry) });
+        let groups: Vec<Value> = groups.iter().map(end_of).collect();
+        let found = json!({ "node": node, "term": term, "entry": entry, "groups": groups });
         return Ok(output.object(&found)?);
+    }
+    if !yes && !groups.is_empty() {
+        return compare_groups(Newest { term, entry, node }, &groups, output);
     }
     let shown = dir.display();
     output.line(&match yes {
@@ -241,6 +249,33 @@ fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         false => format!(
             "node {node} has everything up to term {term}, entry {entry}. If no other remaining node has a higher term, or a \
              higher entry of the same term, run this again with --yes"
+        ),
+    })?;
+    Ok(())
+}
+
+/// Shows the end of each group's log. Group 0 alone says nothing about the others, because each has a log of its own.
+fn compare_groups(
+    root: Newest,
+    groups: &BTreeMap<u32, Option<Newest>>,
+    output: &mut Output,
+) -> Outcome {
+    let all =
+        std::iter::once((0, Some(root))).chain(groups.iter().map(|(group, end)| (*group, *end)));
+    let row = |(group, end): (u32, Option<Newest>)| match end {
+        Some(end) => vec![group.to_string(), end.term.to_string(), end.entry.to_string()],
+        None => vec![group.to_string(), "no replica".to_owned(), String::new()],
+    };
+    output.rows(&["group", "term", "entry"], all.map(row).collect())?;
+    let node = root.node;
+    output.line(&match groups.values().all(Option::is_some) {
+        false => format!(
+            "node {node} cannot continue alone, because it lacks a group: use a node with replicas of all groups, or restore a backup"
+        ),
+        true => format!(
+            "compare each group with the other remaining nodes. With --yes, node {node} continues with these entries. It loses the \
+             later writes of each group in which another node has a higher term, or a higher entry of the same term. Transactions \
+             over several groups can then be incomplete"
         ),
     })?;
     Ok(())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::node::cluster::{
-    AddGroupsRequest, GroupsResponse, Order, PlaceStatus, PlannedStep, order,
+    AddGroupsRequest, GroupStatus, GroupsResponse, Order, PlaceStatus, PlannedStep, order,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
@@ -145,7 +145,7 @@ impl Action {
                             next.step
                         )
                     });
-                    let late = || status.groups.iter().find(|group| !group.is_complete);
+                    let late = || status.groups.iter().find(|group| is_changing(group));
                     next.or_else(|| late().map(|late| format!("group {} is changing", late.group)))
                 })?
             }
@@ -153,6 +153,12 @@ impl Action {
         };
         print_status(&status, output)
     }
+}
+
+/// Whether a group is incomplete for another reason than silent nodes, which may never return.
+fn is_changing(group: &GroupStatus) -> bool {
+    let has_steps = group.group > 0 && !(group.joining.is_empty() && group.leaving.is_empty());
+    !group.is_complete && (group.silent.is_empty() || has_steps)
 }
 
 /// Fails unless `--db` names a cluster with this group.
@@ -288,6 +294,10 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
         let state = match (&group.joining[..], &group.leaving[..]) {
             _ if group.is_complete => "complete".to_owned(),
             _ if group.leader == 0 => "no leader".to_owned(),
+            ([], []) if !group.silent.is_empty() => {
+                let all = group.voters.len();
+                format!("{} of {all} replicas", all - group.silent.len())
+            }
             ([], []) => "changing".to_owned(),
             ([], leaving) => format!("leaving: {}", listed(leaving)),
             (joining, _) => format!("joining: {}", listed(joining)),
@@ -321,10 +331,15 @@ fn print_plan(status: &GroupsResponse, output: &mut Output) -> Outcome {
     let rows: Vec<_> = steps
         .map(|(step, when)| vec![step.group.to_string(), step.step.clone(), when.to_owned()])
         .collect();
-    match rows.is_empty() {
-        true => Ok(output.line("nothing is left to do, and the nodes have equal shares")?),
-        false => Ok(output.rows(&["group", "step", "when"], rows)?),
+    match (rows.is_empty(), status.problems.is_empty()) {
+        (true, true) => output.line("nothing is left to do, and the nodes have equal shares")?,
+        (true, false) => output.line("no step is planned at the moment")?,
+        (false, _) => output.rows(&["group", "step", "when"], rows)?,
     }
+    for problem in &status.problems {
+        output.line(&printable(&format!("! {problem}")))?;
+    }
+    Ok(())
 }
 
 fn to_json(status: &GroupsResponse) -> Value {
@@ -339,6 +354,7 @@ fn to_json(status: &GroupsResponse) -> Value {
             "voters": group.voters,
             "joining": group.joining,
             "leaving": group.leaving,
+            "silent": group.silent,
             "complete": group.is_complete,
             "collections": group.collections,
             "bytes": group.bytes,

@@ -48,6 +48,10 @@ pub struct Serve {
     #[arg(long)]
     auth: bool,
 
+    /// On a node of a cluster whose administrator token is lost: create another one at this start
+    #[arg(long)]
+    new_admin: bool,
+
     /// Encrypt the files of the database while it is in use; needs a master key, see encrypt
     #[arg(long)]
     encrypt: bool,
@@ -125,6 +129,11 @@ impl Serve {
             options.make_private_folder(cli.folder()?)?;
         }
         let is_member = has_files && founding::is_member(&options, cli.folder()?)?;
+        if self.new_admin && !is_member {
+            let detail = "--new-admin is for the nodes of a cluster; for a single server, run `blockdb --db FOLDER token create NAME \
+                          --role admin`";
+            return Err(Error::invalid(detail).into());
+        }
         if is_member || !self.join.is_empty() {
             let dir = cli.folder()?.to_owned();
             if is_member && config.server.listen == Config::default().server.listen {
@@ -148,8 +157,9 @@ impl Serve {
                 true => Credentials::default(),
                 false => self.credentials(cli, config.insecure)?,
             };
-            let seeds = self.join.clone();
-            let folder = NodeFolder { dir, options, seeds, request, credentials };
+            let (seeds, wants_administrator) = (self.join.clone(), self.new_admin);
+            let folder =
+                NodeFolder { dir, options, seeds, request, credentials, wants_administrator };
             return Ok(blockdb_server::run_node(&folder, &sources, config)?);
         }
         let db = cli.open_to_serve(options, config.auth.required)?;

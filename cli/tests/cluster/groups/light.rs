@@ -55,7 +55,7 @@ fn work(db: &Db, key: &str) {
 
 #[test]
 fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
-    let mut stage = Stage::start(&["a", "b"]);
+    let mut stage = Stage::start(&["a", "b"]).replacing_after(0);
     work(&stage.db, "before");
     join_as(&mut stage.cluster, "voter");
     join_as(&mut stage.cluster, "voter");
@@ -85,7 +85,7 @@ fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
     assert!(hasty.collection("a").count().is_err());
     (1..=3).for_each(|node| stage.cluster.start_node(node));
 
-    // A lost voter is replaced by the next new node, because the light one lacks the data.
+    // Without healing, a lost voter is replaced by the next new node.
     stage.cluster.kill(1);
     stage.await_groups(|_| stage.run("cluster remove 1").status == 0);
     join_as(&mut stage.cluster, "voter");

@@ -2,6 +2,7 @@
 
 mod access;
 mod erasing;
+mod healing;
 mod isolation;
 mod light;
 mod moving;
@@ -46,6 +47,15 @@ impl Stage {
             stage.ok(&format!("cluster move {name} --to {}", at % 3));
         }
         stage
+    }
+
+    /// Starts the nodes again, with another time after which a silent node is replaced. With 0, only commands change the nodes.
+    fn replacing_after(mut self, seconds: u32) -> Stage {
+        self.cluster.terminate();
+        self.cluster.variables.push(("BLOCKDB_CLUSTER_REPLACE_AFTER_S", seconds.to_string()));
+        (1..=3).for_each(|node| self.cluster.start_node(node));
+        self.cluster.leader();
+        self
     }
 
     /// Runs a command of `blockdb` on the cluster.

@@ -23,7 +23,7 @@ fn is_complete(status: &GroupsResponse) -> bool {
 #[test]
 fn six_nodes_share_the_replicas_and_one_leaves() {
     let names = ["a", "b", "c"];
-    let mut stage = Stage::start(&names);
+    let mut stage = Stage::start(&names).replacing_after(0);
     let leaders = |status: &GroupsResponse| {
         status.groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len()
     };

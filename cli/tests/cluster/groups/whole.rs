@@ -130,6 +130,11 @@ fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
     (0..2).for_each(|from| transfer(&stage.db, from));
     stage.await_groups(|status| status.places.is_empty());
     stage.cluster.terminate();
+    let shown = stage.shell.ok("blockdb --db node-2/data --output json cluster recover");
+    let ends = serde_json::from_str::<serde_json::Value>(&shown).unwrap()["groups"].clone();
+    assert!([0, 1].iter().all(|&at| ends[at]["group"] == at + 1 && ends[at]["entry"].is_u64()));
+    let shown = stage.shell.ok("blockdb --db node-2/data --output table cluster recover");
+    assert!(shown.contains("compare each group"), "{shown}");
     assert!(
         stage
             .shell

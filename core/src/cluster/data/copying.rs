@@ -12,7 +12,7 @@ use blockdb_proto::cluster::CopyPiece;
 
 use crate::cluster::consensus::GROUP;
 use crate::cluster::log::encoding::membership_of;
-use crate::cluster::membership::joining::{self, Role};
+use crate::cluster::membership::records::{self, Role};
 use crate::database::Database;
 use crate::database::recovery::SHARD;
 use crate::disk::{Access, Vfs};
@@ -58,7 +58,7 @@ pub fn send(
     restart.copied = Some(Copied::Replica);
     let env = &shard.env;
     // The record with the role was logged before the entry that has added the node.
-    if env.group == GROUP && joining::roles(&members, database)?.get(&node) == Some(&Role::Light) {
+    if env.group == GROUP && records::of_members(&members, database)?[&node].role == Role::Light {
         restart = restart.reduced(env.database_id);
     } else if restart.is_light {
         let detail = "this is a light node, which has only the system collection of group 0; copy from another one";

@@ -15,6 +15,7 @@ use blockdb_proto::cluster::{CopyPiece, Target};
 
 use super::copying::RESTART;
 use super::missing::MissingEntries;
+use crate::access::administrator;
 use crate::cluster::membership::founding::{log_folder, open_stopped_log};
 use crate::cluster::membership::members;
 use crate::cluster::types::LogId;
@@ -92,11 +93,12 @@ impl ReceivingFolder {
 
     /// Prepares the folder of a node that has stopped because it lacks `missing`. Returns `None` if it does not, because
     /// its vote or log has changed since the leader compared the logs. Then the node keeps its data. Nothing can change
-    /// after this check, because a node runs only with the lock of its folder.
+    /// after this check, because a node runs only with the lock of its folder. Without `missing`, the node must be a light
+    /// one that is to get all data.
     pub fn of_node(
         dir: &Path,
         options: &Options,
-        missing: &MissingEntries,
+        missing: Option<&MissingEntries>,
     ) -> Result<Option<ReceivingFolder>> {
         let vfs = &*options.host.vfs;
         let lock = take_lock(vfs, dir, false)?;
@@ -105,9 +107,9 @@ impl ReceivingFolder {
             Error::invalid(format!("{} does not contain a node of a cluster", dir.display()))
         })?;
         let log = open_stopped_log(options, dir, before.0)?;
-        let refusal = log.refusal(missing);
+        let lacks_data = missing.map_or(before.1.is_light, |it| log.refusal(it).is_none());
         log.close()?;
-        Ok(refusal.is_none().then(|| {
+        Ok(lacks_data.then(|| {
             let (options, dir) = (options.clone(), dir.to_owned());
             ReceivingFolder { options, dir, before, _lock: lock }
         }))
@@ -134,8 +136,10 @@ impl ReceivingFolder {
         let synced = removed.and_then(|_| vfs.sync_dir(restart.parent().unwrap_or(dir)));
         synced.during("remove", &restart)?;
         let log = self.before.1.member.is_none().then(|| log_folder(dir));
+        // The token may be the only one of an administrator, and no other node has it.
+        let token = administrator::file_in(dir);
         for folder in FOLDERS.iter().map(|folder| dir.join(folder)).chain(log) {
-            remove_within(vfs, &folder)?;
+            remove_others(vfs, &folder, Some(&token))?;
         }
         make_folders(vfs, dir, &FOLDERS)?;
         Ok(Taking { folder: self, open: None, restart: None })
@@ -282,9 +286,15 @@ fn first_file(vfs: &dyn Vfs, dir: &Path) -> Result<Option<PathBuf>> {
 
 /// Deletes the contents of a folder, if it exists.
 pub(crate) fn remove_within(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    remove_others(vfs, dir, None)
+}
+
+/// [`remove_within`], except for the file `kept` directly in the folder.
+fn remove_others(vfs: &dyn Vfs, dir: &Path, kept: Option<&Path>) -> Result<()> {
     for entry in list_found(vfs, dir)? {
         let path = dir.join(&entry.name);
         let removed = match entry.is_dir {
+            false if kept == Some(&path) => continue,
             true => {
                 remove_within(vfs, &path)?;
                 vfs.remove_dir(&path)

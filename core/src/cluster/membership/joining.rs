@@ -1,14 +1,14 @@
 //! Adds new nodes to a cluster. The leader assigns the numbers, which are never reused. Each assigned number is a
-//! record in the system collection.
+//! record in the system collection (`records.rs`).
 //!
 //! A new node is a learner until it has caught up. If its process ends for good before that, the learner stays a
 //! member, and the leader keeps log entries for it. So a node that joins from the same folder, or with the same
 //! address, replaces it. Voters and running nodes are never replaced.
 //!
 //! In a cluster with several groups, group 0 needs only a few voters. Further nodes get a light replica of it
-//! (`shard/replica/light.rs`). A node keeps its role as long as it has its number.
+//! (`shard/replica/light.rs`). One of them becomes a voter when a voter is missing (`groups/healing`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use blockdb_proto::cluster as wire;
@@ -16,52 +16,19 @@ use openraft::ChangeMembers;
 use openraft::type_config::TypeConfigExt;
 
 use super::members::{LOOK, SILENT, group_error, metrics, silent_ms};
+use super::records::{self, NodeRecord, Role};
 use crate::cluster::consensus::Node;
 use crate::cluster::peer::{Recipient, identity_target};
-use crate::cluster::types::{Member, Membership, NodeId, TypeConfig};
+use crate::cluster::types::{Member, NodeId, TypeConfig};
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::document::{Document, Object, Value};
 use crate::error::{Error, Result};
 use crate::host::bugs::bug;
-use crate::ledger::Slot;
 use crate::shard::commit::acts::Act;
-use crate::shard::read::KeyRange;
 use crate::shard::replica::member::Identity;
 
-const RECORD_PREFIX: &str = "node/";
-
 /// The most voters that group 0 gets in a cluster with several groups. More would only slow it down.
-pub(in crate::cluster) const VOTERS_MAX: usize = 5;
-
-/// The part that a node takes in group 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
-    /// It gets a vote when it has caught up.
-    #[default]
-    Voter,
-    /// It has all data of group 0, but no vote, and no replicas of other groups.
-    Learner,
-    /// It has only the system collection of group 0, and no vote. It has replicas of other groups.
-    Light,
-}
-
-impl Role {
-    /// The name in records and in the status.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Role::Voter => "voter",
-            Role::Learner => "learner",
-            Role::Light => "light",
-        }
-    }
-
-    /// A node with an unknown role gets no vote.
-    fn named(name: Option<&str>) -> Role {
-        let known = [Role::Voter, Role::Light].into_iter().find(|role| Some(role.as_str()) == name);
-        known.unwrap_or(Role::Learner)
-    }
-}
+pub(crate) const VOTERS_MAX: usize = 5;
 
 /// A node that joins.
 #[derive(Clone, Debug, Default)]
@@ -85,13 +52,6 @@ impl NewNode {
     }
 }
 
-/// A number that was assigned to a node. The node may have been removed since.
-struct Assigned {
-    number: NodeId,
-    role: Role,
-    folder: Option<String>,
-}
-
 /// Adds a node if this node leads. Otherwise returns the leader's address.
 pub async fn join(
     node: &Node<TypeConfig>,
@@ -109,14 +69,15 @@ pub async fn join(
         return Ok(wire::JoinResponse { target: None, leader_peer_address });
     }
     let replaced = replaced_by(&new, node, database).await?;
-    let roles = roles(metrics(node).membership_config.membership(), database)?;
-    let stays =
-        |(number, role): &(&NodeId, &Role)| **role == Role::Voter && !replaced.contains(number);
-    let is_full = roles.iter().filter(stays).count() >= VOTERS_MAX;
+    let present = records::of_members(metrics(node).membership_config.membership(), database)?;
+    let stays = |(number, record): &(&NodeId, &NodeRecord)| {
+        record.role.wants_vote() && !record.is_gone() && !replaced.contains(number)
+    };
+    let is_full = present.iter().filter(stays).count() >= VOTERS_MAX;
     if new.role == Role::Voter && is_full && database.shard.current().groups().is_some() {
         new.role = Role::Light;
     }
-    let known: BTreeSet<NodeId> = roles.into_keys().collect();
+    let known: BTreeSet<NodeId> = present.into_keys().collect();
     let (recording, member) = (database.clone(), new.member.clone());
     let recorded = tokio::task::spawn_blocking(move || assign_number(&recording, &known, &new));
     let number = recorded.await.map_err(group_error)??;
@@ -139,7 +100,7 @@ async fn replaced_by(
     database: &Arc<Database>,
 ) -> Result<BTreeSet<NodeId>> {
     let reading = database.clone();
-    let assigned = tokio::task::spawn_blocking(move || assigned(&reading));
+    let assigned = tokio::task::spawn_blocking(move || records::stored(&reading));
     let assigned = assigned.await.map_err(group_error)??;
     let learners: BTreeSet<NodeId> = {
         let metrics = metrics(node);
@@ -156,8 +117,7 @@ async fn replaced_by(
             )));
         }
         let has_folder = |number: &NodeId| {
-            let mut same = assigned.iter().filter(|assigned| assigned.folder == new.folder);
-            new.folder.is_some() && same.any(|assigned| assigned.number == *number)
+            new.folder.is_some() && assigned.get(number).is_some_and(|it| it.folder == new.folder)
         };
         let learners = membership.nodes().map(|(number, _)| *number);
         let learners = learners.filter(|number| !voters.contains(number));
@@ -226,12 +186,13 @@ pub fn assign_number(
     new: &NewNode,
 ) -> Result<NodeId> {
     let act = Act::begin(&database.shard)?;
-    let mut given: Vec<NodeId> = assigned(database)?.iter().map(|it| it.number).collect();
+    let mut given: Vec<NodeId> = records::stored(database)?.into_keys().collect();
     if bug!("reuse_node_number") {
         given.retain(|number| known.contains(number));
     }
     let number = given.iter().chain(known).max().map_or(1, |last| last + 1);
-    record(&act, number, new)?;
+    let record = NodeRecord { role: new.role, folder: new.folder.clone(), absence: None };
+    record.log(&act, number, &new.member)?;
     Ok(number)
 }
 
@@ -243,54 +204,10 @@ pub(in crate::cluster) fn keep_number(
     member: Member,
 ) -> Result<()> {
     let act = Act::begin(&database.shard)?;
-    match assigned(database)?.iter().any(|assigned| assigned.number == number) {
+    match records::stored(database)?.contains_key(&number) {
         true => Ok(()),
-        false => record(&act, number, &NewNode { member, ..NewNode::default() }),
+        false => NodeRecord::default().log(&act, number, &member),
     }
-}
-
-fn record(act: &Act<'_>, number: NodeId, node: &NewNode) -> Result<()> {
-    let mut object = Object::new();
-    object.insert("role", Value::String(node.role.as_str().to_owned()));
-    object.insert("peer_address", Value::String(node.member.peer_address().to_owned()));
-    object.insert("client_address", Value::String(node.member.client_address().to_owned()));
-    if let Some(folder) = &node.folder {
-        object.insert("folder", Value::String(folder.clone()));
-    }
-    let body = Document::from_value(&object)?;
-    act.record_system(&format!("{RECORD_PREFIX}{number}"), &body)
-}
-
-/// Returns the role of each of the `members` of group 0. A node without a record has founded the cluster. So has a voter with the
-/// record of another role: the record then belongs to the cluster from whose backup this one was restored.
-pub(in crate::cluster) fn roles(
-    members: &Membership,
-    database: &Database,
-) -> Result<BTreeMap<NodeId, Role>> {
-    let recorded: BTreeMap<NodeId, Role> =
-        assigned(database)?.into_iter().map(|it| (it.number, it.role)).collect();
-    let voters: BTreeSet<NodeId> = members.voter_ids().collect();
-    let role = |number: &NodeId| recorded.get(number).filter(|_| !voters.contains(number)).copied();
-    Ok(members.nodes().map(|(number, _)| (*number, role(number).unwrap_or_default())).collect())
-}
-
-/// Returns all numbers that were assigned to nodes that joined.
-fn assigned(database: &Database) -> Result<Vec<Assigned>> {
-    let state = database.shard.snapshot();
-    let view = &state.collections[&state.system];
-    let mut all = Vec::new();
-    for leaf in view.scan(&KeyRange::prefix(RECORD_PREFIX.as_bytes())) {
-        let leaf = leaf?;
-        let key = leaf.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
-        let number = key.and_then(|key| key.strip_prefix(RECORD_PREFIX)?.parse().ok());
-        if let (Some(number), Slot::Live { body, .. }) = (number, leaf.slot) {
-            let record = Document::from_canonical(body)?;
-            let role = Role::named(record.text("role")?);
-            let folder = record.text("folder")?.map(str::to_owned);
-            all.push(Assigned { number, role, folder });
-        }
-    }
-    Ok(all)
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 
 use super::ended::Ended;
-use super::joining::{self, Role, VOTERS_MAX};
+use super::joining::{self, VOTERS_MAX};
+use super::records::{self, NodeRecord, Role};
 use crate::cluster::consensus::Node;
 use crate::cluster::data::missing::MissingEntries;
 use crate::cluster::log::encoding::membership_of;
@@ -58,18 +59,19 @@ pub fn own(database: &Database) -> Result<(Identity, Member)> {
 }
 
 /// Returns the identity of this node, and the addresses of the nodes from which it can copy the data. The leader that has
-/// deleted `missing` is the first one. Others may lack these entries too.
+/// deleted `missing` is the first one, because others may lack these entries too.
 pub fn sources(
     database: &Database,
-    missing: &MissingEntries,
+    missing: Option<&MissingEntries>,
 ) -> Result<(wire::Target, Vec<String>)> {
     let single = || Error::invalid("the database belongs to no cluster");
     let (_, member) = database.shard.applied_member().ok_or_else(single)?;
-    others_than(&member, database.shard.env.group, Some(missing.leader.leader_id.voted_for))
+    let first = missing.map(|missing| missing.leader.leader_id.voted_for);
+    others_than(&member, database.shard.env.group, first)
 }
 
 /// Returns the identity of `member` in the group with the number `group`, and the addresses at which the other nodes accept
-/// connections from nodes. The node `first` is the first one.
+/// connections from nodes. The node `first` is the first one, and the voters follow.
 pub(in crate::cluster) fn others_than(
     member: &member::Member,
     group: u32,
@@ -78,7 +80,8 @@ pub(in crate::cluster) fn others_than(
     let membership = membership_of(&member.members.bytes)?;
     let own = member.identity.node;
     let mut others: Vec<_> = membership.nodes().filter(|(number, _)| **number != own).collect();
-    others.sort_by_key(|(number, _)| Some(**number) != first);
+    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+    others.sort_by_key(|(number, _)| (Some(**number) != first, !voters.contains(number)));
     let addresses = others.into_iter().map(|(_, other)| other.peer_address().to_owned()).collect();
     Ok((identity_target(Recipient { node: member.identity, group }), addresses))
 }
@@ -97,10 +100,13 @@ pub fn others_of(node: &Node<TypeConfig>, own: NodeId) -> BTreeMap<NodeId, Membe
     nodes.map(|(number, member)| (*number, member.clone())).collect()
 }
 
-/// Returns all nodes of the cluster with their roles. `node` and `database` must be those of group 0.
-pub fn roles(node: &Node<TypeConfig>, database: &Database) -> Result<BTreeMap<NodeId, Role>> {
+/// Returns all nodes of the cluster with their records. `node` and `database` must be those of group 0.
+pub fn records(
+    node: &Node<TypeConfig>,
+    database: &Database,
+) -> Result<BTreeMap<NodeId, NodeRecord>> {
     let members = node.server_metrics().borrow_watched().membership_config.clone();
-    joining::roles(members.membership(), database)
+    records::of_members(members.membership(), database)
 }
 
 /// Returns the addresses of a node.
@@ -162,6 +168,7 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
         let has_caught_up = |number: &NodeId| {
             let matched = replication.get(number).copied().flatten();
             !voters.contains(number)
+                && is_heard(&metrics, *number)
                 && matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
         };
         let ready: Vec<NodeId> =
@@ -173,8 +180,9 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
             continue;
         }
         // If it fails, the next iteration tries again.
-        let roles = joining::roles(membership.membership(), &database).unwrap_or_default();
-        let next = ready.into_iter().find(|number| roles.get(number) == Some(&Role::Voter));
+        let records = records::of_members(membership.membership(), &database).unwrap_or_default();
+        let may_vote = |record: &NodeRecord| record.role == Role::Voter && !record.is_gone();
+        let next = ready.into_iter().find(|number| records.get(number).is_some_and(may_vote));
         if let Some(number) = next {
             // Promote one node at a time. If it fails, the next iteration tries again.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([number]));

@@ -6,5 +6,6 @@ pub mod founding;
 pub mod joining;
 pub mod members;
 pub mod parting;
+pub mod records;
 pub mod recovering;
 pub mod returning;

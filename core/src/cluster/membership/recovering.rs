@@ -65,6 +65,25 @@ pub fn newest(dir: &Path, options: &Options) -> Result<Newest> {
     Ok(newest_of(&restart, last))
 }
 
+/// Returns the ends of the logs of all further groups on the stopped node in `dir`. A group has none if the node has no complete replica
+/// of it.
+pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Option<Newest>>> {
+    let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
+    let end_of = |group: u32| {
+        let (dir, options) = (group_dir(dir, group), options.clone().of_group(group));
+        let (id, restart) = match load(&dir, &options) {
+            Err(error) if matches!(error.code(), Code::InvalidArgument | Code::NotFound) => {
+                return Ok((group, None));
+            }
+            loaded => loaded?,
+        };
+        let (log, last) = open_log(&dir, &options, id, &restart)?;
+        log.close()?;
+        Ok((group, Some(newest_of(&restart, last))))
+    };
+    load(dir, options)?.1.groups.iter().copied().map(end_of).collect()
+}
+
 /// Makes the stopped node in `dir` the only voter of its cluster, in all groups. Returns the end of its log of group 0. Fails if the
 /// node lacks a replica of a group.
 pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {

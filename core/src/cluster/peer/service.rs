@@ -38,6 +38,8 @@ use crate::shard::replica::member::Identity;
 pub enum Wanted {
     /// Copy the ledgers and restart, because the leader has deleted these entries, which this node lacks.
     Copy(MissingEntries),
+    /// Copy all ledgers and restart, because this light node is to become a voter.
+    Fill,
 }
 
 /// The header of the answer to a node that joins, if the files of the leader are encrypted.

@@ -81,13 +81,24 @@ fn existing_data_is_never_deleted_to_make_a_node() {
 }
 
 #[test]
+fn a_copy_keeps_the_token_of_the_administrator() {
+    let (disk, dir) = (disk(), Path::new("db"));
+    let files = ["admin.token", "keys/old.key"].map(|name| dir.join("global_metadata").join(name));
+    write_node(&disk, dir);
+    files.iter().for_each(|file| disk.write_file(file, b"a secret"));
+    let folder = ReceivingFolder::of_node(dir, &on(&disk), Some(&missing())).unwrap().unwrap();
+    drop(folder.begin().unwrap());
+    assert_eq!(files.map(|file| disk.open(&file, Access::Read).is_ok()), [true, false]);
+}
+
+#[test]
 fn a_power_loss_while_data_is_deleted_never_leaves_a_restart_point_without_ledgers() {
     let (disk, dir) = (disk(), Path::new("db"));
     let restart = RestartPoint::path(dir, SHARD);
     let ledger = dir.join("collections/col_1/blockchain_000001.dat");
     write_node(&disk, dir);
     disk.write_file(&ledger, b"a block");
-    let folder = ReceivingFolder::of_node(dir, &on(&disk), &missing()).unwrap().unwrap();
+    let folder = ReceivingFolder::of_node(dir, &on(&disk), Some(&missing())).unwrap().unwrap();
     let images = Arc::new(Mutex::new(Vec::<SimDisk>::new()));
     let seen = images.clone();
     disk.observe(Some(Arc::new(move |disk, op| {
@@ -108,7 +119,7 @@ fn the_folder_of_a_node_that_copies_data_does_not_become_another_database() {
     write_node(&disk, dir);
     let path = RestartPoint::path(dir, SHARD);
     let options = on(&disk);
-    let folder = ReceivingFolder::of_node(dir, &options, &missing()).unwrap().unwrap();
+    let folder = ReceivingFolder::of_node(dir, &options, Some(&missing())).unwrap().unwrap();
     drop(folder.begin().unwrap());
     drop(folder);
     assert!(options.open_database(dir).is_err());
@@ -150,7 +161,7 @@ fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
     log.close().unwrap();
     let copies = |leader: Vote, last: LogId| {
         let missing = MissingEntries { leader, last };
-        ReceivingFolder::of_node(dir, &options, &missing).unwrap().is_some()
+        ReceivingFolder::of_node(dir, &options, Some(&missing)).unwrap().is_some()
     };
 
     let (earlier, present) = (Vote::new_committed(3, 1), Vote::new_committed(4, 1));
@@ -189,7 +200,7 @@ fn a_cluster_does_not_continue_with_incomplete_data() {
     // The first folder is that of a new node, the second that of a node that replaces its data.
     for _ in 0..2 {
         let folder = match disk.open(&RestartPoint::path(dir, SHARD), Access::Read) {
-            Ok(_) => ReceivingFolder::of_node(dir, &options, &missing()).unwrap().unwrap(),
+            Ok(_) => ReceivingFolder::of_node(dir, &options, Some(&missing())).unwrap().unwrap(),
             Err(_) => ReceivingFolder::without_data(dir, &options).unwrap(),
         };
         drop(folder.begin().unwrap());

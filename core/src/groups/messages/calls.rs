@@ -10,9 +10,12 @@ use super::wire::{decode, encode, unreadable};
 use crate::database::Database;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
+use crate::groups::healing;
 use crate::groups::placement::{mover, places, survey};
 use crate::groups::transactions::{branch_calls, cut, outcome, settling};
-use crate::groups::whole::{backup, feed, gathering, purging, removed, timestamps, usage};
+use crate::groups::whole::{
+    administrator, backup, feed, gathering, purging, removed, timestamps, usage,
+};
 use crate::shard::Shard;
 use crate::shard::replica::epoch::Permit;
 
@@ -156,11 +159,13 @@ impl Hub {
             };
         }
         one_of! {
+            administrator { CreateAdministrator }
             backup { EndBlocks }
             branch_calls { Write Read Search Count More Check Prepare Confirm Commit End Keep }
             cut { Hold Snap Release }
             feed { LastTime Events CheckCursor }
             gathering { Perform List HasLog Get }
+            healing { Announce IsWhole }
             purging { PurgeDropped }
             mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
             outcome { Run Outcome }

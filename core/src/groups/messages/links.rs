@@ -56,6 +56,9 @@ pub trait Links: Debug + Send + Sync {
     /// The nodes of the cluster, each with whether it may have replicas of other groups than 0.
     fn nodes(&self) -> Result<BTreeMap<u64, bool>>;
 
+    /// The nodes whose clocks are known to be wrong.
+    fn wrong_clocks(&self) -> BTreeSet<u64>;
+
     /// The state of this node.
     fn facts(&self) -> NodeFacts;
 }
@@ -74,6 +77,11 @@ pub struct Members {
 }
 
 impl Members {
+    /// Whether more than half of the voters have caught up. Only the leader knows this.
+    pub fn has_majority(&self) -> bool {
+        2 * self.voters.intersection(&self.caught_up).count() > self.voters.len()
+    }
+
     /// Whether exactly these replicas are members, and all of them vote.
     pub fn are(&self, replicas: &[ReplicaId]) -> bool {
         self.learners.is_empty()
@@ -94,6 +102,8 @@ pub enum Change {
     Add(ReplicaId),
     /// Give a learner a vote.
     Promote(ReplicaId),
+    /// Make a voter a learner.
+    Demote(ReplicaId),
     /// Remove a voter or a learner.
     Remove(ReplicaId),
     /// End a change of the voters that an earlier leader has begun.

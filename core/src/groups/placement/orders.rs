@@ -36,7 +36,9 @@ impl Hub {
     /// Records new groups, and returns their numbers. They can be used as soon as they are founded.
     pub fn add_groups(self: &Arc<Self>, new: &NewGroups) -> Result<Vec<u32>> {
         let survey = self.survey()?;
-        for (node, report) in &survey.reports {
+        // If there are groups, all nodes know them.
+        let is_needed = |node: u64| survey.directory.groups.is_empty() || !survey.is_given_up(node);
+        for (node, report) in survey.reports.iter().filter(|(node, _)| is_needed(**node)) {
             // An earlier version would show only the collections of group 0.
             if let Err(error) = report {
                 let detail = format!(
@@ -74,7 +76,9 @@ impl Hub {
             };
             // The first replica becomes the leader, so the nodes take turns. This one leads group 0 already.
             let first = nodes.iter().position(|node| *node == self.node).map_or(0, |own| own + 1);
-            group.add_replica(nodes[(first + at) % nodes.len()]);
+            let turns = nodes.iter().cycle().skip(first + at).take(nodes.len());
+            let founder = turns.min_by_key(|node| survey.wrong_clocks.contains(node));
+            group.add_replica(*founder.expect("the plan has given the group a node"));
             self.replace_group(*number, None, group)?;
         }
         Ok(numbers)
@@ -117,6 +121,8 @@ impl Hub {
         if from == to {
             return Ok(());
         }
+        // A move can only be given up with the help of its target.
+        self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
         check_indexes(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
         let place = Placement {
@@ -163,11 +169,12 @@ impl Hub {
         if self.replace_place(name, Some(place), next)? { Ok(()) } else { Err(is_late()) }
     }
 
-    /// Moves a new collection to the group with the fewest collections.
+    /// Moves a new collection to the working group with the fewest collections.
     pub(in crate::groups) fn spread(self: &Arc<Self>, name: &str) -> Result<()> {
+        let survey = self.survey()?;
         let directory = self.directory();
-        let mut counts: BTreeMap<u32, usize> =
-            directory.founded().into_iter().skip(1).map(|group| (group, 0)).collect();
+        let working = directory.founded().into_iter().skip(1).filter(|it| survey.works(*it));
+        let mut counts: BTreeMap<u32, usize> = working.map(|group| (group, 0)).collect();
         for place in directory.places.values() {
             counts
                 .entry(place.moving.map_or(place.group, |moving| moving.to))

@@ -1,11 +1,11 @@
 //! Decides where replicas and leaders should be. This is a pure function of the nodes and groups.
 //!
 //! The aims, in this order:
-//! 1. No replica is on a node that leaves or was removed, and each group has as many replicas as it should.
+//! 1. No replica is on a node that leaves, is gone or was removed, and each group has as many replicas as it should.
 //! 2. A group that should be led in a region has a replica there.
 //! 3. Only while the cluster is being balanced: the replicas of each group are in as many regions as possible. Then the nodes have equal
 //!    shares of the replicas and of their bytes.
-//! 4. Each group is led in its region, and the nodes lead equally many groups, including group 0.
+//! 4. No group is led by a node with a wrong clock. Each group is led in its region, and the nodes lead equally many groups, including group 0.
 //!
 //! Each step improves one aim and harms no earlier one, so every plan ends.
 
@@ -28,6 +28,8 @@ pub struct Node {
     pub answers: bool,
     /// Whether it was prepared for maintenance.
     pub is_drained: bool,
+    /// Whether its clock differs from those of most nodes.
+    pub has_wrong_clock: bool,
     /// Whether it leads group 0.
     pub leads_root: bool,
 }
@@ -67,6 +69,16 @@ pub enum Step {
     Remove(u64),
     /// Let this node lead.
     Lead(u64),
+}
+
+impl Step {
+    /// The node that gets a replica.
+    pub fn target(self) -> Option<u64> {
+        match self {
+            Step::Add(to) | Step::Move(_, to) => Some(to),
+            Step::Remove(_) | Step::Lead(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for Step {
@@ -109,9 +121,7 @@ impl Layout {
     /// Changes the layout as if the step was taken.
     pub fn apply(&mut self, number: u32, step: Step) {
         let Some(group) = self.groups.get_mut(&number) else { return };
-        if let Step::Add(to) | Step::Move(_, to) = step {
-            group.nodes.push(to);
-        }
+        group.nodes.extend(step.target());
         if let Step::Remove(from) | Step::Move(from, _) = step {
             group.nodes.retain(|node| *node != from);
             group.leader = group.leader.and_then(|leader| {
@@ -247,6 +257,7 @@ impl Layout {
         };
         let cost = |node: u64| {
             (
+                self.nodes.get(&node).is_some_and(|node| node.has_wrong_clock),
                 !self.is_in_wanted_region(group, node),
                 shares[&node].leads + usize::from(node != leader),
             )

@@ -36,11 +36,16 @@ impl Hub {
         for (number, step) in survey.plan(false).take(STEPS_MAX) {
             has_steps = true;
             let group = groups.get_mut(&number).expect("the plan has the groups of the directory");
-            let is_lost = |node: u64| !survey.members.contains_key(&node);
-            // A change that waits for a removed node would never end.
+            // A group without a majority keeps its replicas, because their nodes may return.
+            let works = survey.works(number);
+            let is_lost = |node: u64| {
+                !survey.members.contains_key(&node) || (works && survey.is_given_up(node))
+            };
+            // A change that waits for a lost node would never end.
             let is_urgent =
                 matches!(step, Step::Move(from, _) | Step::Remove(from) if is_lost(from));
-            let is_free = !changing.contains(&number)
+            let is_free = works
+                && !changing.contains(&number)
                 && (!touched.contains(&number) || matches!(step, Step::Add(_)));
             let may_copy = !copies || !is_large(&number) || touched.contains(&number);
             match step {
@@ -65,7 +70,8 @@ impl Hub {
             )?;
         }
         let is_busy = has_steps || !changing.is_empty();
-        let is_known = survey.reports.values().all(Result::is_ok);
+        let is_known =
+            survey.reports.iter().all(|(node, report)| report.is_ok() || survey.is_given_up(*node));
         self.change_wishes(|wishes| {
             wishes.leaving.retain(|node| survey.members.contains_key(node));
             // An operator may have asked for it after the survey.
@@ -140,7 +146,7 @@ fn noted(survey: &Survey, number: u32, group: &Group) -> Group {
 
 /// Changes the replicas of a group. A node whose earlier replica is still leaving gets a new one in a later round.
 fn take(group: &mut Group, step: Step) {
-    if let Step::Add(to) | Step::Move(_, to) = step
+    if let Some(to) = step.target()
         && group.replica_on(to).is_none()
     {
         group.add_replica(to);

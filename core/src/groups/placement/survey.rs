@@ -1,6 +1,6 @@
 //! The state of all nodes and their replicas, as they report it to the leader of group 0.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ pub struct Survey {
     pub directory: Arc<Directory>,
     /// The nodes of the cluster, each with whether it may have replicas.
     pub members: BTreeMap<u64, bool>,
+    /// The nodes whose clocks are known to be wrong.
+    pub wrong_clocks: BTreeSet<u64>,
     /// The answer of each node.
     pub reports: BTreeMap<u64, Result<NodeReport>>,
 }
@@ -85,11 +87,42 @@ impl Hub {
         let (directory, members) = (self.directory(), self.links.nodes()?);
         let calls: Vec<_> = members.keys().map(|node| (*node, 0, Report {})).collect();
         let reports = members.keys().copied().zip(self.call_each_at(&calls)).collect();
-        Ok(Survey { directory, members, reports })
+        Ok(Survey { directory, members, wrong_clocks: self.links.wrong_clocks(), reports })
     }
 }
 
 impl Survey {
+    /// What a node has reported about itself. `None` if it has not answered.
+    pub fn facts(&self, node: u64) -> Option<&NodeFacts> {
+        Some(&self.reports.get(&node)?.as_ref().ok()?.0)
+    }
+
+    /// Whether a node neither answers nor should have replicas. Nothing waits for such a node.
+    pub fn is_given_up(&self, node: u64) -> bool {
+        self.facts(node).is_none() && self.members.get(&node) != Some(&true)
+    }
+
+    /// Whether a group has a leader that most of its voters follow.
+    pub fn works(&self, group: u32) -> bool {
+        self.leader(group).is_some_and(|leader| leader.members.has_majority())
+    }
+
+    /// The nodes that should have voting replicas of a further group, but do not answer.
+    pub fn silent(&self, group: u32) -> Vec<u64> {
+        let replicas = self.directory.groups.get(&group).into_iter().flat_map(|it| &it.replicas);
+        replicas.copied().map(node_of).filter(|node| self.facts(*node).is_none()).collect()
+    }
+
+    /// Whether all replicas of all further groups vote and have caught up, and none is about to move.
+    pub fn are_groups_whole(&self) -> bool {
+        let is_whole = |number: &u32| {
+            let has_all = |it: &ReplicaReport| it.members.voters.is_subset(&it.members.caught_up);
+            self.is_complete(*number) && self.leader(*number).is_some_and(has_all)
+        };
+        self.directory.groups.keys().all(is_whole)
+            && self.plan(false).all(|(_, step)| step.target().is_none())
+    }
+
     /// The report of the replica of `group` on `node`.
     pub fn replica(&self, group: u32, node: u64) -> Option<&ReplicaReport> {
         let report = self.reports.get(&node)?.as_ref().ok()?.1.get(&group)?;
@@ -117,12 +150,13 @@ impl Survey {
     /// The input of the planner.
     pub fn layout(&self) -> Layout {
         let nodes = self.members.iter().map(|(number, may_have)| {
-            let facts = self.reports.get(number).and_then(|report| Some(&report.as_ref().ok()?.0));
+            let facts = self.facts(*number);
             let node = plan::Node {
                 region: facts.map(|facts| facts.region.clone()).unwrap_or_default(),
                 keeps_replicas: *may_have && !self.directory.wishes.leaving.contains(number),
                 answers: facts.is_some(),
                 is_drained: facts.is_some_and(|facts| facts.is_drained),
+                has_wrong_clock: self.wrong_clocks.contains(number),
                 leads_root: self.replica(0, *number).is_some_and(|root| root.leads),
             };
             (*number, node)
@@ -151,15 +185,23 @@ impl Survey {
         let mut problems = Vec::new();
         for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
             let nodes = || group.replicas.iter().copied().map(node_of);
-            let is_silent = |node: &u64| self.reports.get(node).is_none_or(Result::is_err);
-            let silent: Vec<String> =
-                nodes().filter(is_silent).map(|node| node.to_string()).collect();
+            let silent: Vec<String> = self.silent(*number).iter().map(u64::to_string).collect();
             if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
                 let nodes: Vec<String> = nodes().map(|node| node.to_string()).collect();
                 problems.push(format!(
                     "group {number} has no leader with a majority, so its collections cannot be used: more than half of the nodes {} must \
                      run",
                     nodes.join(", ")
+                ));
+            } else if !silent.is_empty() {
+                let (all, running) = (nodes().count(), nodes().count() - silent.len());
+                let danger = match 2 * (running - 1) > all {
+                    true => "",
+                    false => ", and cannot lose another one",
+                };
+                problems.push(format!(
+                    "group {number} has {running} of {all} replicas that answer{danger}: start node {}",
+                    silent.join(" and node ")
                 ));
             } else if group.replicas.len() < group.wanted as usize
                 && self.plan(false).all(|(other, _)| other != *number)

@@ -16,6 +16,8 @@ use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
 
 /// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs milliseconds.
 const PREPARED_US: u64 = 1_500_000;
+/// A transaction that stays prepared for this time is a problem of the cluster.
+const UNDECIDED_US: i64 = 5_000_000;
 /// Number of decisions that one round completes.
 const DECISIONS_AT_ONCE: usize = 10_000;
 
@@ -59,6 +61,31 @@ impl Hub {
     pub fn expire_branches(&self) {
         let now_us = self.now_us();
         self.replicas().values().for_each(|replica| replica.branches.expire(now_us));
+    }
+
+    /// Describes the transactions that stay prepared in the groups which this node leads, because their homes do not decide them.
+    pub fn undecided(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (group, replica) in self.replicas().iter().filter(|(_, it)| it.database.shard.leads()) {
+            let shard = &replica.database.shard;
+            let before_us = shard.env.times.now_us().saturating_sub(UNDECIDED_US);
+            let mut by_home = BTreeMap::<u32, Vec<TxnId>>::new();
+            for old in shard.participant().prepared().iter().filter(|it| it.since_us < before_us) {
+                by_home.entry(old.terms.home).or_default().push(old.terms.txn);
+            }
+            problems.extend(by_home.into_iter().map(|(home, txns)| {
+                let others = match txns.len() {
+                    1 => String::new(),
+                    count => format!(" and {} others", count - 1),
+                };
+                format!(
+                    "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
+                     {home} can decide: start its nodes",
+                    txns[0]
+                )
+            }));
+        }
+        problems
     }
 
     /// Whether [`Hub::settle`] has something to do.

@@ -231,7 +231,7 @@ impl Readers<'_> {
                     Code::LockTimeout,
                     format!(
                         "the data is being changed by transaction {txn}, which is prepared but not \
-                         decided; shard {home} decides it"
+                         decided; group {home} decides it"
                     ),
                 ));
             }

@@ -79,7 +79,8 @@ impl ClusterService for Admin {
     async fn drain(&self, request: Request<Empty>) -> Answer {
         let drain = async {
             self.0.drain().await?;
-            self.1.drain().await
+            self.1.drain().await?;
+            self.1.announce_maintenance().await
         };
         recorded(&request, "drain", node_name(self.0.identity().node), drain).await?;
         Ok(Response::new(self.0.status()))
@@ -89,16 +90,14 @@ impl ClusterService for Admin {
         let number = request.get_ref().node;
         let Cluster { identity, node, database, .. } = &*self.0;
         if members::member(node, number).is_some() {
+            // A removal that is refused must not have moved replicas.
             self.0.check_voters_left(number).map_err(|error| refused(&error))?;
+            members::check_removal(node, number).await.map_err(|error| refused(&error))?;
             self.1.vacate(number).await.map_err(|error| refused(&error))?;
         }
         if number == identity.node {
             // Another leader has to remove this one. `forward.rs` sends the request to it after this refusal.
-            let drain = async {
-                members::check_removal(node, number).await?;
-                self.0.drain().await
-            };
-            recorded(&request, "drain", node_name(number), drain).await?;
+            recorded(&request, "drain", node_name(number), self.0.drain()).await?;
             let detail = format!("node {number} has handed over the lead: run the command again");
             return Err(Status::unavailable(detail));
         }

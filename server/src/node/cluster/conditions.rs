@@ -1,8 +1,8 @@
 //! Finds problems in the conditions of the nodes, such as wrong clocks. A node reports its condition when another node
 //! compares the ledgers (`comparing.rs`).
 //!
-//! A node with a wrong clock may still lead, because an election must not depend on clocks. It destroys records only by the
-//! time of the majority, and its commit times follow the majority if they differ by more than a minute.
+//! A node with a wrong clock can still be elected, because an election must not depend on clocks. It is not given the lead of
+//! further groups, destroys records only by the time of the majority, and its commit times follow the majority if they differ by more than a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,16 +79,29 @@ fn mixed_versions(conditions: &BTreeMap<u64, Condition>) -> Option<String> {
     })
 }
 
-/// Compares each clock with the middle one, which belongs to the majority if there is one.
-fn clock_problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<String> {
-    let clocks = || conditions.iter().filter_map(|(node, it)| Some((*node, it.ahead_ms?)));
-    let mut sorted: Vec<i64> = clocks().map(|(_, ahead_ms)| ahead_ms).collect();
+/// The measured clocks, each with its node.
+fn clocks(conditions: &BTreeMap<u64, Condition>) -> impl Iterator<Item = (u64, i64)> {
+    conditions.iter().filter_map(|(node, it)| Some((*node, it.ahead_ms?)))
+}
+
+/// The two clocks in the middle, which belong to the majority if there is one. They are the same if the number of clocks is odd.
+fn middle_ms(conditions: &BTreeMap<u64, Condition>) -> Option<(i64, i64)> {
+    let mut sorted: Vec<i64> = clocks(conditions).map(|(_, ahead_ms)| ahead_ms).collect();
     sorted.sort_unstable();
-    let Some(last) = sorted.len().checked_sub(1) else { return Vec::new() };
-    // An even number of clocks has two in the middle.
-    let (low_ms, high_ms) = (sorted[last / 2], sorted[sorted.len() / 2]);
+    Some((sorted[sorted.len().checked_sub(1)? / 2], sorted[sorted.len() / 2]))
+}
+
+/// The nodes whose clocks are far from the middle, each with its distance in milliseconds.
+pub fn wrong_clocks(conditions: &BTreeMap<u64, Condition>) -> impl Iterator<Item = (u64, i64)> {
+    let (low_ms, high_ms) = middle_ms(conditions).unwrap_or_default();
+    let apart = move |(node, own_ms): (u64, i64)| (node, own_ms - own_ms.clamp(low_ms, high_ms));
+    clocks(conditions).map(apart).filter(|(_, apart_ms)| apart_ms.abs() > CLOCKS_APART_MS_MAX)
+}
+
+fn clock_problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<String> {
+    let (low_ms, high_ms) = middle_ms(conditions).unwrap_or_default();
     if high_ms - low_ms > CLOCKS_APART_MS_MAX {
-        let ahead = clocks().filter(|(_, ahead_ms)| *ahead_ms >= high_ms);
+        let ahead = clocks(conditions).filter(|(_, ahead_ms)| *ahead_ms >= high_ms);
         let ahead: Vec<String> = ahead.map(|(node, _)| node.to_string()).collect();
         return vec![format!(
             "half of the clocks are {} ahead of the others (node {}): synchronise the clocks of all nodes, for example \
@@ -97,11 +110,7 @@ fn clock_problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<Str
             ahead.join(", ")
         )];
     }
-    let problem = |(node, own_ms): (u64, i64)| {
-        let apart_ms = own_ms - own_ms.clamp(low_ms, high_ms);
-        if apart_ms.abs() <= CLOCKS_APART_MS_MAX {
-            return None;
-        }
+    let problem = |(node, apart_ms): (u64, i64)| {
         let apart = format!(
             "{} {} those of most nodes",
             span(apart_ms.abs()),
@@ -109,15 +118,15 @@ fn clock_problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<Str
         );
         // A running node follows a large correction of its clock only slowly.
         let solution = "synchronise the clock, for example with chrony, and restart the node";
-        Some(match node == leader {
+        match node == leader {
             true => format!(
                 "the clock of node {node} is {apart}, and new records can get their times from it, because the node leads: \
                  transfer the lead with `blockdb cluster transfer-leader`, then {solution}"
             ),
             false => format!("the clock of node {node} is {apart}: {solution}"),
-        })
+        }
     };
-    clocks().filter_map(problem).collect()
+    wrong_clocks(conditions).map(problem).collect()
 }
 
 #[cfg(test)]
@@ -166,6 +175,8 @@ mod tests {
             let expected = format!("the clock of node {wrong} is {apart} those of most nodes: ");
             assert_eq!(problems.len(), 1, "{problems:?}");
             assert!(problems[0].starts_with(&expected), "{problems:?}");
+            let conditions = with_clocks(clocks);
+            assert!(wrong_clocks(&conditions).map(|(node, _)| node).eq([wrong]));
         }
     }
 

@@ -1,16 +1,39 @@
-//! What operators see of light nodes. These have no data of group 0, so they cannot replace its voters.
+//! Light nodes: what operators see of them, and how one becomes a voter. They have no data of group 0, so they must copy it first.
 
-use blockdb::cluster::membership::joining::Role;
+use std::sync::Arc;
+use std::time::Duration;
+
 use blockdb::cluster::membership::members;
+use blockdb::cluster::membership::records::{self, Role};
+use blockdb::cluster::peer::Wanted;
+use blockdb::database::Database;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::StatusResponse;
+use tokio::sync::mpsc;
 
 use super::Cluster;
+use crate::beat;
 
 /// With fewer voters, the loss of one stops group 0.
 const VOTERS_MIN: usize = 3;
 
-const ADVICE: &str = "light nodes cannot take their place, so add a node with `blockdb --db FOLDER serve --join ADDRESS`";
+/// How often a light node looks at its role.
+const LOOK: Duration = Duration::from_secs(1);
+
+const ADVICE: &str = "wait until a light node has taken a vote, or add a node with `blockdb --db FOLDER serve --join ADDRESS`";
+
+/// Asks for a copy of all data when the cluster wants this light node to vote.
+pub async fn fill_when_chosen(database: Arc<Database>, own: u64, wanted: mpsc::Sender<Wanted>) {
+    loop {
+        beat::next(LOOK).await;
+        match records::of_nodes(&database).map(|mut all| all.remove(&own)) {
+            // The channel is full if the node is about to copy the data.
+            Ok(Some(own)) if own.role == Role::Filling => drop(wanted.try_send(Wanted::Fill)),
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "the role of this node cannot be read"),
+        }
+    }
+}
 
 impl Cluster {
     fn light_nodes(&self) -> Result<Vec<u64>> {
@@ -18,9 +41,9 @@ impl Cluster {
             return Ok(Vec::new());
         }
         Ok(self
-            .roles()?
+            .records()?
             .into_iter()
-            .filter(|(_, role)| *role == Role::Light)
+            .filter(|(_, record)| record.role == Role::Light)
             .map(|(node, _)| node)
             .collect())
     }
@@ -48,7 +71,7 @@ impl Cluster {
             return Ok(());
         }
         let detail = format!(
-            "node {removed} is one of the last {} voters of group 0: {ADVICE} first",
+            "node {removed} is one of the last {} voters of group 0: {ADVICE}",
             voters.len()
         );
         Err(Error::new(Code::PreconditionFailed, detail))

@@ -33,8 +33,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use blockdb::cluster::consensus::Node;
 use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::joining::Role;
 use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
+use blockdb::cluster::membership::records::NodeRecord;
 use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
 use blockdb::cluster::{RaftLog, TypeConfig};
 use blockdb::database::Database;
@@ -44,7 +44,8 @@ use blockdb::shard::replica::epoch::Permit;
 use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
-    AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse,
+    AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
+    StatusResponse,
 };
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -98,6 +99,8 @@ pub struct Cluster {
     common: Common,
     /// The problems of further groups, while this node leads group 0.
     problems_of_groups: ArcSwap<Vec<String>>,
+    /// What the cluster does about silent nodes, while this node leads group 0.
+    problems_of_healing: ArcSwap<Vec<String>>,
     notes: Arc<Notes>,
     latest: reading::Latest,
     wanted: Mutex<mpsc::Receiver<Wanted>>,
@@ -154,6 +157,7 @@ impl Cluster {
         self.describe_light_nodes(&mut status);
         status.problems.extend(self.differing.problems());
         status.problems.extend(self.standing.problems());
+        status.problems.extend(self.problems_of_healing.load().iter().cloned());
         status.problems.extend(self.problems_of_groups.load().iter().cloned());
         let lost = self.contact.lost();
         if !lost.is_zero() {
@@ -239,9 +243,16 @@ impl Cluster {
         self.tls.node.load_full()
     }
 
-    /// The nodes of the cluster with their roles.
-    pub(crate) fn roles(&self) -> Result<BTreeMap<u64, Role>> {
-        members::roles(&self.node, &self.database)
+    /// The nodes of the cluster with their records.
+    pub(crate) fn records(&self) -> Result<BTreeMap<u64, NodeRecord>> {
+        members::records(&self.node, &self.database)
+    }
+
+    /// The nodes whose clocks differ from those of most nodes.
+    pub(crate) fn wrong_clocks(&self) -> BTreeSet<u64> {
+        let mut conditions = BTreeMap::clone(&self.conditions.load());
+        conditions.insert(self.identity.node, Condition::own(false, Vec::new()));
+        conditions::wrong_clocks(&conditions).map(|(node, _)| node).collect()
     }
 
     /// Answers the calls between groups.
@@ -269,6 +280,11 @@ impl Cluster {
     /// Replaces the problems of further groups in the status.
     pub(crate) fn set_problems_of_groups(&self, problems: Vec<String>) {
         self.problems_of_groups.store(Arc::new(problems));
+    }
+
+    /// Replaces the problems of healing in the status.
+    pub(crate) fn set_problems_of_healing(&self, problems: Vec<String>) {
+        self.problems_of_healing.store(Arc::new(problems));
     }
 
     /// The leader. Waits for an election; `unavailable` if none succeeds in time.

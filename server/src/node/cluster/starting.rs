@@ -28,6 +28,7 @@ use super::contact::Contact;
 use super::forward::Forwarding;
 use super::joiners::Joiners;
 use super::leading::{self, Way};
+use super::light;
 use super::raft_thread::RaftThread;
 use super::standing::Standing;
 use super::{Cluster, LOOK, changes, forwarding_with, listening, reading};
@@ -206,6 +207,9 @@ impl Cluster {
                 ticks::pause_while_led(node.clone(), heard, common.raft.clone()),
             );
         }
+        if database.shard.current().light.is_some() {
+            tasks.spawn(light::fill_when_chosen(database.clone(), identity.node, give.clone()));
+        }
         tasks.spawn(pass_probation(returning, standing.clone(), give));
         tasks.spawn(comparing::compare(
             database.clone(),
@@ -229,6 +233,7 @@ impl Cluster {
             rounds,
             common,
             problems_of_groups: ArcSwap::default(),
+            problems_of_healing: ArcSwap::default(),
             joiners: Joiners::new(notes.clone()),
             notes,
             latest: reading::Latest::default(),

@@ -162,18 +162,22 @@ fn group_of(survey: &Survey, number: u32) -> GroupStatus {
         ),
         None => (nodes(&mut members.voters.iter()), nodes(&mut members.learners.iter())),
     };
+    let is_silent = |node: &u64| survey.facts(*node).is_none();
+    let silent: Vec<u64> = voters.iter().copied().filter(is_silent).collect();
     GroupStatus {
         group: number,
         leader: leader.map_or(0, |leader| node_of(leader.id)),
         voters,
         joining,
         leaving: listed.map(|group| nodes(&mut group.leaving.iter())).unwrap_or_default(),
-        is_complete: listed.map_or(leader.is_some(), |group| {
-            group.is_founded && group.leaving.is_empty() && survey.is_complete(number)
-        }),
+        is_complete: silent.is_empty()
+            && listed.map_or(leader.is_some(), |group| {
+                group.is_founded && group.leaving.is_empty() && survey.is_complete(number)
+            }),
         collections: leader.map_or(0, |leader| leader.collections),
         bytes: leader.map_or(0, |leader| leader.bytes),
         lead_in: listed.and_then(|group| group.lead_in.clone()),
+        silent,
     }
 }
 

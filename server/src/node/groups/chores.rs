@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::groups::Mover;
+use blockdb::groups::{Healer, Mover};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,7 +44,7 @@ pub async fn run(groups: Arc<Groups>) {
     };
     let chores = async {
         tokio::select! {
-            () = chores => {}
+            _ = async { tokio::join!(chores, heal(&groups)) } => {}
             () = groups.stopping() => {}
         }
     };
@@ -163,8 +163,12 @@ async fn arrange(groups: &Groups) {
         let ordered = groups.ordered.notified();
         let (mut is_busy, mut problems) = (false, Vec::new());
         if groups.root.leads() {
-            let round = groups.blocking(|hub| {
+            let shares_out = groups.patience().is_some();
+            let round = groups.blocking(move |hub| {
                 let survey = hub.survey()?;
+                if shares_out {
+                    passing("share", hub.share_with_empty_nodes(&survey));
+                }
                 Ok((passing("arrange", hub.arrange(&survey)).unwrap_or(true), survey.problems()))
             });
             (is_busy, problems) = passing("survey", round.await).unwrap_or_default();
@@ -177,6 +181,25 @@ async fn arrange(groups: &Groups) {
         );
         groups.root.set_problems_of_groups(problems);
         let _ = timeout(if is_busy { OFTEN * 2 } else { SELDOM }, ordered).await;
+    }
+}
+
+/// Replaces nodes that stay silent, while this node leads group 0.
+async fn heal(groups: &Groups) {
+    let mut healer = Healer::default();
+    loop {
+        beat::next(REGULARLY * 2).await;
+        let (hub, patience) = (groups.hub.clone(), groups.patience());
+        let before = healer.problems.clone();
+        let round = spawn_blocking(move || {
+            passing("heal", healer.round(&hub, patience));
+            healer
+        });
+        healer = round.await.unwrap_or_default();
+        for problem in healer.problems.iter().filter(|problem| !before.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
+        groups.root.set_problems_of_healing(healer.problems.clone());
     }
 }
 

@@ -1,12 +1,11 @@
 //! Carries the calls of `blockdb::groups` between nodes, on the port for nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
-use blockdb::cluster::membership::joining::Role;
 use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
 use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
@@ -219,12 +218,12 @@ impl Links for Network {
     }
 
     fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
-        Ok(self
-            .root
-            .roles()?
-            .into_iter()
-            .map(|(node, role)| (node, role != Role::Learner))
-            .collect())
+        let records = self.root.records()?.into_iter();
+        Ok(records.map(|(node, record)| (node, record.keeps_replicas())).collect())
+    }
+
+    fn wrong_clocks(&self) -> BTreeSet<u64> {
+        self.root.wrong_clocks()
     }
 
     fn facts(&self) -> NodeFacts {

@@ -8,7 +8,7 @@
 //!                                        └─ anything else ───▶ this node asks all groups
 //! ```
 //!
-//! While a cluster has only group 0, requests do not pass through this module, and it only watches the directory.
+//! While a cluster has only group 0, requests do not pass through this module, and it only watches the directory and the nodes.
 
 mod admin;
 mod chores;
@@ -19,6 +19,7 @@ mod subject;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::groups::Hub;
@@ -152,6 +153,34 @@ impl Groups {
         failed.map_or(Ok(()), Err)
     }
 
+    /// Tells the cluster not to replace this node while it is stopped.
+    pub async fn announce_maintenance(&self) -> Result<()> {
+        let announced = self.blocking(|hub| hub.announce_maintenance()).await;
+        announced.map_err(|error| error.note("the node is drained, but the cluster may replace it"))
+    }
+
+    /// Creates a further administrator, and logs where its token is. Waits until the cluster has a leader.
+    pub async fn create_administrator(self: Arc<Self>) {
+        loop {
+            match self.blocking(|hub| hub.create_administrator()).await {
+                Ok(path) => {
+                    let path = path.display();
+                    return tracing::warn!(%path, "created an administrator; this file contains its token");
+                }
+                Err(error) if error.code() == Code::Unavailable && !*self.is_stopping.borrow() => {
+                    tracing::warn!(%error, "the new administrator has to wait for a leader");
+                }
+                Err(error) => return tracing::error!(%error, "no administrator could be created"),
+            }
+        }
+    }
+
+    /// For how long a node may be silent before it is replaced. `None` if only operators do this.
+    fn patience(&self) -> Option<Duration> {
+        let seconds = self.config.load().cluster.replace_after_s;
+        (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
     /// Ends all calls that wait for locks or for other nodes.
     pub fn end_waits(&self) {
         self.hub.stop();
@@ -187,6 +216,7 @@ impl Groups {
         let mut problems: Vec<String> = failures
             .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
             .collect();
+        problems.extend(self.hub.undecided());
         for (group, replica) in self.replicas.load().iter() {
             let unpublished = replica.attesting.published.complaint(Instant::now());
             let own = replica

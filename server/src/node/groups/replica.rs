@@ -89,8 +89,9 @@ impl Life {
         let Folder { dir, options, .. } = folder.clone();
         let db = groups.blocking(move |_| options.create(false).as_member().open(dir)).await?;
         let served = self.serve(&db).await;
-        let sources =
-            |missing: MissingEntries| Ok((missing, members::sources(db.database(), &missing)?.0));
+        let sources = |missing: MissingEntries| {
+            Ok((missing, members::sources(db.database(), Some(&missing))?.0))
+        };
         let missing = served.and_then(|missing| missing.map(sources).transpose());
         let closed = groups.blocking(move |_| db.close()).await;
         let Some((missing, target)) = missing? else { return closed };
@@ -99,7 +100,9 @@ impl Life {
             "the other replicas cannot send all log entries that this one lacks; copying their ledgers"
         );
         match groups
-            .blocking(move |_| ReceivingFolder::of_node(&folder.dir, &folder.options, &missing))
+            .blocking(move |_| {
+                ReceivingFolder::of_node(&folder.dir, &folder.options, Some(&missing))
+            })
             .await?
         {
             Some(receiving) => self.copy(&receiving, &target).await,
