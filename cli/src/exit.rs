@@ -262,6 +262,10 @@ fn advice(code: Code, cli: &Cli) -> Option<String> {
         Code::Corrupt | Code::IntegrityViolation => {
             format!("{program} verify lists all faults, and says what helps")
         }
+        Code::NotLeader if cli.url().is_none() => {
+            "this is the folder of a node; connect to a running one with --db http://NODE"
+                .to_owned()
+        }
         Code::StorageFull => "free some disk space; acknowledged writes are safe".to_owned(),
         Code::StorageFailed => {
             "check the disk and its permissions, then run the command again".to_owned()

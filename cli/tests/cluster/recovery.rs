@@ -1,8 +1,9 @@
 //! Tests that a cluster continues from one remaining node, or from a backup.
 
+use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::cluster::Member;
 use blockdb::cluster::membership::founding;
-use blockdb::{CollectionOptions, Db, Options, doc};
+use blockdb::{CollectionOptions, ConnectOptions, Db, Options, doc};
 use blockdb_server::node::cluster::{Question, ask};
 
 use crate::copying::interrupt_copy;

@@ -115,6 +115,7 @@ pub const ADMINISTRATION: &[Administration] = &[
     administered("move_collection", "/blockdb.cluster.v1.Cluster/MoveCollection", "", "cluster move", One(Operate)),
     administered("balance", "/blockdb.cluster.v1.Cluster/Balance", "", "cluster balance", One(Operate)),
     administered("spread", "/blockdb.cluster.v1.Cluster/Spread", "", "cluster spread", One(Operate)),
+    administered("recover_group", "/blockdb.cluster.v1.Cluster/RecoverGroup", "", "cluster recover", One(Operate)),
     administered("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", One(Operate)),
 ];
 

@@ -16,6 +16,7 @@
 //! | `transactions/` | a transaction on the node of its client, and its parts on the leaders of the groups |
 //! | `placement/` | finding and moving collections; where replicas and leaders are |
 //! | `healing/` | replacing nodes that stay silent, also in a cluster with one group |
+//! | `recovery/` | continuing a further group that has lost its majority |
 //! | `raft.rs` | the Raft group of a replica |
 //!
 //! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always read through calls.
@@ -27,6 +28,7 @@ mod healing;
 mod messages;
 pub mod placement;
 mod raft;
+mod recovery;
 mod transactions;
 mod whole;
 
@@ -38,5 +40,6 @@ pub use placement::mover::Mover;
 pub use placement::orders::NewGroups;
 pub use placement::survey::{ReplicaReport, Survey};
 pub use raft::RaftLead;
+pub use recovery::loss::{Loss, Remains, Started};
 pub use transactions::coordinator::coordinator_of;
 pub use whole::gathering::{add_stats, stats_of_node};

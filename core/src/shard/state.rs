@@ -189,7 +189,7 @@ impl ShardState {
 const ELSEWHERE: &str = "is not in this group of the cluster";
 
 fn elsewhere(name: &str) -> Error {
-    Error::new(Code::NotLeader, format!("collection {name:?} {ELSEWHERE}; try again"))
+    Error::new(Code::NotLeader, format!("collection {name:?} {ELSEWHERE}"))
 }
 
 /// Whether a call was refused because another group may have its collection.

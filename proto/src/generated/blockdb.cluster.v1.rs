@@ -504,6 +504,55 @@ pub struct MoveRequest {
     pub group: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverGroupRequest {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// Whether the group continues. Otherwise nothing changes.
+    #[prost(bool, tag = "2")]
+    pub confirmed: bool,
+    /// Whether a group without any replica begins again, without its collections.
+    #[prost(bool, tag = "3")]
+    pub gives_up: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverGroupResponse {
+    /// The nodes of the group.
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaEnd>,
+    /// The node with the best replica. Absent if no replica answers.
+    #[prost(uint64, optional, tag = "2")]
+    pub node: ::core::option::Option<u64>,
+    /// The time until which this replica has the writes, in microseconds since 1970.
+    #[prost(int64, tag = "3")]
+    pub time_us: i64,
+    #[prost(message, repeated, tag = "4")]
+    pub collections: ::prost::alloc::vec::Vec<KeptCollection>,
+    /// The transactions over several groups that have not ended in all of them.
+    #[prost(string, repeated, tag = "5")]
+    pub transactions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The collections whose moves are given up.
+    #[prost(string, repeated, tag = "6")]
+    pub moves: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The last entry of a replica. Term and entry are absent if it does not answer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaEnd {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub term: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub entry: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptCollection {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of records that are kept at least. Absent if the collection is lost.
+    #[prost(uint64, optional, tag = "2")]
+    pub records: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchRequest {
     #[prost(bool, tag = "1")]
     pub on: bool,
@@ -538,6 +587,9 @@ pub struct GroupStatus {
     /// The nodes among `voters` that do not answer.
     #[prost(uint64, repeated, tag = "10")]
     pub silent: ::prost::alloc::vec::Vec<u64>,
+    /// Whether its recovery has begun and not ended.
+    #[prost(bool, tag = "11")]
+    pub is_recovering: bool,
 }
 /// The place of a collection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2490,6 +2542,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("blockdb.cluster.v1.Cluster", "Spread"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns what is left of a further group that has lost its majority. If the request is confirmed, the group continues in the
+        /// background.
+        pub async fn recover_group(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/blockdb.cluster.v1.Cluster/RecoverGroup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("blockdb.cluster.v1.Cluster", "RecoverGroup"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2551,6 +2629,15 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::SwitchRequest>,
         ) -> std::result::Result<tonic::Response<super::GroupsResponse>, tonic::Status>;
+        /// Returns what is left of a further group that has lost its majority. If the request is confirmed, the group continues in the
+        /// background.
+        async fn recover_group(
+            &self,
+            request: tonic::Request<super::RecoverGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverGroupResponse>,
+            tonic::Status,
+        >;
     }
     /// Calls of operators, on the port for clients. The node that receives `Status` or `Drain` answers it. It forwards other
     /// calls to the leader.
@@ -3002,6 +3089,51 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SpreadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/blockdb.cluster.v1.Cluster/RecoverGroup" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverGroupSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::RecoverGroupRequest>
+                    for RecoverGroupSvc<T> {
+                        type Response = super::RecoverGroupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecoverGroupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::recover_group(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverGroupSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -47,6 +47,7 @@ fn group_to_json(group: &GroupStatus) -> Value {
         "joining": group.joining,
         "leaving": group.leaving,
         "silent": group.silent,
+        "is_recovering": group.is_recovering,
         "is_complete": group.is_complete,
         "collections": group.collections,
         "bytes": group.bytes,

@@ -3,7 +3,9 @@
 use blockdb::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
 use blockdb::api::catalogue::ADMINISTRATION;
 use blockdb::{Code, ConnectOptions, Db, Result};
-use blockdb_server::node::cluster::{AddGroupsRequest, Order, Question, ask_as, order};
+use blockdb_server::node::cluster::{
+    AddGroupsRequest, Order, Question, ask_as, order, recover_group,
+};
 use serde_json::{Value, json};
 
 use crate::operations::{expected_of, fresh};
@@ -31,6 +33,7 @@ add_groups       - - - + - -
 move_collection  - - - + - -
 balance          - - - + - -
 spread           - - - + - -
+recover_group    - - - + - -
 remove_node      - - - + - -
 ";
 
@@ -61,6 +64,10 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         "move_collection" => return Some(groups(Order::Move(name_of_object, Some(1)))),
         "balance" => return Some(groups(Order::Balance(true))),
         "spread" => return Some(groups(Order::Spread(true))),
+        "recover_group" => {
+            let answered = recover_group(&served.url, Default::default(), &options);
+            return Some(allowed(answered.map(drop)));
+        }
         "tokens" => AccessRequest::Tokens {},
         "create_token" => {
             let roles = vec!["reader".to_owned()];

@@ -76,7 +76,10 @@ fn unusual_hours_are_found_by_the_time_of_the_documents() {
     });
     let found = ask(json!({ "time": "at" })).json(200);
     assert_eq!(found, json!({ "judged_hours": 48, "left_out": 0, "episodes": [episode] }));
-    assert_eq!(ask(json!({})).json(200), json!({ "judged_hours": 0, "left_out": 0, "episodes": [] }));
+    assert_eq!(
+        ask(json!({})).json(200),
+        json!({ "judged_hours": 0, "left_out": 0, "episodes": [] })
+    );
     ask(json!({ "time": "ta" })).problem(400);
     ask(json!({ "since": "2026-01-12T00:00:00Z", "until": "2026-01-11T00:00:00Z" })).problem(400);
     ask(json!({ "since": "soon" })).problem(400);

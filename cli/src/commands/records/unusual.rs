@@ -74,7 +74,8 @@ impl Unusual {
         output.flush()?;
         note(output.format(), &summary(&judgement, shown.len(), time.as_deref()));
         let Judgement { untimed, strays, .. } = judgement;
-        for (count, why) in [(untimed, "without a time"), (strays, "with a time far from all others")]
+        for (count, why) in
+            [(untimed, "without a time"), (strays, "with a time far from all others")]
         {
             if count > 0 && judgement.end.is_some() {
                 note(output.format(), &format!("left out {} {why}", counted(count, "record")));
@@ -143,7 +144,9 @@ fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
         return "nothing to judge: no record with a time matches the filter".to_owned();
     }
     if *history_hours == 0 {
-        return format!("nothing to judge: all records are after the end, {end}; use a later --until");
+        return format!(
+            "nothing to judge: all records are after the end, {end}; use a later --until"
+        );
     }
     if *history_hours <= 24 * LEARNING_DAYS.unsigned_abs() {
         let advice = "; if they have a time of their own, name its field with --time";

@@ -9,13 +9,13 @@ use blockdb::cluster::membership::recovering::{self, Newest, continues};
 use blockdb::{Code, ConnectOptions, Error, Options, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{
-    Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced,
-    full_status, running_cluster, status_to_json,
+    Others, PEER_ADDRESS_DEFAULT, Question, RecoverGroupRequest, StatusResponse, ask_as,
+    check_address, check_announced, full_status, running_cluster, status_to_json,
 };
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::groups;
+use super::{groups, recover_group};
 use crate::args::{Cli, DB_DEFAULT};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -76,16 +76,28 @@ Afterwards, stop the node and delete its folder.")]
     Leave,
     #[command(flatten)]
     OfGroups(groups::Action),
-    /// Continue with one stopped node after more than half of the voters are permanently lost
+    /// Continue after half of the voters or more are permanently lost, in the cluster or in one group
     #[command(after_help = "\
 Example:
   blockdb --db ./data cluster recover        # show the last entry of this node
   blockdb --db ./data cluster recover --yes  # continue with this node alone
+  blockdb --db http://127.0.0.1:7420 cluster recover --group 2
 
-Run the first command on every remaining node. Run the second one on the node with the highest term,
-or with equal terms on the one with the highest entry. Writes stored only on lost nodes are gone.")]
+If the cluster has no leader, stop its nodes, and run the first command on each. Run the second one
+on the node with the highest term, or with equal terms on the one with the highest entry.
+
+If only a further group has lost its majority, leave the nodes running. The third command shows what
+the group would lose. With --yes, it continues from its best replica.
+
+Writes stored only on lost nodes are gone.")]
     Recover {
-        /// Continue. No other old node of the cluster may run afterwards: delete their folders
+        /// Recover only this group of the running cluster
+        #[arg(long, value_name = "N")]
+        group: Option<u32>,
+        /// If no replica of the group is left: lose its collections, and free their names
+        #[arg(long, requires = "group")]
+        give_up: bool,
+        /// Continue. Without --group, no other old node may run afterwards: delete their folders
         #[arg(long)]
         yes: bool,
     },
@@ -117,7 +129,11 @@ impl Cluster {
             Action::Remove { node } => Question::Remove(*node),
             Action::OfGroups(action) => return action.run(cli, output),
             Action::Leave => return leave(cli, output),
-            Action::Recover { yes } => return recover(*yes, cli, output),
+            &Action::Recover { group: Some(group), give_up: gives_up, yes: confirmed } => {
+                let request = RecoverGroupRequest { group, confirmed, gives_up };
+                return recover_group::run(request, cli, output);
+            }
+            Action::Recover { yes, .. } => return recover(*yes, cli, output),
         };
         let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
         if question == Question::Drain && urls.contains(',') {
@@ -216,6 +232,10 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
 fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
+    if cli.url().is_some() {
+        let detail = "`cluster recover` needs the folder of a stopped node; for one group of a running cluster, add --group N";
+        return Err(Error::invalid(detail).into());
+    }
     let (dir, options) = (cli.folder()?, cli.writing()?);
     let Newest { term, entry, node } = recovering::newest(dir, &options)?;
     let groups = recovering::newest_of_groups(dir, &options)?;

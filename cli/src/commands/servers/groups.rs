@@ -183,6 +183,16 @@ pub fn move_collection(cli: &Cli, name: &str, to: u32, format: Format) -> Result
     Asked::new(cli, format)?.move_collection(name, Some(to), &Patience { no_wait: false }).map(drop)
 }
 
+/// Waits until the recovery of a group has ended.
+pub fn await_recovery(cli: &Cli, group: u32, format: Format) -> Result<()> {
+    let asked = Asked::new(cli, format)?;
+    let left = |status: &GroupsResponse| {
+        let recovering = status.groups.iter().find(|it| it.group == group && it.is_recovering);
+        recovering.map(|_| format!("group {group} is being recovered"))
+    };
+    asked.wait(asked.send(&Order::Show(None))?, None, &Patience { no_wait: false }, left).map(drop)
+}
+
 /// The cluster that a command talks to.
 struct Asked {
     urls: String,
@@ -293,6 +303,7 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
     let rows = status.groups.iter().map(|group| {
         let state = match (&group.joining[..], &group.leaving[..]) {
             _ if group.is_complete => "complete".to_owned(),
+            _ if group.is_recovering => "recovering".to_owned(),
             _ if group.leader == 0 => "no leader".to_owned(),
             ([], []) if !group.silent.is_empty() => {
                 let all = group.voters.len();
@@ -355,6 +366,7 @@ fn to_json(status: &GroupsResponse) -> Value {
             "joining": group.joining,
             "leaving": group.leaving,
             "silent": group.silent,
+            "recovering": group.is_recovering,
             "complete": group.is_complete,
             "collections": group.collections,
             "bytes": group.bytes,

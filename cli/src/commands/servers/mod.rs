@@ -4,5 +4,6 @@ pub mod cluster;
 pub mod dev;
 pub mod groups;
 pub mod health;
+mod recover_group;
 pub mod serve;
 pub mod ui;

@@ -5,6 +5,7 @@ mod erasing;
 mod healing;
 mod isolation;
 mod light;
+mod losing;
 mod moving;
 mod nodes;
 mod retention;

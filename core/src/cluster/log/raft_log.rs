@@ -112,7 +112,7 @@ impl RaftLog {
     }
 
     /// Returns the newest vote, the last entry, and the newest entry known to be committed.
-    pub(in crate::cluster) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
+    pub(crate) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
         let state = self.shared.group.state.lock();
         (state.hard.vote, state.last(), state.hard.committed)
     }

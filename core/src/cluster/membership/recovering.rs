@@ -129,6 +129,22 @@ fn continue_group(dir: &Path, options: &Options, cluster: [u8; 16]) -> Result<Ne
     Ok(found)
 }
 
+/// Makes the stopped replica of a further group in `dir` its only voter, with the new id `successor` and the addresses `own`.
+pub fn succeed(dir: &Path, options: &Options, successor: NodeId, own: Member) -> Result<()> {
+    let vfs = &*options.host.vfs;
+    let _lock = recovery::take_lock(vfs, dir, false)?;
+    let (id, mut restart) = RestartPoint::load(vfs, dir, recovery::SHARD)?.ok_or_else(no_node)?;
+    let (log, last) = open_log(dir, options, id, &restart)?;
+    let log_id = LogId::new_term_index(last.leader_id.term, last.index + 1);
+    log.store()?
+        .add(vec![Entry { log_id, payload: Payload::Membership(only(successor, own)?) }])?;
+    log.close()?;
+    Ended::remove(vfs, dir)?;
+    // The id comes last. After a crash before it, all of this is repeated.
+    restart.member.as_mut().ok_or_else(no_node)?.identity.node = successor;
+    restart.store(vfs, dir, id, recovery::SHARD)
+}
+
 /// The error for the folder of a removed node. The cluster has gone on without this node, so it lacks later writes.
 fn removed(node: NodeId, dir: &Path) -> Error {
     let removed = Ended::Removed.error(node, dir);

@@ -12,6 +12,7 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::groups::healing;
 use crate::groups::placement::{mover, places, survey};
+use crate::groups::recovery::{loss, reconciling};
 use crate::groups::transactions::{branch_calls, cut, outcome, settling};
 use crate::groups::whole::{
     administrator, backup, feed, gathering, purging, removed, timestamps, usage,
@@ -166,7 +167,9 @@ impl Hub {
             feed { LastTime Events CheckCursor }
             gathering { Perform List HasLog Get }
             healing { Announce IsWhole }
+            loss { Examine }
             purging { PurgeDropped }
+            reconciling { Reconcile }
             mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
             outcome { Run Outcome }
             places { Version Locate Reach IsDropped }

@@ -10,6 +10,7 @@ use super::links::{Lead, Links, Message};
 use super::wire::{decode, encode};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
+use crate::groups::recovery::loss::Started;
 use crate::groups::transactions::branches::Branches;
 use crate::groups::transactions::coordinator::Coordinated;
 use crate::groups::whole::usage::Counted;
@@ -41,6 +42,8 @@ pub struct Hub {
     pub(in crate::groups) root: Arc<Database>,
     pub(in crate::groups) links: Arc<dyn Links>,
     replicas: RwLock<BTreeMap<u32, Arc<Replica>>>,
+    /// The replicas whose Raft nodes run, also those that answer no calls yet.
+    pub(in crate::groups) started: RwLock<BTreeMap<u32, Arc<Started>>>,
     /// For each group, the node that is asked next if this one does not know the leader.
     guesses: Mutex<BTreeMap<u32, u64>>,
     pub(in crate::groups) coordinated: Coordinated,
@@ -67,6 +70,7 @@ impl Hub {
             root: root.clone(),
             links,
             replicas: RwLock::default(),
+            started: RwLock::default(),
             guesses: Mutex::default(),
             coordinated: Coordinated::default(),
             counted: Counted::default(),
@@ -223,8 +227,10 @@ impl Hub {
                 self.note_refusal(group, node);
             }
             if self.is_over(end_us) {
+                let advice =
+                    if group == 0 { String::new() } else { format!(". {}", if_lost(group)) };
                 let detail = format!(
-                    "group {group} of the cluster does not answer: more than half of its replicas must run ({refusal})"
+                    "group {group} of the cluster does not answer: more than half of its replicas must run ({refusal}){advice}"
                 );
                 return (None, Err(Error::new(Code::Unavailable, detail)));
             }
@@ -302,6 +308,11 @@ impl Hub {
             self.links.send(calls.map(|(node, group, call)| message(node, group, call)).collect());
         answers.into_iter().map(|answer| decode(C::NAME, &answer?)).collect()
     }
+}
+
+/// The advice for a further group without a majority.
+pub(in crate::groups) fn if_lost(group: u32) -> String {
+    format!("If its nodes are lost for good, see `blockdb cluster recover --group {group}`")
 }
 
 fn message<C: Call>(node: u64, group: u32, call: &C) -> Message {

@@ -7,7 +7,7 @@
 //!      └──▶ withdrawing ──▶ given up
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -242,6 +242,8 @@ pub struct Mover {
     cleaning: BTreeMap<String, u64>,
     /// The backlog of each move that is copying.
     backlogs: BTreeMap<String, Backlog>,
+    /// The moves whose last step had a conflict. A single one only means that a caller has taken this step.
+    overtaken: BTreeSet<String>,
     /// Why a move does not advance.
     pub obstacles: BTreeMap<String, String>,
 }
@@ -257,7 +259,7 @@ impl Mover {
         };
         self.cleaning.retain(|name, _| is_moving(name) && is_cleaning(name));
         self.backlogs.retain(|name, _| is_moving(name));
-        let mut is_busy = false;
+        let (overtaken, mut is_busy) = (std::mem::take(&mut self.overtaken), false);
         for name in directory.moving.iter().filter(|name| is_moving(name)) {
             if is_cleaning(name)
                 && *self.cleaning.entry(name.clone()).or_insert(hub.after(GRACE)) > hub.now_us()
@@ -273,6 +275,12 @@ impl Mover {
                 advanced = hub.advance_move(name);
             }
             is_busy |= advanced.is_ok();
+            if advanced.as_ref().is_err_and(|error| error.code() == Code::Conflict) {
+                self.overtaken.insert(name.clone());
+                if !overtaken.contains(name) {
+                    continue;
+                }
+            }
             let obstacle = advanced.and_then(|place| self.watch_backlog(hub, name, place));
             match obstacle.unwrap_or_else(|error| Some(error.detail().to_owned())) {
                 None => self.obstacles.remove(name),

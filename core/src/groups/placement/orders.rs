@@ -9,7 +9,7 @@ use super::plan::{self, REPLICAS_OF_NODE_MAX, Step};
 use super::survey::ReplicaReport;
 use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::Members;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::check_indexes;
@@ -121,6 +121,12 @@ impl Hub {
         if from == to {
             return Ok(());
         }
+        let is_recovering =
+            |group: &u32| self.directory().groups.get(group).is_some_and(|it| it.is_recovering());
+        if let Some(group) = [from, to].into_iter().find(is_recovering) {
+            let detail = format!("group {group} is being recovered; try again in a moment");
+            return Err(Error::new(Code::Conflict, detail));
+        }
         // A move can only be given up with the help of its target.
         self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
         check_indexes(&descriptor, &descriptor)
@@ -173,7 +179,8 @@ impl Hub {
     pub(in crate::groups) fn spread(self: &Arc<Self>, name: &str) -> Result<()> {
         let survey = self.survey()?;
         let directory = self.directory();
-        let working = directory.founded().into_iter().skip(1).filter(|it| survey.works(*it));
+        let works = |it: &u32| survey.works(*it) && !directory.groups[it].is_recovering();
+        let working = directory.founded().into_iter().skip(1).filter(works);
         let mut counts: BTreeMap<u32, usize> = working.map(|group| (group, 0)).collect();
         for place in directory.places.values() {
             counts
@@ -212,7 +219,8 @@ impl Hub {
                 Some((number, _)) => Err(Error::new(
                     Code::PreconditionFailed,
                     format!(
-                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first"
+                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first. {}",
+                        if_lost(*number)
                     ),
                 )),
             };

@@ -12,7 +12,7 @@ use blockdb_proto::cluster::Target;
 
 use crate::cluster::Membership;
 use crate::cluster::data::receiving::{self, ReceivingFolder, remove_within};
-use crate::cluster::membership::{founding, members};
+use crate::cluster::membership::{founding, members, recovering};
 use crate::cluster::peer::{Recipient, identity_target};
 use crate::database::recovery::{SHARD, take_lock};
 use crate::database::{Database, Options};
@@ -98,9 +98,9 @@ impl Hub {
     /// whether the folder is gone.
     pub fn delete_replica(&self, group: u32) -> Result<bool> {
         let (folder, directory) = (self.folder(group)?, self.directory());
-        let Some(listed) =
-            directory.groups.get(&group).filter(|it| it.replica_on(self.node).is_none())
-        else {
+        // If the successor of a recovery fails, this folder may be all that is left.
+        let is_needed = |it: &Group| it.replica_on(self.node).is_some() || it.is_recovering();
+        let Some(listed) = directory.groups.get(&group).filter(|it| !is_needed(it)) else {
             return Ok(false);
         };
         let is_removed = folder.replica()?.is_none_or(|id| listed.has_removed(id));
@@ -121,6 +121,9 @@ impl Hub {
             let listed = listed.ok_or_else(|| {
                 Error::new(Code::Conflict, "the group does not want this replica any more")
             })?;
+            if let Some(from) = listed.recovery.filter(|it| it.to == id).and_then(|it| it.from) {
+                return self.succeed(folder, from, id).map(|()| Needed::Nothing);
+            }
             folder.delete()?;
             if !listed.is_founded {
                 return self.found(folder, identity).map(|()| Needed::Nothing);
@@ -130,6 +133,19 @@ impl Hub {
         }
         let target = identity_target(Recipient { node: identity, group: *group });
         Ok(Needed::Copy(Box::new(ReceivingFolder::without_data(dir, options)?), target))
+    }
+
+    /// Turns the replica `from` into `successor`, the only voter of its group.
+    fn succeed(&self, folder: &Folder, from: ReplicaId, successor: ReplicaId) -> Result<()> {
+        if folder.replica()? != Some(from) {
+            let detail = format!(
+                "{} lacks the data from which group {} was recovered",
+                folder.dir.display(),
+                folder.group
+            );
+            return Err(Error::new(Code::NotFound, detail));
+        }
+        recovering::succeed(&folder.dir, &folder.options, successor, members::own(&self.root)?.1)
     }
 
     fn found(&self, folder: &Folder, identity: Identity) -> Result<()> {

@@ -23,7 +23,7 @@ impl Hub {
         let mut changing = BTreeSet::new();
         for (number, group) in &survey.directory.groups {
             let next = noted(survey, *number, group);
-            if !next.is_founded || !survey.is_complete(*number) {
+            if !next.is_founded || next.is_recovering() || !survey.is_complete(*number) {
                 changing.insert(*number);
             }
             groups.insert(*number, next);

@@ -8,7 +8,7 @@ use super::plan::{self, Layout, Step};
 use crate::collection::name::is_reserved;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, BRIEF, Call, messages};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::{Change, Members, NodeFacts};
 use crate::shard::placement::directory::{Directory, Group, ReplicaId, node_of};
 
@@ -190,8 +190,9 @@ impl Survey {
                 let nodes: Vec<String> = nodes().map(|node| node.to_string()).collect();
                 problems.push(format!(
                     "group {number} has no leader with a majority, so its collections cannot be used: more than half of the nodes {} must \
-                     run",
-                    nodes.join(", ")
+                     run. {}",
+                    nodes.join(", "),
+                    if_lost(*number)
                 ));
             } else if !silent.is_empty() {
                 let (all, running) = (nodes().count(), nodes().count() - silent.len());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, messages};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
 use crate::shard::Shard;
 use crate::shard::commit::committer::Committed;
 use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
@@ -78,9 +78,10 @@ impl Hub {
                     1 => String::new(),
                     count => format!(" and {} others", count - 1),
                 };
+                let advice = if home == 0 { String::new() } else { format!(". {}", if_lost(home)) };
                 format!(
                     "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
-                     {home} can decide: start its nodes",
+                     {home} can decide: start its nodes{advice}",
                     txns[0]
                 )
             }));
@@ -138,6 +139,27 @@ impl Hub {
         failure
     }
 
+    /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records, and then
+    /// refuses for ever. This must not hold up the others.
+    fn skip_lost(
+        self: &Arc<Self>,
+        group: u32,
+        decided: &[(TxnId, Verdict, i64)],
+        error: Error,
+    ) -> Result<()> {
+        let was_recovered =
+            self.directory().groups.get(&group).is_some_and(|it| it.recovery.is_some());
+        if !was_recovered || error.code() != Code::Conflict {
+            return Err(error);
+        }
+        decided.iter().try_for_each(|one| {
+            match self.try_call(group, &Resolve { decided: vec![*one] }) {
+                Err(error) if error.code() != Code::Conflict => Err(error),
+                _ => Ok(()),
+            }
+        })
+    }
+
     fn complete_decisions(self: &Arc<Self>, home: u32, shard: &Shard) -> Result<()> {
         let state = shard.snapshot();
         let mut txns = BTreeSet::new();
@@ -158,10 +180,12 @@ impl Hub {
         let calls =
             by_group.iter().map(|(group, decided)| (*group, Resolve { decided: decided.clone() }));
         let mut failure = Ok(());
-        for (decided, answer) in
-            by_group.values().zip(self.call_each(calls.collect(), Duration::ZERO))
+        for ((group, decided), answer) in
+            by_group.iter().zip(self.call_each(calls.collect(), Duration::ZERO))
         {
-            if let Err(error) = answer {
+            if let Err(error) =
+                answer.map(drop).or_else(|error| self.skip_lost(*group, decided, error))
+            {
                 for (txn, ..) in decided {
                     txns.remove(txn);
                 }

@@ -50,9 +50,33 @@ pub struct Group {
     pub lead_in: Option<String>,
     /// Replaces the setting `cluster.election_ms` for this group.
     pub election_ms: Option<u32>,
+    /// Its last recovery. Earlier versions refuse a record with this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+}
+
+/// How a group has continued after the loss of its majority (`groups/recovery`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Recovery {
+    /// The replica whose data was kept. `None` if the group has begun again without collections.
+    pub from: Option<ReplicaId>,
+    /// The replica that has continued.
+    pub to: ReplicaId,
+    /// The term of the last entry that was kept.
+    pub term: u64,
+    /// The index of this entry.
+    pub entry: u64,
+    /// Whether the group and the directory agree about its collections again.
+    pub is_done: bool,
 }
 
 impl Group {
+    /// Whether its recovery has begun and not ended.
+    pub fn is_recovering(&self) -> bool {
+        self.recovery.is_some_and(|recovery| !recovery.is_done)
+    }
+
     /// Adds a replica on `node`.
     pub fn add_replica(&mut self, node: u64) {
         let count = if crate::host::bugs::bug!("reuse_replica_id") { 0 } else { self.assigned };

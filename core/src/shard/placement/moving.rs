@@ -172,6 +172,20 @@ impl MoveSource<'_> {
     pub fn forget(self, order: Order) -> Result<()> {
         change(&begin_step(self.0, order)?, order, Status::Leaving, Status::Moved)
     }
+
+    /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica.
+    pub fn abandon(self, order: Order) -> Result<()> {
+        let act = begin_step(self.0, order)?;
+        if self.0.current().live(order.id).is_some() {
+            let core = self.0.core(order.id)?;
+            let _gate = core.gate.write();
+            self.0.seal(order.id)?;
+            self.0.write_blocks()?;
+            change(&act, order, Status::Live, Status::Leaving)?;
+        }
+        change(&act, order, Status::Leaving, Status::Moved)?;
+        change(&act, order, Status::Arriving, Status::Moved)
+    }
 }
 
 /// The group that a collection moves to.

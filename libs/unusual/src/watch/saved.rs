@@ -87,7 +87,8 @@ impl Watched {
                 let (seen, usual) = Field::take(from)?;
                 let (seen, usual) = (f64::from_bits(seen), f64::from_bits(usual));
                 let finding = Finding { from_s, to_s, seen, usual, is_strong: true, is_new: false };
-                *incident = Some((Incident { subject: subject.clone(), measure, finding }, until_s));
+                *incident =
+                    Some((Incident { subject: subject.clone(), measure, finding }, until_s));
             }
         }
         Some(watched)

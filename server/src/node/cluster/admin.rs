@@ -9,7 +9,7 @@ use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{
     AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest,
-    StatusResponse, SwitchRequest,
+    RecoverGroupRequest, RecoverGroupResponse, StatusResponse, SwitchRequest,
 };
 use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
@@ -132,6 +132,19 @@ impl ClusterService for Admin {
     async fn spread(&self, request: Request<SwitchRequest>) -> OfGroups {
         let (object, act) = (word(request.get_ref()), self.1.spread(request.get_ref().on));
         recorded(&request, "spread", object, act).await.map(Response::new)
+    }
+
+    async fn recover_group(
+        &self,
+        request: Request<RecoverGroupRequest>,
+    ) -> Result<Response<RecoverGroupResponse>, Status> {
+        let asked = *request.get_ref();
+        let (object, act) = (format!("group {}", asked.group), self.1.recover(asked));
+        let answer = match asked.confirmed {
+            true => recorded(&request, "recover_group", object, act).await,
+            false => act.await.map_err(|error| refused(&error)),
+        };
+        answer.map(Response::new)
     }
 }
 

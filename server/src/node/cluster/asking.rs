@@ -8,7 +8,7 @@ use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_proto::cluster::cluster_client::ClusterClient;
 use blockdb_proto::cluster::{
     AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest, NodeStatus,
-    StatusResponse, SwitchRequest,
+    RecoverGroupRequest, RecoverGroupResponse, StatusResponse, SwitchRequest,
 };
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -79,6 +79,15 @@ pub fn order(urls: &str, order: &Order, options: &ConnectOptions) -> Result<Grou
         Order::Balance(on) => client.balance(SwitchRequest { on }).await,
         Order::Spread(on) => client.spread(SwitchRequest { on }).await,
     })
+}
+
+/// Asks the first of `urls` that can be reached what a group has lost, and recovers it if the request is confirmed.
+pub fn recover_group(
+    urls: &str,
+    request: RecoverGroupRequest,
+    options: &ConnectOptions,
+) -> Result<RecoverGroupResponse> {
+    ask_first(urls, options, ANSWER_WITHIN, async |mut client| client.recover_group(request).await)
 }
 
 fn ask_first<T>(

@@ -45,7 +45,7 @@ use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
-    StatusResponse,
+    RecoverGroupRequest, RecoverGroupResponse, StatusResponse,
 };
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -63,7 +63,9 @@ use standing::Standing;
 use starting::Common;
 
 pub use admin::{Admin, status_to_json};
-pub use asking::{Order, Others, Question, ask, ask_as, full_status, order, running_cluster};
+pub use asking::{
+    Order, Others, Question, ask, ask_as, full_status, order, recover_group, running_cluster,
+};
 pub use forward::Forwarding;
 pub(crate) use forward::{by_leader, by_root, forward_once, serve};
 pub(crate) use joining::try_copy;
@@ -265,6 +267,12 @@ impl Cluster {
         let (node, rounds, waiting) =
             (self.node.clone(), self.rounds.clone(), self.common.raft.clone());
         Arc::new(RaftLead { node, rounds, root: root.node.clone(), waiting })
+    }
+
+    /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
+    pub(crate) fn started(&self, root: &Cluster) -> blockdb::groups::Started {
+        let (database, log) = (self.database.clone(), self.log.clone());
+        blockdb::groups::Started { id: self.identity.node, database, log, lead: self.lead(root) }
     }
 
     /// Notes that the thread of Raft runs several groups.

@@ -164,6 +164,7 @@ fn group_of(survey: &Survey, number: u32) -> GroupStatus {
     };
     let is_silent = |node: &u64| survey.facts(*node).is_none();
     let silent: Vec<u64> = voters.iter().copied().filter(is_silent).collect();
+    let is_recovering = listed.is_some_and(|group| group.is_recovering());
     GroupStatus {
         group: number,
         leader: leader.map_or(0, |leader| node_of(leader.id)),
@@ -171,6 +172,7 @@ fn group_of(survey: &Survey, number: u32) -> GroupStatus {
         joining,
         leaving: listed.map(|group| nodes(&mut group.leaving.iter())).unwrap_or_default(),
         is_complete: silent.is_empty()
+            && !is_recovering
             && listed.map_or(leader.is_some(), |group| {
                 group.is_founded && group.leaving.is_empty() && survey.is_complete(number)
             }),
@@ -178,6 +180,7 @@ fn group_of(survey: &Survey, number: u32) -> GroupStatus {
         bytes: leader.map_or(0, |leader| leader.bytes),
         lead_in: listed.and_then(|group| group.lead_in.clone()),
         silent,
+        is_recovering,
     }
 }
 

@@ -165,6 +165,7 @@ async fn arrange(groups: &Groups) {
         if groups.root.leads() {
             let shares_out = groups.patience().is_some();
             let round = groups.blocking(move |hub| {
+                passing("recover", hub.finish_recoveries());
                 let survey = hub.survey()?;
                 if shares_out {
                     passing("share", hub.share_with_empty_nodes(&survey));

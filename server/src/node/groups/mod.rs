@@ -13,6 +13,7 @@
 mod admin;
 mod chores;
 mod links;
+mod recovering;
 mod replica;
 mod routing;
 mod subject;

@@ -152,10 +152,12 @@ impl Life {
             hub.directory().groups.get(&self.group).and_then(|group| group.election_ms);
         let cluster =
             Arc::new(root.begin_replica(db.database().clone(), &config.load(), election_ms).await?);
+        hub.note_started(self.group, Some(cluster.started(root)));
         let ended = match self.unless_ended(cluster.catch_up()).await {
             Some(Ok(None)) => self.answer(db, &cluster).await,
             other => other.unwrap_or(Ok(None)),
         };
+        hub.note_started(self.group, None);
         cluster.stop().await;
         ended
     }

@@ -44,6 +44,14 @@ fn a_group_is_led_in_its_region_even_if_it_has_no_replica_there() {
 }
 
 #[test]
+fn a_node_with_a_wrong_clock_hands_over_its_leads_and_gets_none() {
+    let nodes = (1..=3).map(|number| (number, Node { has_wrong_clock: number == 1, ..node("") }));
+    let groups = (1..=6).map(|number| (number, on(&[1, 2, 3])));
+    let layout = Layout { nodes: nodes.collect(), groups: groups.collect() };
+    assert_eq!(counts(&settled(layout, false)), [(6, 0), (6, 3), (6, 3)]);
+}
+
+#[test]
 fn a_running_node_keeps_a_replica_that_has_no_other_place() {
     let mut layout = Layout {
         nodes: (1..=3).map(|number| (number, node(""))).collect(),

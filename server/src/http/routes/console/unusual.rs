@@ -40,7 +40,9 @@ pub fn routes() -> Vec<Route> {
         .gives(
             200,
             "The episodes, the oldest first. `judged_hours` is 0 if the history is too short.",
-            object(json!({ "judged_hours": count(), "left_out": count(), "episodes": list(episode) })),
+            object(
+                json!({ "judged_hours": count(), "left_out": count(), "episodes": list(episode) }),
+            ),
         )
         .fails(&[Code::PreconditionFailed]),
     ]
@@ -88,5 +90,7 @@ fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
     };
     let episodes: Vec<Value> = judgement.episodes.into_iter().map(shown).collect();
     let left_out = judgement.untimed + judgement.strays;
-    Ok(json!({ "judged_hours": judgement.judged_hours, "left_out": left_out, "episodes": episodes }))
+    Ok(
+        json!({ "judged_hours": judgement.judged_hours, "left_out": left_out, "episodes": episodes }),
+    )
 }

@@ -1,0 +1,145 @@
+//! Tests that one group continues after the loss of its majority, while the others go on.
+
+use blockdb::{Code, Db, doc};
+use blockdb_server::node::cluster::GroupsResponse;
+use serde_json::{Value, json};
+
+use super::Stage;
+use super::light::join_as;
+
+/// Five nodes. The nodes 1 to 3 have the groups 1 and 2, with the collections `b` and `c`.
+fn five_nodes() -> Stage {
+    let mut stage = Stage::start(&["a", "b", "c"]).replacing_after(0);
+    join_as(&mut stage.cluster, "voter");
+    join_as(&mut stage.cluster, "voter");
+    stage.await_groups(|status| is_complete(status) && status.places.is_empty());
+    stage
+}
+
+fn is_complete(status: &GroupsResponse) -> bool {
+    status.groups.iter().all(|group| group.is_complete)
+}
+
+fn recover(stage: &Stage, arguments: &str) -> Value {
+    serde_json::from_str(&stage.ok(&format!("--output json cluster recover {arguments}"))).unwrap()
+}
+
+fn names(db: &Db) -> Vec<String> {
+    db.collections("").unwrap().into_iter().map(|info| info.name).collect()
+}
+
+/// Makes a backup, restores it, and returns the restored database.
+fn restored(stage: &Stage) -> Db {
+    let backup = stage.shell.path("backup");
+    stage.ok(&format!("backup {}", backup.display()));
+    stage.shell.ok("blockdb --db restored restore backup");
+    Db::open(stage.shell.path("restored")).unwrap()
+}
+
+#[test]
+fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_nothing() {
+    let mut stage = five_nodes();
+    let refused = stage.run("cluster recover --group 1 --yes");
+    assert!(refused.stderr.contains("need not be recovered"), "{refused:?}");
+    // Only the nodes 1 and 3 have these records.
+    stage.cluster.kill(2);
+    let records = (0..200).map(|number| (format!("k{number}"), doc! {}));
+    stage.db.collection("b").insert_many(records).unwrap();
+    stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
+    stage.cluster.kill(1);
+    stage.await_groups(|status| status.groups[1].silent == [1, 2]);
+    let refused = stage.run("cluster remove 1");
+    assert!(refused.stderr.contains("cluster recover --group"), "{refused:?}");
+
+    let shown = recover(&stage, "--group 1");
+    assert_eq!((&shown["node"], &shown["recovered"]), (&json!(3), &json!(false)), "{shown}");
+    assert_eq!(shown["collections"], json!([{ "name": "b", "records": 200 }]));
+    let refused = stage.run("cluster recover --group 1 --give-up --yes");
+    assert!(refused.stderr.contains("node 3 has a replica"), "{refused:?}");
+    for group in [1, 2] {
+        recover(&stage, &format!("--group {group} --yes"));
+    }
+    stage.db.collection("b").insert(("after", doc! {})).unwrap();
+
+    // Together they are a majority of the old groups.
+    [1, 2].into_iter().for_each(|node| stage.cluster.start_node(node));
+    stage.await_groups(|status| is_complete(status) && status.plan.is_empty());
+    for node in 1..=5 {
+        let db = Db::connect(&stage.cluster.url(node)).unwrap();
+        db.collection("b").insert(doc! {}).unwrap();
+        assert_eq!(db.collection("b").count().unwrap(), 201 + node);
+    }
+    stage.verify();
+}
+
+#[test]
+fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory_gives_it() {
+    let mut stage = five_nodes();
+    stage.db.collection("b").insert(("old", doc! {})).unwrap();
+    // Node 3 misses that `b` leaves group 1, and that `a` arrives there.
+    stage.cluster.kill(3);
+    stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
+    stage.ok("cluster move b --to 0");
+    stage.ok("cluster move a --to 1");
+    stage.db.collection("b").insert(("new", doc! {})).unwrap();
+    stage.await_groups(|status| status.places.is_empty());
+    [1, 2].into_iter().for_each(|node| stage.cluster.kill(node));
+    stage.cluster.start_node(3);
+    stage.await_groups(|_| stage.run("cluster recover --group 1").stdout.contains("of node 3"));
+
+    let shown = recover(&stage, "--group 1 --yes");
+    assert_eq!(shown["collections"], json!([{ "name": "a", "records": null }]));
+    recover(&stage, "--group 2 --yes");
+    assert_eq!(names(&stage.db), ["b", "c"]);
+    assert_eq!(stage.db.collection("b").count().unwrap(), 2);
+    assert_eq!(stage.db.collection("a").count().unwrap_err().code(), Code::CollectionNotFound);
+    stage.ok("create a --group 1");
+    stage.ok("cluster move b --to 1");
+    for node in [1, 2] {
+        stage.await_groups(|_| stage.run(&format!("cluster remove {node}")).status == 0);
+    }
+    stage.await_groups(is_complete);
+    stage.verify();
+    assert_eq!(names(&restored(&stage)), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
+    let mut stage = Stage::start(&["a"]);
+    stage.ok("cluster add-groups 3 --replicas 1");
+    let status = stage.await_groups(is_complete);
+    // Group 3 is the home of the transactions, and group 4 is on another node.
+    let lost = status.groups[3].leader;
+    assert_ne!(status.groups[4].leader, lost);
+    stage.ok("create home --group 3");
+    stage.ok("create other --group 4");
+    stage.await_groups(|status| status.places.is_empty());
+    let db = Db::connect(&stage.cluster.url(lost % 3 + 1)).unwrap();
+    std::thread::scope(|scope| {
+        let write = || {
+            db.transaction(|tx| {
+                ["home", "other"]
+                    .iter()
+                    .try_for_each(|it| tx.collection(it).insert(doc! {}).map(drop))
+            })
+        };
+        for _ in 0..8 {
+            scope.spawn(move || while write().is_ok() {});
+        }
+        while db.collection("other").count().unwrap() < 20 {}
+        stage.cluster.kill(lost);
+    });
+
+    stage.await_groups(|status| status.groups[3].leader == 0);
+    let refused = stage.run("cluster recover --group 3 --yes");
+    assert!(refused.stderr.contains("--give-up"), "{refused:?}");
+    let shown = recover(&stage, "--group 3 --give-up --yes");
+    assert_eq!(shown["collections"], json!([{ "name": "home", "records": null }]));
+    let kept = db.collection("other").count().unwrap();
+    assert!(kept >= 20, "{kept}");
+    stage.ok("create home --group 3");
+    assert_eq!(db.collection("home").count().unwrap(), 0);
+    let restored = restored(&stage);
+    assert_eq!(restored.collection("other").count().unwrap(), kept);
+    assert_eq!(names(&restored), ["a", "home", "other"]);
+}

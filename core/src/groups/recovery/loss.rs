@@ -1,0 +1,201 @@
+//! What is left of a group without a majority, and what its recovery would lose.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::RaftLog;
+use crate::collection::{CollectionId, Status};
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::hub::Hub;
+use crate::groups::messages::links::{Lead, Members};
+use crate::groups::placement::survey::Survey;
+use crate::shard::placement::directory::{Group, Placement, ReplicaId, node_of};
+use crate::shard::two_phase::TxnId;
+
+messages! {
+    /// Asks a node about the group `group`. Its replica of group 0 answers, because one without a leader may answer no calls.
+    struct Examine { group: u32, }
+    /// What a replica has.
+    struct Remains {
+        /// Its id.
+        id: ReplicaId,
+        /// The term of its last entry.
+        term: u64,
+        /// The index of this entry.
+        entry: u64,
+        /// The members of the group, as it knows them.
+        members: Members,
+        /// The time of the newest entry that it has applied, in microseconds since 1970.
+        time_us: i64,
+        /// Its collections, each with the number of records that it has applied. A dropped one has 0.
+        records: Vec<(CollectionId, u64)>,
+    }
+}
+
+/// A replica whose Raft node runs. It may still wait for a leader.
+pub struct Started {
+    /// Its id.
+    pub id: ReplicaId,
+    /// Its data.
+    pub database: Arc<Database>,
+    /// Its log.
+    pub log: RaftLog,
+    /// Its Raft node.
+    pub lead: Arc<dyn Lead>,
+}
+
+impl Started {
+    fn remains(&self) -> Remains {
+        let (state, (_, last, _)) = (self.database.shard.snapshot(), self.log.newest());
+        // The log of a replica that was just copied is empty.
+        let applied = self.database.shard.applied_member().map(|(at, _)| (at.term, at.index));
+        let logged = last.map(|last| (last.leader_id.term, last.index));
+        let (term, entry) = logged.max(applied).unwrap_or_default();
+        let records = state.collections.iter().filter_map(|(id, view)| {
+            let status = view.descriptor.status;
+            let is_usable = matches!(status, Status::Live | Status::Leaving);
+            status.is_complete().then_some((*id, if is_usable { view.records } else { 0 }))
+        });
+        let (members, time_us) = (self.lead.members(), state.last_time_us);
+        Remains { id: self.id, term, entry, members, time_us, records: records.collect() }
+    }
+}
+
+impl Call for Examine {
+    /// The replica of the node, and the prepared transactions of its other groups that write to the group.
+    type Reply = (Option<Remains>, Vec<TxnId>);
+    const NEEDS_LEAD: bool = false;
+    const WITHIN: Duration = BRIEF.saturating_mul(5);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        let started = at.hub.started.read().get(&self.group).cloned();
+        let mut open = Vec::new();
+        for replica in at.hub.replicas().values() {
+            let shard = &replica.database.shard;
+            let prepared = shard.participant().prepared().into_iter().map(|it| it.terms);
+            let concerned = prepared.filter(|terms| terms.participants.contains(&self.group));
+            open.extend(concerned.map(|terms| terms.txn));
+            let state = shard.snapshot();
+            let concerned = state.two_phase.decisions().filter(|(_, decision)| {
+                decision.shares.iter().any(|share| share.shard == self.group)
+            });
+            open.extend(concerned.map(|(txn, _)| txn));
+        }
+        Ok((started.map(|started| started.remains()), open))
+    }
+}
+
+/// The state of a group that has no majority.
+#[derive(Debug)]
+pub struct Loss {
+    /// Its number.
+    pub group: u32,
+    /// Its nodes, each with its replica if it answers and has one that runs.
+    pub nodes: BTreeMap<u64, Option<Remains>>,
+    /// Its collections, each with the records that the best replica has at least. `None` if this replica lacks the collection.
+    pub collections: BTreeMap<String, Option<u64>>,
+    /// The transactions over several groups that have not ended in all of them.
+    pub transactions: Vec<TxnId>,
+    /// The collections whose moves from or to the group would be given up.
+    pub moves: Vec<String>,
+    pub(super) listed: Arc<Group>,
+    /// The node on which the group would begin again.
+    pub(super) founder: u64,
+}
+
+impl Loss {
+    /// The replica with the newest entry. It has all acknowledged writes that any of the others has.
+    pub fn best(&self) -> Option<&Remains> {
+        self.nodes.values().flatten().max_by_key(|it| (it.term, it.entry, it.time_us))
+    }
+
+    /// Whether the replicas that answer can elect a leader by themselves.
+    fn has_majority(&self) -> bool {
+        let answers = |id: &&ReplicaId| self.nodes.values().flatten().any(|it| it.id == **id);
+        // During a change, the old and the new voters need a majority each.
+        let members = self.best().map(|best| &best.members).filter(|it| !it.is_changing);
+        members.is_some_and(|it| 2 * it.voters.iter().filter(answers).count() > it.voters.len())
+    }
+}
+
+impl Hub {
+    /// Notes the replica of `group` whose Raft node has started, or with `None` that it has stopped.
+    pub fn note_started(&self, group: u32, started: Option<Started>) {
+        match started {
+            Some(started) => self.started.write().insert(group, Arc::new(started)),
+            None => self.started.write().remove(&group),
+        };
+    }
+
+    /// Asks all nodes about a group. Fails with `precondition_failed` if it needs no recovery.
+    pub fn examine_group(self: &Arc<Self>, group: u32) -> Result<Loss> {
+        let survey = self.survey()?;
+        let listed = survey.directory.groups.get(&group).cloned();
+        let listed = listed.ok_or_else(|| not_further(group))?;
+        let (mut nodes, mut transactions) = (BTreeMap::new(), Vec::new());
+        nodes.extend(listed.all().map(|id| (node_of(id), None)));
+        let running = survey.members.keys().filter(|node| survey.facts(**node).is_some());
+        let calls: Vec<_> = running.map(|node| (*node, 0, Examine { group })).collect();
+        for ((node, ..), answer) in calls.iter().zip(self.call_each_at(&calls)) {
+            // An earlier version could not apply the record of the recovery.
+            let advice = || format!("node {node} must answer, with a version that recovers groups");
+            let (remains, open) = answer.map_err(|error| error.note(advice()))?;
+            transactions.extend(open);
+            if let Some(remains) = remains.filter(|it| listed.replica_on(*node) == Some(it.id)) {
+                nodes.insert(*node, Some(remains));
+            }
+        }
+        transactions.sort_unstable();
+        transactions.dedup();
+        let places = || survey.directory.places.iter();
+        let moves = places().filter(|(_, place)| is_moving_with(place, group));
+        let mut loss = Loss {
+            group,
+            nodes,
+            collections: BTreeMap::new(),
+            transactions,
+            moves: moves.map(|(name, _)| name.clone()).collect(),
+            listed,
+            founder: founder(&survey).unwrap_or(self.node),
+        };
+        if survey.works(group) || loss.has_majority() {
+            let detail = format!(
+                "group {group} need not be recovered: more than half of its replicas run, and elect a leader by themselves"
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let records: BTreeMap<_, _> =
+            loss.best().iter().flat_map(|best| best.records.iter().copied()).collect();
+        let own = places().filter(|(_, place)| place.group == group);
+        loss.collections =
+            own.map(|(name, place)| (name.clone(), records.get(&place.id).copied())).collect();
+        Ok(loss)
+    }
+}
+
+/// Whether a collection is on its way from or to `group`.
+pub(super) fn is_moving_with(place: &Placement, group: u32) -> bool {
+    !place.is_settled() && place.moving.is_some_and(|it| it.from == group || it.to == group)
+}
+
+fn founder(survey: &Survey) -> Option<u64> {
+    let usable =
+        survey.layout().nodes.into_iter().filter(|(_, it)| it.keeps_replicas && it.answers);
+    usable.min_by_key(|(_, it)| (it.has_wrong_clock, it.is_drained)).map(|(node, _)| node)
+}
+
+fn not_further(group: u32) -> Error {
+    match group {
+        0 => Error::new(
+            Code::PreconditionFailed,
+            "group 0 has answered, so it need not be recovered. Without a majority, stop a node and run `blockdb --db FOLDER cluster recover`",
+        ),
+        _ => Error::new(
+            Code::NotFound,
+            format!("the cluster has no group {group}; see `blockdb cluster groups`"),
+        ),
+    }
+}
