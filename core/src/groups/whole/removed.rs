@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::collection::CollectionId;
+use crate::disk::found::list_found;
 use crate::error::Result;
 use crate::groups::messages::calls::{At, Call, messages};
 use crate::groups::messages::hub::Hub;
@@ -44,13 +45,23 @@ impl Call for HasRemoved {
                     (*group == self.group || ids.iter().all(|id| has_no_trace_of(shard, *id)))
                         && shard.has_removed(&ids)
                 });
-            is_clean.then_some(())
+            (is_clean && !hub.has_former_replica()).then_some(())
         };
         Ok(hub.wait(REMOVED_WITHIN, look).is_some())
     }
 }
 
 impl Hub {
+    /// Whether this node may have the folder of a replica that has left its group, for example while the node was gone.
+    fn has_former_replica(&self) -> bool {
+        let (directory, vfs) = (self.directory(), &*self.root.shard.env.host.vfs);
+        let mut others =
+            directory.groups.iter().filter(|(_, it)| it.replica_on(self.node).is_none());
+        others.any(|(group, _)| {
+            !list_found(vfs, &self.root.group_dir(*group)).is_ok_and(|entries| entries.is_empty())
+        })
+    }
+
     /// Returns the nodes that do not confirm [`HasRemoved`], including those that do not answer.
     pub(in crate::groups) fn unconfirmed_nodes(
         self: &Arc<Self>,
