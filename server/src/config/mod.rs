@@ -371,7 +371,13 @@ impl Config {
         for setting in SETTINGS {
             let is_positive = match self.value(setting) {
                 // 0 means no limit.
-                _ if matches!(setting.name, "retain_days" | "verified_days_max") => true,
+                _ if matches!(
+                    setting.name,
+                    "retain_days" | "verified_days_max" | "replace_after_s"
+                ) =>
+                {
+                    true
+                }
                 // 0 means that no such states are kept.
                 _ if setting.section == "backup" => true,
                 Value::Integer(number) => number > 0,
