@@ -1,5 +1,6 @@
 //! `cluster`: creates and administers a cluster.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use blockdb::cluster::Member;
@@ -8,12 +9,13 @@ use blockdb::cluster::membership::recovering::{self, Newest, continues};
 use blockdb::{Code, ConnectOptions, Error, Options, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{
-    Others, PEER_ADDRESS_DEFAULT, Question, StatusResponse, ask_as, check_address, check_announced,
-    full_status, running_cluster, status_to_json,
+    Others, PEER_ADDRESS_DEFAULT, Question, RecoverGroupRequest, StatusResponse, ask_as,
+    check_address, check_announced, full_status, running_cluster, status_to_json,
 };
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
-use super::groups;
+use super::{groups, recover_group};
 use crate::args::{Cli, DB_DEFAULT};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -74,16 +76,28 @@ Afterwards, stop the node and delete its folder.")]
     Leave,
     #[command(flatten)]
     OfGroups(groups::Action),
-    /// Continue with one stopped node after more than half of the voters are permanently lost
+    /// Continue after half of the voters or more are permanently lost, in the cluster or in one group
     #[command(after_help = "\
 Example:
   blockdb --db ./data cluster recover        # show the last entry of this node
   blockdb --db ./data cluster recover --yes  # continue with this node alone
+  blockdb --db http://127.0.0.1:7420 cluster recover --group 2
 
-Run the first command on every remaining node. Run the second one on the node with the highest term,
-or with equal terms on the one with the highest entry. Writes stored only on lost nodes are gone.")]
+If the cluster has no leader, stop its nodes, and run the first command on each. Run the second one
+on the node with the highest term, or with equal terms on the one with the highest entry.
+
+If only a further group has lost its majority, leave the nodes running. The third command shows what
+the group would lose. With --yes, it continues from its best replica.
+
+Writes stored only on lost nodes are gone.")]
     Recover {
-        /// Continue. No other old node of the cluster may run afterwards: delete their folders
+        /// Recover only this group of the running cluster
+        #[arg(long, value_name = "N")]
+        group: Option<u32>,
+        /// If no replica of the group is left: lose its collections, and free their names
+        #[arg(long, requires = "group")]
+        give_up: bool,
+        /// Continue. Without --group, no other old node may run afterwards: delete their folders
         #[arg(long)]
         yes: bool,
     },
@@ -115,7 +129,11 @@ impl Cluster {
             Action::Remove { node } => Question::Remove(*node),
             Action::OfGroups(action) => return action.run(cli, output),
             Action::Leave => return leave(cli, output),
-            Action::Recover { yes } => return recover(*yes, cli, output),
+            &Action::Recover { group: Some(group), give_up: gives_up, yes: confirmed } => {
+                let request = RecoverGroupRequest { group, confirmed, gives_up };
+                return recover_group::run(request, cli, output);
+            }
+            Action::Recover { yes, .. } => return recover(*yes, cli, output),
         };
         let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
         if question == Question::Drain && urls.contains(',') {
@@ -205,7 +223,7 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
         )
     })?;
     let options = cli.connect_options()?;
-    let node = ask_as(url, Question::Drain, &options)?.node;
+    let node = ask_as(url, Question::Status, &options)?.node;
     remove(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     note(output.format(), &text);
@@ -214,8 +232,13 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
 fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
+    if cli.url().is_some() {
+        let detail = "`cluster recover` needs the folder of a stopped node; for one group of a running cluster, add --group N";
+        return Err(Error::invalid(detail).into());
+    }
     let (dir, options) = (cli.folder()?, cli.writing()?);
     let Newest { term, entry, node } = recovering::newest(dir, &options)?;
+    let groups = recovering::newest_of_groups(dir, &options)?;
     let silent = refuse_running(cli, dir, &options)?;
     if !silent.is_empty() {
         let text = format!(
@@ -229,8 +252,13 @@ fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         recovering::continue_alone(dir, &options)?;
     }
     if output.is_json() {
-        let found = serde_json::json!({ "node": node, "term": term, "entry": entry });
+        let end_of = |(group, end): (&u32, &Option<Newest>)| json!({ "group": group, "term": end.map(|it| it.term), "entry": end.map(|it| it.entry) });
+        let groups: Vec<Value> = groups.iter().map(end_of).collect();
+        let found = json!({ "node": node, "term": term, "entry": entry, "groups": groups });
         return Ok(output.object(&found)?);
+    }
+    if !yes && !groups.is_empty() {
+        return compare_groups(Newest { term, entry, node }, &groups, output);
     }
     let shown = dir.display();
     output.line(&match yes {
@@ -241,6 +269,33 @@ fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         false => format!(
             "node {node} has everything up to term {term}, entry {entry}. If no other remaining node has a higher term, or a \
              higher entry of the same term, run this again with --yes"
+        ),
+    })?;
+    Ok(())
+}
+
+/// Shows the end of each group's log. Group 0 alone says nothing about the others, because each has a log of its own.
+fn compare_groups(
+    root: Newest,
+    groups: &BTreeMap<u32, Option<Newest>>,
+    output: &mut Output,
+) -> Outcome {
+    let all =
+        std::iter::once((0, Some(root))).chain(groups.iter().map(|(group, end)| (*group, *end)));
+    let row = |(group, end): (u32, Option<Newest>)| match end {
+        Some(end) => vec![group.to_string(), end.term.to_string(), end.entry.to_string()],
+        None => vec![group.to_string(), "no replica".to_owned(), String::new()],
+    };
+    output.rows(&["group", "term", "entry"], all.map(row).collect())?;
+    let node = root.node;
+    output.line(&match groups.values().all(Option::is_some) {
+        false => format!(
+            "node {node} cannot continue alone, because it lacks a group: use a node with replicas of all groups, or restore a backup"
+        ),
+        true => format!(
+            "compare each group with the other remaining nodes. With --yes, node {node} continues with these entries. It loses the \
+             later writes of each group in which another node has a higher term, or a higher entry of the same term. Transactions \
+             over several groups can then be incomplete"
         ),
     })?;
     Ok(())

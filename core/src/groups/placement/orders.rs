@@ -9,7 +9,7 @@ use super::plan::{self, REPLICAS_OF_NODE_MAX, Step};
 use super::survey::ReplicaReport;
 use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::Members;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::check_indexes;
@@ -36,7 +36,9 @@ impl Hub {
     /// Records new groups, and returns their numbers. They can be used as soon as they are founded.
     pub fn add_groups(self: &Arc<Self>, new: &NewGroups) -> Result<Vec<u32>> {
         let survey = self.survey()?;
-        for (node, report) in &survey.reports {
+        // If there are groups, all nodes know them.
+        let is_needed = |node: u64| survey.directory.groups.is_empty() || !survey.is_given_up(node);
+        for (node, report) in survey.reports.iter().filter(|(node, _)| is_needed(**node)) {
             // An earlier version would show only the collections of group 0.
             if let Err(error) = report {
                 let detail = format!(
@@ -74,7 +76,9 @@ impl Hub {
             };
             // The first replica becomes the leader, so the nodes take turns. This one leads group 0 already.
             let first = nodes.iter().position(|node| *node == self.node).map_or(0, |own| own + 1);
-            group.add_replica(nodes[(first + at) % nodes.len()]);
+            let turns = nodes.iter().cycle().skip(first + at).take(nodes.len());
+            let founder = turns.min_by_key(|node| survey.wrong_clocks.contains(node));
+            group.add_replica(*founder.expect("the plan has given the group a node"));
             self.replace_group(*number, None, group)?;
         }
         Ok(numbers)
@@ -117,6 +121,14 @@ impl Hub {
         if from == to {
             return Ok(());
         }
+        let is_recovering =
+            |group: &u32| self.directory().groups.get(group).is_some_and(|it| it.is_recovering());
+        if let Some(group) = [from, to].into_iter().find(is_recovering) {
+            let detail = format!("group {group} is being recovered; try again in a moment");
+            return Err(Error::new(Code::Conflict, detail));
+        }
+        // A move can only be given up with the help of its target.
+        self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
         check_indexes(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
         let place = Placement {
@@ -163,11 +175,13 @@ impl Hub {
         if self.replace_place(name, Some(place), next)? { Ok(()) } else { Err(is_late()) }
     }
 
-    /// Moves a new collection to the group with the fewest collections.
+    /// Moves a new collection to the working group with the fewest collections.
     pub(in crate::groups) fn spread(self: &Arc<Self>, name: &str) -> Result<()> {
+        let survey = self.survey()?;
         let directory = self.directory();
-        let mut counts: BTreeMap<u32, usize> =
-            directory.founded().into_iter().skip(1).map(|group| (group, 0)).collect();
+        let works = |it: &u32| survey.works(*it) && !directory.groups[it].is_recovering();
+        let working = directory.founded().into_iter().skip(1).filter(works);
+        let mut counts: BTreeMap<u32, usize> = working.map(|group| (group, 0)).collect();
         for place in directory.places.values() {
             counts
                 .entry(place.moving.map_or(place.group, |moving| moving.to))
@@ -205,7 +219,8 @@ impl Hub {
                 Some((number, _)) => Err(Error::new(
                     Code::PreconditionFailed,
                     format!(
-                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first"
+                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first. {}",
+                        if_lost(*number)
                     ),
                 )),
             };

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, messages};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
 use crate::shard::Shard;
 use crate::shard::commit::committer::Committed;
 use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
 
 /// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs milliseconds.
 const PREPARED_US: u64 = 1_500_000;
+/// A transaction that stays prepared for this time is a problem of the cluster.
+const UNDECIDED_US: i64 = 5_000_000;
 /// Number of decisions that one round completes.
 const DECISIONS_AT_ONCE: usize = 10_000;
 
@@ -59,6 +61,32 @@ impl Hub {
     pub fn expire_branches(&self) {
         let now_us = self.now_us();
         self.replicas().values().for_each(|replica| replica.branches.expire(now_us));
+    }
+
+    /// Describes the transactions that stay prepared in the groups which this node leads, because their homes do not decide them.
+    pub fn undecided(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (group, replica) in self.replicas().iter().filter(|(_, it)| it.database.shard.leads()) {
+            let shard = &replica.database.shard;
+            let before_us = shard.env.times.now_us().saturating_sub(UNDECIDED_US);
+            let mut by_home = BTreeMap::<u32, Vec<TxnId>>::new();
+            for old in shard.participant().prepared().iter().filter(|it| it.since_us < before_us) {
+                by_home.entry(old.terms.home).or_default().push(old.terms.txn);
+            }
+            problems.extend(by_home.into_iter().map(|(home, txns)| {
+                let others = match txns.len() {
+                    1 => String::new(),
+                    count => format!(" and {} others", count - 1),
+                };
+                let advice = if home == 0 { String::new() } else { format!(". {}", if_lost(home)) };
+                format!(
+                    "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
+                     {home} can decide: start its nodes{advice}",
+                    txns[0]
+                )
+            }));
+        }
+        problems
     }
 
     /// Whether [`Hub::settle`] has something to do.
@@ -111,6 +139,27 @@ impl Hub {
         failure
     }
 
+    /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records, and then
+    /// refuses for ever. This must not hold up the others.
+    fn skip_lost(
+        self: &Arc<Self>,
+        group: u32,
+        decided: &[(TxnId, Verdict, i64)],
+        error: Error,
+    ) -> Result<()> {
+        let was_recovered =
+            self.directory().groups.get(&group).is_some_and(|it| it.recovery.is_some());
+        if !was_recovered || error.code() != Code::Conflict {
+            return Err(error);
+        }
+        decided.iter().try_for_each(|one| {
+            match self.try_call(group, &Resolve { decided: vec![*one] }) {
+                Err(error) if error.code() != Code::Conflict => Err(error),
+                _ => Ok(()),
+            }
+        })
+    }
+
     fn complete_decisions(self: &Arc<Self>, home: u32, shard: &Shard) -> Result<()> {
         let state = shard.snapshot();
         let mut txns = BTreeSet::new();
@@ -131,10 +180,12 @@ impl Hub {
         let calls =
             by_group.iter().map(|(group, decided)| (*group, Resolve { decided: decided.clone() }));
         let mut failure = Ok(());
-        for (decided, answer) in
-            by_group.values().zip(self.call_each(calls.collect(), Duration::ZERO))
+        for ((group, decided), answer) in
+            by_group.iter().zip(self.call_each(calls.collect(), Duration::ZERO))
         {
-            if let Err(error) = answer {
+            if let Err(error) =
+                answer.map(drop).or_else(|error| self.skip_lost(*group, decided, error))
+            {
                 for (txn, ..) in decided {
                     txns.remove(txn);
                 }

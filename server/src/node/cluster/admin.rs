@@ -9,7 +9,7 @@ use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{
     AddGroupsRequest, Empty, GroupsRequest, GroupsResponse, MoveRequest, NodeRequest,
-    StatusResponse, SwitchRequest,
+    RecoverGroupRequest, RecoverGroupResponse, StatusResponse, SwitchRequest,
 };
 use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
@@ -79,7 +79,8 @@ impl ClusterService for Admin {
     async fn drain(&self, request: Request<Empty>) -> Answer {
         let drain = async {
             self.0.drain().await?;
-            self.1.drain().await
+            self.1.drain().await?;
+            self.1.announce_maintenance().await
         };
         recorded(&request, "drain", node_name(self.0.identity().node), drain).await?;
         Ok(Response::new(self.0.status()))
@@ -89,16 +90,14 @@ impl ClusterService for Admin {
         let number = request.get_ref().node;
         let Cluster { identity, node, database, .. } = &*self.0;
         if members::member(node, number).is_some() {
+            // A removal that is refused must not have moved replicas.
             self.0.check_voters_left(number).map_err(|error| refused(&error))?;
+            members::check_removal(node, number).await.map_err(|error| refused(&error))?;
             self.1.vacate(number).await.map_err(|error| refused(&error))?;
         }
         if number == identity.node {
             // Another leader has to remove this one. `forward.rs` sends the request to it after this refusal.
-            let drain = async {
-                members::check_removal(node, number).await?;
-                self.0.drain().await
-            };
-            recorded(&request, "drain", node_name(number), drain).await?;
+            recorded(&request, "drain", node_name(number), self.0.drain()).await?;
             let detail = format!("node {number} has handed over the lead: run the command again");
             return Err(Status::unavailable(detail));
         }
@@ -133,6 +132,19 @@ impl ClusterService for Admin {
     async fn spread(&self, request: Request<SwitchRequest>) -> OfGroups {
         let (object, act) = (word(request.get_ref()), self.1.spread(request.get_ref().on));
         recorded(&request, "spread", object, act).await.map(Response::new)
+    }
+
+    async fn recover_group(
+        &self,
+        request: Request<RecoverGroupRequest>,
+    ) -> Result<Response<RecoverGroupResponse>, Status> {
+        let asked = *request.get_ref();
+        let (object, act) = (format!("group {}", asked.group), self.1.recover(asked));
+        let answer = match asked.confirmed {
+            true => recorded(&request, "recover_group", object, act).await,
+            false => act.await.map_err(|error| refused(&error)),
+        };
+        answer.map(Response::new)
     }
 }
 

@@ -33,8 +33,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use blockdb::cluster::consensus::Node;
 use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::joining::Role;
 use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
+use blockdb::cluster::membership::records::NodeRecord;
 use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
 use blockdb::cluster::{RaftLog, TypeConfig};
 use blockdb::database::Database;
@@ -44,7 +44,8 @@ use blockdb::shard::replica::epoch::Permit;
 use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
-    AddGroupsRequest, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep, StatusResponse,
+    AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
+    RecoverGroupRequest, RecoverGroupResponse, StatusResponse,
 };
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -62,7 +63,9 @@ use standing::Standing;
 use starting::Common;
 
 pub use admin::{Admin, status_to_json};
-pub use asking::{Order, Others, Question, ask, ask_as, full_status, order, running_cluster};
+pub use asking::{
+    Order, Others, Question, ask, ask_as, full_status, order, recover_group, running_cluster,
+};
 pub use forward::Forwarding;
 pub(crate) use forward::{by_leader, by_root, forward_once, serve};
 pub(crate) use joining::try_copy;
@@ -98,6 +101,8 @@ pub struct Cluster {
     common: Common,
     /// The problems of further groups, while this node leads group 0.
     problems_of_groups: ArcSwap<Vec<String>>,
+    /// What the cluster does about silent nodes, while this node leads group 0.
+    problems_of_healing: ArcSwap<Vec<String>>,
     notes: Arc<Notes>,
     latest: reading::Latest,
     wanted: Mutex<mpsc::Receiver<Wanted>>,
@@ -154,6 +159,7 @@ impl Cluster {
         self.describe_light_nodes(&mut status);
         status.problems.extend(self.differing.problems());
         status.problems.extend(self.standing.problems());
+        status.problems.extend(self.problems_of_healing.load().iter().cloned());
         status.problems.extend(self.problems_of_groups.load().iter().cloned());
         let lost = self.contact.lost();
         if !lost.is_zero() {
@@ -239,9 +245,16 @@ impl Cluster {
         self.tls.node.load_full()
     }
 
-    /// The nodes of the cluster with their roles.
-    pub(crate) fn roles(&self) -> Result<BTreeMap<u64, Role>> {
-        members::roles(&self.node, &self.database)
+    /// The nodes of the cluster with their records.
+    pub(crate) fn records(&self) -> Result<BTreeMap<u64, NodeRecord>> {
+        members::records(&self.node, &self.database)
+    }
+
+    /// The nodes whose clocks differ from those of most nodes.
+    pub(crate) fn wrong_clocks(&self) -> BTreeSet<u64> {
+        let mut conditions = BTreeMap::clone(&self.conditions.load());
+        conditions.insert(self.identity.node, Condition::own(false, Vec::new()));
+        conditions::wrong_clocks(&conditions).map(|(node, _)| node).collect()
     }
 
     /// Answers the calls between groups.
@@ -254,6 +267,12 @@ impl Cluster {
         let (node, rounds, waiting) =
             (self.node.clone(), self.rounds.clone(), self.common.raft.clone());
         Arc::new(RaftLead { node, rounds, root: root.node.clone(), waiting })
+    }
+
+    /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
+    pub(crate) fn started(&self, root: &Cluster) -> blockdb::groups::Started {
+        let (database, log) = (self.database.clone(), self.log.clone());
+        blockdb::groups::Started { id: self.identity.node, database, log, lead: self.lead(root) }
     }
 
     /// Notes that the thread of Raft runs several groups.
@@ -269,6 +288,11 @@ impl Cluster {
     /// Replaces the problems of further groups in the status.
     pub(crate) fn set_problems_of_groups(&self, problems: Vec<String>) {
         self.problems_of_groups.store(Arc::new(problems));
+    }
+
+    /// Replaces the problems of healing in the status.
+    pub(crate) fn set_problems_of_healing(&self, problems: Vec<String>) {
+        self.problems_of_healing.store(Arc::new(problems));
     }
 
     /// The leader. Waits for an election; `unavailable` if none succeeds in time.
