@@ -131,10 +131,12 @@ fn make_indexes(db: &Db, events: &Collection, indexes: Indexes) -> Result<&'stat
 
 fn main() -> Result<()> {
     let folder = tempfile::tempdir_in(std::env::current_exe()?.parent().context("a folder")?)?;
-    let total = match std::env::args().nth(1).as_deref() {
-        Some("writes") => return writes::compare(folder.path()),
-        Some(word) => word.parse().context("the number of records, or `writes`")?,
-        None => 1_000_000,
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let total = match &Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        ["writes"] => return writes::compare(),
+        ["writer", load, columns] => return writes::write(folder.path(), load, columns),
+        [word, ..] => word.parse().context("the number of records, or `writes`")?,
+        [] => 1_000_000,
     };
     println!("{total} records; {}\n", peers::versions()?);
     let questions = asked::questions();

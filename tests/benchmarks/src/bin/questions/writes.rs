@@ -1,50 +1,98 @@
-//! What columns cost durable writes. Databases with and without them take turns.
+//! What columns cost durable writes. Two processes write, one with columns and one without. They take turns several times a
+//! second, because the speed of a machine drifts by more than the cost. The one that waits is stopped, with all its workers.
 
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use blockdb::{CollectionOptions, Db};
 
 use crate::events::Event;
 
 const FIVE_FIELDS: &str = "at,user,action,outcome,cents";
-const ROUNDS: usize = 3;
-/// The worker makes the columns of a stripe in less than a second, and then rests for about 20. A run must contain both.
-const RUN: Duration = Duration::from_secs(30);
+const TURN: Duration = Duration::from_millis(200);
+/// The turns of each process. The worker rests for about 15 seconds after a stripe, and a run must contain several rests.
+const TURNS: u32 = 200;
 /// The events repeat after this number.
 const EVENTS: u64 = 10_000_000;
+/// The title of each load, its number of writers, and the records of a call.
+const LOADS: [(&str, u64, u64); 2] = [("eight writers", 8, 1), ("batches of 100", 1, 100)];
 
-/// Prints a table with the medians.
-pub fn compare(folder: &Path) -> Result<()> {
+/// Prints a table with the rates.
+pub fn compare() -> Result<()> {
     println!(
         "| durable inserts per second | without columns | with five | ratio |\n|---|---:|---:|---:|"
     );
-    for (title, writers, batch) in [("eight writers", 8, 1), ("batches of 100", 1, 100)] {
-        let mut rates = [Vec::new(), Vec::new()];
-        for round in 0..ROUNDS {
-            for at in [round % 2, 1 - round % 2] {
-                rates[at].push(rate(folder, ["-*", FIVE_FIELDS][at], writers, batch)?);
-            }
+    for (title, ..) in LOADS {
+        let both = [Writer::start(title, "-*")?, Writer::start(title, FIVE_FIELDS)?];
+        let started = Instant::now();
+        for writer in (0..TURNS).flat_map(|_| &both) {
+            writer.signal("-CONT")?;
+            std::thread::sleep(TURN);
+            writer.signal("-STOP")?;
         }
-        let [without, with] = rates.map(|mut rates| {
-            rates.sort_by(f64::total_cmp);
-            rates[ROUNDS / 2]
-        });
+        let seconds = started.elapsed().as_secs_f64() / 2.0;
+        let [without, with] = both.map(Writer::finish);
+        let (without, with) = (without? as f64 / seconds, with? as f64 / seconds);
         println!("| {title} | {without:.0} | {with:.0} | {:.2} |", with / without);
     }
     Ok(())
 }
 
-fn rate(folder: &Path, columns: &str, writers: u64, batch: u64) -> Result<f64> {
-    let folder = tempfile::tempdir_in(folder)?;
-    let db = Db::open(folder.path().join("db"))?;
-    let events =
-        &db.create_collection("events", CollectionOptions::new().set("columns", columns))?;
-    let started = Instant::now();
+/// A process that runs [`write`].
+struct Writer {
+    process: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Writer {
+    /// Returns when the process has opened its database and is stopped.
+    fn start(load: &str, columns: &str) -> Result<Writer> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["writer", load, columns]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = command.spawn()?;
+        let output = BufReader::new(process.stdout.take().context("the output of a writer")?);
+        let mut writer = Writer { process, output };
+        writer.line()?;
+        writer.signal("-STOP")?;
+        Ok(writer)
+    }
+
+    fn signal(&self, signal: &str) -> Result<()> {
+        let status =
+            Command::new("kill").args([signal, &self.process.id().to_string()]).status()?;
+        ensure!(status.success(), "`kill {signal}` has failed");
+        Ok(())
+    }
+
+    fn line(&mut self) -> Result<String> {
+        let mut line = String::new();
+        ensure!(self.output.read_line(&mut line)? > 0, "a writer has failed");
+        Ok(line)
+    }
+
+    /// Ends the process. Returns the number of its records.
+    fn finish(mut self) -> Result<u64> {
+        drop(self.process.stdin.take());
+        self.signal("-CONT")?;
+        let written = self.line()?.trim().parse()?;
+        ensure!(self.process.wait()?.success(), "a writer has failed");
+        Ok(written)
+    }
+}
+
+/// Prints a line, writes until its input ends, and prints the number of records.
+pub fn write(folder: &Path, load: &str, columns: &str) -> Result<()> {
+    let (_, writers, batch) = *LOADS.iter().find(|it| it.0 == load).context("a known load")?;
+    let db = Db::open(folder.join("db"))?;
+    let options = CollectionOptions::new().set("columns", columns);
+    let (events, is_over) = (&db.create_collection("events", options)?, &AtomicBool::new(false));
     let write = move |writer: u64| -> Result<u64> {
         let mut written = 0;
-        while started.elapsed() < RUN {
+        while !is_over.load(Ordering::Relaxed) {
             let first = written * writers + writer * batch;
             let event = |at: u64| Event::new(at % EVENTS, EVENTS).document();
             let mut documents = (first..first + batch).map(event);
@@ -56,12 +104,15 @@ fn rate(folder: &Path, columns: &str, writers: u64, batch: u64) -> Result<f64> {
         }
         Ok(written)
     };
+    println!("ready");
     let total: u64 = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..writers).map(|at| scope.spawn(move || write(at))).collect();
+        let waited = std::io::stdin().read_to_end(&mut Vec::new());
+        is_over.store(true, Ordering::Relaxed);
+        waited?;
         let ended = threads.into_iter().map(|thread| thread.join());
         ended.map(|it| it.map_err(|_| anyhow!("a writer has failed"))?).sum::<Result<_>>()
     })?;
-    let rate = total as f64 / started.elapsed().as_secs_f64();
-    db.close()?;
-    Ok(rate)
+    println!("{total}");
+    Ok(db.close()?)
 }
