@@ -55,6 +55,7 @@ fn serve(folder: &str, listen: &str) -> Result<()> {
     match founding::is_member(&options, &dir)? {
         true => {
             let folder = NodeFolder {
+                wants_administrator: false,
                 dir,
                 options,
                 seeds: Vec::new(),
