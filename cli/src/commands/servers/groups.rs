@@ -188,7 +188,7 @@ pub fn await_recovery(cli: &Cli, group: u32, format: Format) -> Result<()> {
     let asked = Asked::new(cli, format)?;
     let left = |status: &GroupsResponse| {
         let recovering = status.groups.iter().find(|it| it.group == group && it.is_recovering);
-        recovering.map(|_| format!("group {group} is being recovered"))
+        recovering.map(|_| format!("waiting for group {group}"))
     };
     asked.wait(asked.send(&Order::Show(None))?, None, &Patience { no_wait: false }, left).map(drop)
 }

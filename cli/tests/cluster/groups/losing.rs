@@ -76,10 +76,12 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
 fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory_gives_it() {
     let mut stage = five_nodes();
     stage.db.collection("b").insert(("old", doc! {})).unwrap();
+    // A new group goes to the nodes 4 and 5, and one other.
+    stage.ok("cluster add-groups 1");
     // Node 3 misses that `b` leaves group 1, and that `a` arrives there.
     stage.cluster.kill(3);
     stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
-    stage.ok("cluster move b --to 0");
+    stage.ok("cluster move b --to 3");
     stage.ok("cluster move a --to 1");
     stage.db.collection("b").insert(("new", doc! {})).unwrap();
     stage.await_groups(|status| status.places.is_empty());
@@ -94,10 +96,10 @@ fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory
     assert_eq!(stage.db.collection("b").count().unwrap(), 2);
     assert_eq!(stage.db.collection("a").count().unwrap_err().code(), Code::CollectionNotFound);
     stage.ok("create a --group 1");
-    stage.ok("cluster move b --to 1");
     for node in [1, 2] {
         stage.await_groups(|_| stage.run(&format!("cluster remove {node}")).status == 0);
     }
+    stage.ok("cluster move b --to 1");
     stage.await_groups(is_complete);
     stage.verify();
     assert_eq!(names(&restored(&stage)), ["a", "b", "c"]);

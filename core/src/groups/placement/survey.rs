@@ -186,8 +186,11 @@ impl Survey {
         for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
             let nodes = || group.replicas.iter().copied().map(node_of);
             let silent: Vec<String> = self.silent(*number).iter().map(u64::to_string).collect();
-            if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
-                let nodes: Vec<String> = nodes().map(|node| node.to_string()).collect();
+            if group.is_recovering() && silent.is_empty() {
+                problems.push(format!("group {number} is being recovered"));
+            } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
+                let nodes = BTreeSet::from_iter(nodes());
+                let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
                 problems.push(format!(
                     "group {number} has no leader with a majority, so its collections cannot be used: more than half of the nodes {} must \
                      run. {}",

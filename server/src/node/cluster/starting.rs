@@ -56,7 +56,12 @@ pub(super) struct Common {
 
 /// Returns the identity of a replica. Fails if it must not run any more.
 fn identity_of(database: &Database) -> Result<Identity> {
-    let ((identity, _), env) = (members::own(database)?, &database.shard.env);
+    let env = &database.shard.env;
+    let identity = match database.shard.applied_member().filter(|_| env.group != GROUP) {
+        // The directory names the replicas of a further group. After a recovery, only the end of the log has the new id.
+        Some((_, member)) => member.identity,
+        None => members::own(database)?.0,
+    };
     Ended::load(&*env.host.vfs, &env.dir)?
         .map_or(Ok(identity), |ended| Err(ended.error(identity.node, &env.dir)))
 }
