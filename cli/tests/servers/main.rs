@@ -11,6 +11,7 @@ mod follow;
 mod following;
 mod monitor;
 mod network;
+mod older_copy;
 mod restore;
 mod serve;
 mod server_kill;

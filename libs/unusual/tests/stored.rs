@@ -47,6 +47,8 @@ fn each_group_has_its_own_episodes_within_the_period_of_the_question() {
     assert_eq!((all.history_hours, all.judged_hours, all.groups), (360, 168, 2));
     let early = judge(&events, &question(None, Some(100))).unwrap();
     assert_eq!((early.history_hours, early.judged_hours, early.episodes.len()), (100, 0, 0));
+    let late = judge(&events, &question(Some(2000), Some(2100))).unwrap();
+    assert_eq!((late.episodes.len(), late.silent_since), (0, Some(time(360))));
     let endless = judge(&events, &question(None, Some(3_000_000))).unwrap_err();
     assert_eq!(endless.code(), Code::TooLarge);
 }
@@ -77,9 +79,19 @@ fn a_few_times_far_from_all_others_change_no_finding() {
     let events = sensors(&db);
     let clean = judge(&events, &question(None, None)).unwrap();
     assert_eq!((clean.untimed, clean.strays), (1, 0));
-    let strays = [-16 * 24, -400_000, 800_000, 70_000_000];
+    let strays = [-16 * 24, -7 * 24, 360 + 10 * 24, 800_000, 70_000_000];
     events.insert_many(strays.map(|hour| doc! { "sensor": "gate", "at": time(hour) })).unwrap();
-    assert_eq!(judge(&events, &question(None, None)).unwrap(), Judgement { strays: 4, ..clean });
+    let judged = || judge(&events, &question(None, None)).unwrap();
+    assert_eq!(judged(), Judgement { strays: 5, ..clean.clone() });
+    events.insert_many(vec![doc! { "sensor": "gate", "at": time(-400_000) }; 300]).unwrap();
+    assert!(judged().history_hours < 1000, "{:?}", judged());
+
+    // The advice of the error works.
+    events.insert(doc! { "sensor": "gate", "at": "junk" }).unwrap();
+    let mut question = question(None, None);
+    assert!(judge(&events, &question).unwrap_err().detail().contains("with a filter"));
+    question.records.filter = doc! { "at": { "$ne": "junk" } }.try_to_object().unwrap();
+    assert_eq!(judge(&events, &question).unwrap().end, clean.end);
 }
 
 #[test]

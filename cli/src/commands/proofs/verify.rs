@@ -108,6 +108,13 @@ impl Verify {
             (None, Some(at), _) => Err(Error::new(Code::Unavailable, again(cli, at)).into()),
             (None, None, compared) => {
                 compared?;
+                if let Some(what) = uncompared(&report) {
+                    let detail = format!(
+                        "the comparison was not made: {what}. Verify again, through the server if one runs. If this stays, \
+                         the database may be an older copy"
+                    );
+                    return Err(Error::new(Code::Unverified, detail).into());
+                }
                 Ok(keys.map_or(Ok(()), |keys| {
                     witnessed::require_all(&db, keys, &report, cli.url().is_some())
                 })?)
@@ -184,7 +191,11 @@ fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> s
     let bytes: u64 = report.collections.iter().map(|each| each.bytes).sum();
     output.line(&format!(
         "{}: {} records and {} of documents in {} collections re-hashed in {:.2} s, {} records/s, {}",
-        if report.is_clean() && !is_contradicted { "clean" } else { "NOT CLEAN" },
+        match report.is_clean() && !is_contradicted {
+            true if uncompared(report).is_some() => "NOT COMPARED",
+            true => "clean",
+            false => "NOT CLEAN",
+        },
         HumanCount(records),
         HumanBytes(bytes),
         report.collections.len(),
@@ -215,6 +226,11 @@ pub fn describe(fault: &Fault) -> String {
         place += &format!(", seq {seq}");
     }
     printable(&format!("{place}: {}", fault.what))
+}
+
+/// Why the checkpoint of `--against` or `--expect` was not compared with the log, although it is one of this log.
+fn uncompared(report: &VerifyReport) -> Option<&String> {
+    report.not_checked.iter().find(|what| what.contains(" given of "))
 }
 
 fn has_only_wrong_signatures(report: &VerifyReport) -> bool {

@@ -149,17 +149,22 @@ fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
         );
     }
     if *history_hours <= 24 * LEARNING_DAYS.unsigned_abs() {
-        let advice = "; if they have a time of their own, name its field with --time";
+        let advice = match time {
+            None => "; if they have a time of their own, name its field with --time".to_owned(),
+            Some(_) => format!(" before the end, {end}"),
+        };
         return format!(
-            "too little history to judge: the records cover {}, and more than {LEARNING_DAYS} days are needed{}",
-            length(*history_hours),
-            if time.is_none() { advice } else { "" }
+            "too little history to judge: the records cover {}, and more than {LEARNING_DAYS} days are needed{advice}",
+            length(*history_hours)
         );
     }
     if *judged_hours == 0 {
         return format!(
             "nothing to judge: --since is after the end, {end}; use an earlier --since or a later --until"
         );
+    }
+    if let Some(since) = judgement.silent_since.filter(|_| shown == 0).map(to_second) {
+        return format!("nothing to judge: no matching record has come since {since}");
     }
     let found = match shown {
         0 => "nothing unusual".to_owned(),

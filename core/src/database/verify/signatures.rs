@@ -312,6 +312,8 @@ impl SignatureCheck {
         let state = database.shard.snapshot();
         let now = state.collections.get(&view.core.id).unwrap_or(view);
         let end_seq = now.end_seq.max(view.core.ledger.position().end_seq);
+        // Only whole blocks are signed.
+        let sealed_seq = view.core.progress.lock().unsealed_first;
         let mut signed_size = None;
         for promise in &self.promises {
             let Promise { what, file, size, root, of_other_log } = promise;
@@ -338,6 +340,10 @@ impl SignatureCheck {
                     Ok(Some(_)) => faults.push(fault(format!(
                         "the first {size} leaves do not have the root of {what}: history was \
                          rewritten since, or it is of another history"
+                    ))),
+                    Ok(None) if *size > sealed_seq && !self.is_behind => faults.push(fault(format!(
+                        "{what} is of {size} leaves, the blocks of the log have {sealed_seq}: it was \
+                         rolled back, or this is an older copy"
                     ))),
                     Ok(None) => report.not_checked.push(format!(
                         "{name}: {what} of {size} leaves, because not all of them could be read"

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use super::{LEARNING_HOURS, MEMORY_HOURS};
 
-/// At most one in so many records is a stray, at each end.
-const STRAY_SHARE: u64 = 100;
+/// After a gap of two days, only so many records are strays.
+const LONE_MAX: u64 = 3;
+const LONE_HOURS: i64 = 2 * 24;
+const YEAR_HOURS: i64 = 365 * 24;
 
 /// The first and the last hour with records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,30 +23,35 @@ impl History {
         Some(History { oldest: *counts.keys().next()?, newest: *counts.keys().next_back()? })
     }
 
-    /// The history without strays. Newer ones need a longer gap, because a source can return after a silence.
+    /// The history without strays. The longer a gap is, the more records beyond it are strays. Newer ones need a longer gap,
+    /// because a source can return after a silence.
     pub fn without_strays(counts: &BTreeMap<i64, u64>) -> Option<History> {
-        let strays_max = counts.values().sum::<u64>() / STRAY_SHARE;
+        let total: u64 = counts.values().sum();
+        let strays_max = |long: i64| {
+            move |gap: i64| match gap {
+                _ if gap > YEAR_HOURS => total / 3,
+                _ if gap > long => total / 100,
+                _ if gap > LONE_HOURS => LONE_MAX.min(total / 100),
+                _ => 0,
+            }
+        };
         let hours = || counts.iter().map(|(hour, count)| (*hour, *count));
         Some(History {
-            oldest: first_after_strays(hours(), LEARNING_HOURS, strays_max)?,
-            newest: first_after_strays(hours().rev(), MEMORY_HOURS, strays_max)?,
+            oldest: first_after_strays(hours(), strays_max(LEARNING_HOURS))?,
+            newest: first_after_strays(hours().rev(), strays_max(MEMORY_HOURS))?,
         })
     }
 }
 
-/// The hour after the last gap of more than `gap` hours that has at most `strays_max` records before it.
+/// The hour after the last gap that has at most `strays_max` of its length as records before it.
 fn first_after_strays(
     mut hours: impl Iterator<Item = (i64, u64)>,
-    gap: i64,
-    strays_max: u64,
+    strays_max: impl Fn(i64) -> u64,
 ) -> Option<i64> {
     let (mut first, mut passed) = hours.next()?;
     let mut before = first;
     for (hour, count) in hours {
-        if passed > strays_max {
-            break;
-        }
-        if (hour - before).abs() > gap {
+        if passed <= strays_max((hour - before).abs()) {
             first = hour;
         }
         (before, passed) = (hour, passed + count);

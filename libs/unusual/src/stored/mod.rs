@@ -62,11 +62,13 @@ pub struct Judgement {
     pub history_hours: u64,
     /// The end of the last hour. `None` if no record has a time.
     pub end: Option<Timestamp>,
+    /// The end of the last hour with a matching record, if the judged hours have none.
+    pub silent_since: Option<Timestamp>,
     /// The matching records that were left out, because they have no time.
     pub untimed: u64,
     /// The matching records that were left out, because their time is far from that of all others.
     pub strays: u64,
-    /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`].
+    /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`]. 0 if no record matches.
     pub judged_hours: u64,
     /// The number of groups.
     pub groups: u64,
@@ -124,12 +126,14 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
     let hours_from = |first: i64| (last + 1 - first).max(0).unsigned_abs();
     let is_stray = |hour: i64| hour < oldest || (hour > last && question.until.is_none());
     let counts = all.iter().flat_map(|series| &series.counts);
+    let active = counts.clone().map(|(hour, _)| *hour).filter(|hour| *hour <= last).max();
     let mut judgement = Judgement {
         history_hours: hours_from(oldest),
         end: Some(start_of(last + 1)),
+        silent_since: active.filter(|hour| *hour < judged).map(|hour| start_of(hour + 1)),
         untimed,
         strays: counts.filter(|(hour, _)| is_stray(**hour)).map(|(_, count)| count).sum(),
-        judged_hours: hours_from(judged),
+        judged_hours: if all.is_empty() { 0 } else { hours_from(judged) },
         groups: all.len() as u64,
         episodes: Vec::new(),
     };
@@ -165,8 +169,12 @@ fn history(
     if !question.records.filter.is_empty() {
         let (filter, by) = Default::default();
         let records = Aggregate { filter, by, ..question.records.clone() };
-        unfiltered = count(collection, records, question.since)?.0;
-        all = &unfiltered;
+        unfiltered = match count(collection, records, question.since) {
+            // The filter may be there to exclude records whose time cannot be read. Then only the others can be counted.
+            Err(error) if error.code() == Code::InvalidArgument => None,
+            counted => Some(counted?.0),
+        };
+        all = unfiltered.as_deref().unwrap_or(matching);
     }
     let mut counts = BTreeMap::new();
     for (hour, count) in all.iter().flat_map(|series| &series.counts) {

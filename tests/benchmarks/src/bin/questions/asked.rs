@@ -102,7 +102,7 @@ pub fn questions() -> Vec<Question> {
         with(
             Indexes::Words,
             records(
-                "the same in any case",
+                "the same, in upper or lower case",
                 doc! { "message": { "$words": lower.as_str() } },
                 &format!("message {{like}} '%{lower}%'"),
             ),

@@ -1,0 +1,24 @@
+//! Tests that `verify --against` does not accept an older copy which is served and has grown past the checkpoint.
+
+use blockdb::{CollectionOptions, Db, doc};
+
+use crate::shell::Shell;
+use crate::shell::server::Server;
+
+#[test]
+fn records_that_are_in_no_block_do_not_hide_a_rollback() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    db.create_collection("o", CollectionOptions::new().set("seal_interval_ms", "0")).unwrap();
+    db.close().unwrap();
+    shell.ok("cp -R data newer");
+    shell.ok("for n in 1 2 3; do blockdb --db newer insert o '{}'; done");
+    shell.ok("blockdb --db newer checkpoint o > o.checkpoint");
+
+    let server = Server::start_with(&shell.path(""), &[]);
+    Db::connect(&server.url).unwrap().collection("o").insert_many(vec![doc! {}; 50]).unwrap();
+    let served = shell.run(&format!("blockdb --db {} verify --against o.checkpoint", server.url));
+    assert!(served.status == 3 && served.stderr.contains("rolled back"), "{served:?}");
+    let beside = shell.run("blockdb --db data verify --against o.checkpoint");
+    assert!(beside.status != 0 && beside.stdout.contains("NOT COMPARED"), "{beside:?}");
+}
