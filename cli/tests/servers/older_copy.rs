@@ -9,7 +9,7 @@ use crate::shell::server::Server;
 fn records_that_are_in_no_block_do_not_hide_a_rollback() {
     let shell = Shell::new();
     let db = Db::open(shell.path("data")).unwrap();
-    db.create_collection("o", CollectionOptions::new().set("seal_interval_ms", "0")).unwrap();
+    db.create_collection("o", CollectionOptions::new().set("seal_interval_ms", 0)).unwrap();
     db.close().unwrap();
     shell.ok("cp -R data newer");
     shell.ok("for n in 1 2 3; do blockdb --db newer insert o '{}'; done");

@@ -44,7 +44,7 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
     output.line(&match loss.node {
         Some(node) => format!(
             "The best replica is that of node {node}. It has the writes until {}. Later ones that only the other nodes have \
-             are lost, even if they were acknowledged.",
+             are lost, even if they were acknowledged. Erasures, holds, drops and settings since then are undone: repeat them.",
             Timestamp::from_micros(loss.time_us)
         ),
         None => format!("No running node has a replica of group {group}. All its collections are lost."),

@@ -1,7 +1,9 @@
 //! Tests that one group continues after the loss of its majority, while the others go on.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use blockdb::{Code, Db, doc};
-use blockdb_server::node::cluster::GroupsResponse;
+use blockdb_server::node::cluster::{GroupsResponse, RecoverGroupRequest, recover_group};
 use serde_json::{Value, json};
 
 use super::Stage;
@@ -117,6 +119,7 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
     stage.ok("create other --group 4");
     stage.await_groups(|status| status.places.is_empty());
     let db = Db::connect(&stage.cluster.url(lost % 3 + 1)).unwrap();
+    let is_lost = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         let write = || {
             db.transaction(|tx| {
@@ -126,17 +129,19 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
             })
         };
         for _ in 0..8 {
-            scope.spawn(move || while write().is_ok() {});
+            scope.spawn(move || while !is_lost.load(Ordering::Relaxed) && write().is_ok() {});
         }
         while db.collection("other").count().unwrap() < 20 {}
         stage.cluster.kill(lost);
-    });
+        is_lost.store(true, Ordering::Relaxed);
 
-    stage.await_groups(|status| status.groups[3].leader == 0);
-    let refused = stage.run("cluster recover --group 3 --yes");
-    assert!(refused.stderr.contains("--give-up"), "{refused:?}");
-    let shown = recover(&stage, "--group 3 --give-up --yes");
-    assert_eq!(shown["collections"], json!([{ "name": "home", "records": null }]));
+        stage.await_groups(|status| status.groups[3].leader == 0);
+        stage.await_groups(|_| {
+            stage.run("cluster recover --group 3 --yes").stderr.contains("--give-up")
+        });
+        let shown = recover(&stage, "--group 3 --give-up --yes");
+        assert_eq!(shown["collections"], json!([{ "name": "home", "records": null }]));
+    });
     let kept = db.collection("other").count().unwrap();
     assert!(kept >= 20, "{kept}");
     stage.ok("create home --group 3");
@@ -144,4 +149,29 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
     let restored = restored(&stage);
     assert_eq!(restored.collection("other").count().unwrap(), kept);
     assert_eq!(names(&restored), ["a", "home", "other"]);
+}
+
+#[test]
+fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
+    let mut stage = five_nodes();
+    join_as(&mut stage.cluster, "light");
+    join_as(&mut stage.cluster, "light");
+    stage.ok("cluster add-groups 1 --replicas 4");
+    stage.ok("create d --group 3");
+    stage.db.collection("d").insert(("k", doc! {})).unwrap();
+    let status = stage.await_groups(|status| is_complete(status) && status.places.is_empty());
+    // The nodes without other groups. Group 0 keeps its majority without any three of them.
+    assert_eq!(status.groups[3].voters, [4, 5, 6, 7]);
+    [6, 7].into_iter().for_each(|node| stage.cluster.kill(node));
+    stage.await_groups(|_| stage.run("cluster recover --group 3").status == 0);
+
+    let request = RecoverGroupRequest { group: 3, confirmed: true, gives_up: false };
+    let loss = recover_group(&stage.cluster.urls(), request, &stage.cluster.options).unwrap();
+    let chosen = loss.node.unwrap();
+    stage.cluster.kill(chosen);
+    let other = format!("of node {}", 4 + 5 - chosen);
+    stage.await_groups(|_| stage.run("cluster recover --group 3").stdout.contains(&other));
+    assert_ne!(stage.run("cluster recover --group 3 --give-up --yes").status, 0);
+    recover(&stage, "--group 3 --yes");
+    assert!(stage.db.collection("d").get("k").unwrap().is_some());
 }

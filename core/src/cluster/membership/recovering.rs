@@ -129,6 +129,18 @@ fn continue_group(dir: &Path, options: &Options, cluster: [u8; 16]) -> Result<Ne
     Ok(found)
 }
 
+/// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
+pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>> {
+    let vfs = &*options.host.vfs;
+    let Some((id, restart)) = RestartPoint::load(vfs, dir, recovery::SHARD)? else {
+        return Ok(None);
+    };
+    let _lock = recovery::take_lock(vfs, dir, false)?;
+    let (log, last) = open_log(dir, options, id, &restart)?;
+    log.close()?;
+    Ok(Some(newest_of(&restart, last)))
+}
+
 /// Makes the stopped replica of a further group in `dir` its only voter, with the new id `successor` and the addresses `own`.
 pub fn succeed(dir: &Path, options: &Options, successor: NodeId, own: Member) -> Result<()> {
     let vfs = &*options.host.vfs;

@@ -121,7 +121,9 @@ impl Hub {
             let listed = listed.ok_or_else(|| {
                 Error::new(Code::Conflict, "the group does not want this replica any more")
             })?;
-            if let Some(from) = listed.recovery.filter(|it| it.to == id).and_then(|it| it.from) {
+            if let Some(from) =
+                listed.recovery.as_ref().filter(|it| it.to == id).and_then(|it| it.from)
+            {
                 return self.succeed(folder, from, id).map(|()| Needed::Nothing);
             }
             folder.delete()?;

@@ -191,10 +191,12 @@ impl Survey {
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
                 let nodes = BTreeSet::from_iter(nodes());
                 let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
+                let needed = match &nodes[..] {
+                    [only] => format!("node {only}"),
+                    _ => format!("more than half of the nodes {}", nodes.join(", ")),
+                };
                 problems.push(format!(
-                    "group {number} has no leader with a majority, so its collections cannot be used: more than half of the nodes {} must \
-                     run. {}",
-                    nodes.join(", "),
+                    "group {number} has no leader with a majority, so its collections cannot be used: {needed} must run. {}",
                     if_lost(*number)
                 ));
             } else if !silent.is_empty() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::RaftLog;
+use crate::cluster::membership::recovering::newest_of_replica;
 use crate::collection::{CollectionId, Status};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
@@ -47,20 +48,33 @@ pub struct Started {
     pub lead: Arc<dyn Lead>,
 }
 
-impl Started {
-    fn remains(&self) -> Remains {
-        let (state, (_, last, _)) = (self.database.shard.snapshot(), self.log.newest());
-        // The log of a replica that was just copied is empty.
-        let applied = self.database.shard.applied_member().map(|(at, _)| (at.term, at.index));
-        let logged = last.map(|last| (last.leader_id.term, last.index));
-        let (term, entry) = logged.max(applied).unwrap_or_default();
+impl Remains {
+    /// Describes the replica `id`, whose log ends with this term and entry.
+    fn of(id: ReplicaId, (term, entry): (u64, u64), members: Members, data: &Database) -> Self {
+        let state = data.shard.snapshot();
         let records = state.collections.iter().filter_map(|(id, view)| {
             let status = view.descriptor.status;
             let is_usable = matches!(status, Status::Live | Status::Leaving);
             status.is_complete().then_some((*id, if is_usable { view.records } else { 0 }))
         });
-        let (members, time_us) = (self.lead.members(), state.last_time_us);
-        Remains { id: self.id, term, entry, members, time_us, records: records.collect() }
+        Remains {
+            id,
+            term,
+            entry,
+            members,
+            time_us: state.last_time_us,
+            records: records.collect(),
+        }
+    }
+}
+
+impl Started {
+    fn remains(&self) -> Remains {
+        // The log of a replica that was just copied is empty.
+        let applied = self.database.shard.applied_member().map(|(at, _)| (at.term, at.index));
+        let logged = self.log.newest().1.map(|last| (last.leader_id.term, last.index));
+        let end = logged.max(applied).unwrap_or_default();
+        Remains::of(self.id, end, self.lead.members(), &self.database)
     }
 }
 
@@ -68,7 +82,7 @@ impl Call for Examine {
     /// The replica of the node, and the prepared transactions of its other groups that write to the group.
     type Reply = (Option<Remains>, Vec<TxnId>);
     const NEEDS_LEAD: bool = false;
-    const WITHIN: Duration = BRIEF.saturating_mul(5);
+    const WITHIN: Duration = BRIEF.saturating_mul(20);
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let started = at.hub.started.read().get(&self.group).cloned();
@@ -84,7 +98,10 @@ impl Call for Examine {
             });
             open.extend(concerned.map(|(txn, _)| txn));
         }
-        Ok((started.map(|started| started.remains()), open))
+        match started {
+            Some(started) => Ok((Some(started.remains()), open)),
+            None => Ok((at.hub.set_aside(self.group)?, open)),
+        }
     }
 }
 
@@ -130,6 +147,20 @@ impl Hub {
         };
     }
 
+    /// The replica that an unfinished recovery has stopped on this node. It is needed if the successor is lost too.
+    fn set_aside(&self, group: u32) -> Result<Option<Remains>> {
+        let is_unlisted =
+            |it: &Arc<Group>| it.is_recovering() && it.replica_on(self.node).is_none();
+        if !self.directory().groups.get(&group).is_some_and(is_unlisted) {
+            return Ok(None);
+        }
+        let (dir, options) = (self.root.group_dir(group), self.root.group_options(group)?);
+        let Some(end) = newest_of_replica(&dir, &options)? else { return Ok(None) };
+        let data = Database::open(&dir, &options.create(false).read_only(true))?;
+        let remains = Remains::of(end.node, (end.term, end.entry), Members::default(), &data);
+        data.close_completely().map(|()| Some(remains))
+    }
+
     /// Asks all nodes about a group. Fails with `precondition_failed` if it needs no recovery.
     pub fn examine_group(self: &Arc<Self>, group: u32) -> Result<Loss> {
         let survey = self.survey()?;
@@ -144,7 +175,9 @@ impl Hub {
             let advice = || format!("node {node} must answer, with a version that recovers groups");
             let (remains, open) = answer.map_err(|error| error.note(advice()))?;
             transactions.extend(open);
-            if let Some(remains) = remains.filter(|it| listed.replica_on(*node) == Some(it.id)) {
+            let counts =
+                |it: &Remains| listed.is_recovering() || listed.replica_on(*node) == Some(it.id);
+            if let Some(remains) = remains.filter(counts) {
                 nodes.insert(*node, Some(remains));
             }
         }

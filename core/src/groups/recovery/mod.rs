@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The successor has a new id. So it refuses the messages of the lost replicas, which are meant for its old one. All other
-//! replicas are deleted like those that have left, but only when the recovery is done. The plan then adds new ones.
+//! replicas are deleted like those that have left, but only when the recovery is done: until then, another one can
+//! continue from them. The plan then adds new ones.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -20,6 +21,7 @@ pub(super) mod reconciling;
 use std::sync::Arc;
 
 use self::loss::Loss;
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
 use crate::shard::placement::directory::{Group, Recovery, node_of};
@@ -50,6 +52,8 @@ impl Hub {
             Group { replicas, leaving, is_founded: best.is_some(), ..Group::clone(&loss.listed) };
         next.add_replica(node);
         next.recovery = Some(Recovery {
+            node,
+            kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),
             from: best.map(|best| best.id),
             to: next.replicas[0],
             term: best.map_or(0, |best| best.term),

@@ -83,7 +83,7 @@ impl Hub {
                 return Ok(());
             }
         }
-        let recovery = group.recovery.map(|it| Recovery { is_done: true, ..it });
+        let recovery = group.recovery.clone().map(|it| Recovery { is_done: true, ..it });
         self.replace_group(number, Some(group), Group { recovery, ..group.clone() })
     }
 

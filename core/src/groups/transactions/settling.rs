@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, messages};
-use crate::groups::messages::hub::{Hub, if_lost};
+use crate::groups::messages::hub::{Hub, Replica, if_lost};
 use crate::shard::Shard;
 use crate::shard::commit::committer::Committed;
 use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
@@ -66,7 +66,9 @@ impl Hub {
     /// Describes the transactions that stay prepared in the groups which this node leads, because their homes do not decide them.
     pub fn undecided(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (group, replica) in self.replicas().iter().filter(|(_, it)| it.database.shard.leads()) {
+        // A group without a majority has a problem of its own.
+        let works = |it: &Replica| it.database.shard.leads() && it.lead.members().has_majority();
+        for (group, replica) in self.replicas().iter().filter(|(_, it)| works(it)) {
             let shard = &replica.database.shard;
             let before_us = shard.env.times.now_us().saturating_sub(UNDECIDED_US);
             let mut by_home = BTreeMap::<u32, Vec<TxnId>>::new();

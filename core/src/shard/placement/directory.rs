@@ -56,9 +56,13 @@ pub struct Group {
 }
 
 /// How a group has continued after the loss of its majority (`groups/recovery`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Recovery {
+    /// The node of the replica that has continued.
+    pub node: u64,
+    /// The time until which all writes were kept, in RFC 3339. `None` if none were.
+    pub kept_until: Option<String>,
     /// The replica whose data was kept. `None` if the group has begun again without collections.
     pub from: Option<ReplicaId>,
     /// The replica that has continued.
@@ -74,7 +78,7 @@ pub struct Recovery {
 impl Group {
     /// Whether its recovery has begun and not ended.
     pub fn is_recovering(&self) -> bool {
-        self.recovery.is_some_and(|recovery| !recovery.is_done)
+        self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
     }
 
     /// Adds a replica on `node`.
