@@ -157,19 +157,21 @@ fn orders_are_checked_and_names_are_free_after_a_drop() {
 }
 
 #[test]
-fn a_move_to_a_group_that_is_down_is_cancelled_without_blocking_the_collection() {
-    let mut stage = Stage::start(&["a"]);
+fn a_move_to_a_group_that_is_down_is_refused_and_one_that_waits_can_be_cancelled() {
+    let mut stage = Stage::start(&["a", "b"]);
     stage.ok("cluster add-groups 1 --replicas 1");
-    let keeper = stage.leader_of(3);
+    let keeper = stage.await_groups(|status| status.places.is_empty()).groups[3].leader;
     stage.cluster.kill(keeper);
-    stage.db.collection("a").insert(doc! {}).unwrap();
-    stage.await_groups(|_| stage.run("cluster move a --to 3 --no-wait").status == 0);
-    stage.ok("cluster move a --cancel --no-wait");
-    stage.db.collection("a").insert_many([doc! {}]).unwrap();
-    assert_eq!(stage.db.collections("a").unwrap().len(), 1);
+    stage.db.collection("b").insert(doc! {}).unwrap();
+    stage.await_groups(|_| stage.run("cluster move b --to 3").stderr.contains("stays where it is"));
+    // The stopped node cannot confirm that it has deleted the files which `b` had in group 0.
+    stage.await_groups(|_| stage.run("cluster move b --to 0 --no-wait").status == 0);
+    stage.ok("cluster move b --cancel --no-wait");
+    stage.db.collection("b").insert_many([doc! {}]).unwrap();
+    assert_eq!(stage.db.collections("b").unwrap().len(), 1);
     stage.cluster.start_node(keeper);
     stage.await_groups(|status| status.places.is_empty());
-    assert_eq!(stage.db.collection("a").count().unwrap(), 2);
+    assert_eq!(stage.db.collection("b").count().unwrap(), 2);
 }
 
 #[test]
