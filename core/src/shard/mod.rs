@@ -378,7 +378,12 @@ impl Shard {
         self.seal_all()?;
         self.removals.hurry();
         let look = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
-        self.env.wait_for_workers("all background work", look, || self.run_background())?;
+        let wait =
+            || self.env.wait_for_workers("all background work", look, || self.run_background());
+        wait()?;
+        // The sealer may still be writing its last block, which can cause further work.
+        self.sealer.wait_for_block();
+        wait()?;
         self.make_restart_point()
     }
 

@@ -97,9 +97,14 @@ impl Sealer {
         self.sealed.lock().push_back(id);
     }
 
-    /// Whether all sealed blocks are in their ledgers.
+    /// Whether no sealed block waits. The last one may still be written.
     pub fn is_idle(&self) -> bool {
         self.sealed.lock().is_empty()
+    }
+
+    /// Waits until the block that is being written, if any, is in its ledger.
+    pub fn wait_for_block(&self) {
+        drop(self.lock());
     }
 
     /// Notes that a collection has pending records since `now_us`, so that they are sealed in time.
@@ -208,7 +213,7 @@ impl Sealer {
     ) -> Result<()> {
         let state = cx.current();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
-        let (core, descriptor) = (view.core.clone(), view.descriptor.clone());
+        let core = view.core.clone();
         drop(state);
         let Some(job) = core.sealing.lock().front().cloned() else { return Ok(()) };
         core.mend_end()?;
@@ -228,7 +233,10 @@ impl Sealer {
         // A failed append has no visible effect. The block is sealed again when it is retried.
         append().inspect_err(|_| core.ledger.unseal())?;
         *core.head.lock() = Some(head);
-        core.note_block(&descriptor, job.first_seq..job.first_seq + job.count + 1);
+        // A setting may have named columns while the block was written.
+        if let Some(view) = cx.current().collections.get(&id) {
+            core.note_block(&view.descriptor, job.first_seq..job.first_seq + job.count + 1);
+        }
         core.sealing.lock().pop_front();
         self.note_dirty([id]);
         self.note_unsigned(cx.env, id);
