@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use blockdb::{Code, CollectionOptions, ConnectOptions, Db, Place, doc};
 
 use crate::is_full;
+#[cfg(unix)]
+use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
 
@@ -99,4 +101,45 @@ fn only_a_confirmed_leader_answers_for_a_moment_after_the_last_write() {
         "{refused}"
     );
     assert_eq!(alone.count().unwrap(), 3);
+}
+
+#[cfg(unix)]
+#[test]
+fn reads_with_leases_see_every_write_also_after_a_node_was_paused() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::start(&shell.path(""), |db| {
+        db.create_collection("events", CollectionOptions::new()).unwrap();
+    });
+    cluster.variables.push(("BLOCKDB_CLUSTER_READ_LEASES", "true".to_owned()));
+    for node in 1..=3 {
+        cluster.kill(node);
+        cluster.start_node(node);
+    }
+    let await_lease = |node: u64, has: u8| {
+        let (metrics, begun) = (format!("curl -s {}/metrics", cluster.url(node)), Instant::now());
+        while !shell.ok(&metrics).contains(&format!("blockdb_cluster_lease {has}")) {
+            assert!(begun.elapsed() < PATIENCE, "{}", cluster.logs());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    };
+    (1..=3).for_each(|node| await_lease(node, 1));
+    let readers = [1, 2, 3].map(|node| {
+        let options = ConnectOptions::new().reads("linearizable".parse().unwrap());
+        options.connect(&cluster.url(node)).unwrap().collection("events")
+    });
+    let leader = cluster.leader();
+    let writer = Db::connect(&cluster.url(leader)).unwrap().collection("events");
+    for count in 1..=30 {
+        writer.insert(doc! {}).unwrap();
+        readers.iter().for_each(|reader| assert_eq!(reader.count().unwrap(), count));
+    }
+    let paused = leader % 3 + 1;
+    await_lease(paused, 1);
+    cluster.pause(paused);
+    writer.insert(doc! {}).unwrap();
+    // The paused node might not use leases when it returns, so the others get none.
+    await_lease(leader, 0);
+    cluster.resume(paused);
+    assert_eq!(readers[paused as usize - 1].count().unwrap(), 31);
+    (1..=3).for_each(|node| await_lease(node, 1));
 }

@@ -153,10 +153,16 @@ impl Cluster {
         }
     }
 
-    /// Pauses the process of a node until it is killed.
+    /// Pauses the process of a node until it is killed or resumed.
     #[cfg(unix)]
     pub fn pause(&self, node: u64) {
         self.running[&node].signal(super::process::Signal::STOP);
+    }
+
+    /// Lets a paused node continue.
+    #[cfg(unix)]
+    pub fn resume(&self, node: u64) {
+        self.running[&node].signal(super::process::Signal::CONT);
     }
 
     /// The URLs of all nodes, separated by commas, as clients expect them.

@@ -18,6 +18,7 @@ use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, ServerState, Snaps
 use tokio::sync::Notify;
 
 use super::leading::heartbeats;
+use super::leading::leases::Leases;
 use super::log::flushes::{Background, Syncing};
 use super::log::raft_log::RaftLog;
 use super::log::store::LogStore;
@@ -268,7 +269,7 @@ async fn write<C: GroupTypes>(node: &Node<C>, command: Command, patience: Durati
 }
 
 /// Parameters for starting a node.
-pub struct Start<N, W> {
+pub struct Start<C: GroupTypes, N, W> {
     /// Number of the node.
     pub number: NodeId,
     /// The settings of the group.
@@ -284,6 +285,8 @@ pub struct Start<N, W> {
     pub behind_bytes_max: u64,
     /// Receives the newest entry that this node announces as committed. [`Rounds`](super::leading::rounds::Rounds) need it.
     pub announced: Announced,
+    /// The leases of this node, if it uses them. Its rounds need them too.
+    pub leases: Option<Arc<Leases<C>>>,
     /// How the shard's threads wait for the runtime.
     pub waiting: W,
     /// Time limit for agreeing on a command.
@@ -291,7 +294,7 @@ pub struct Start<N, W> {
 }
 
 /// Starts a node and makes its shard write through the group. Runs on the runtime of the caller.
-pub async fn start<C, N, W>(shard: &Arc<Shard>, start: Start<N, W>) -> Result<Node<C>>
+pub async fn start<C, N, W>(shard: &Arc<Shard>, start: Start<C, N, W>) -> Result<Node<C>>
 where
     C: GroupTypes,
     N: RaftNetworkFactory<C>,
@@ -299,14 +302,14 @@ where
     W: Waiting,
 {
     let Start { number, config, network, log, log_bytes_max, behind_bytes_max, .. } = start;
-    let Start { announced, waiting, patience, .. } = start;
+    let Start { announced, leases, waiting, patience, .. } = start;
     let blocking = waiting.clone();
     let background: Background = Arc::new(move |act| blocking.block_later(act));
     let role = shard.clone();
     let store: LogStore = log.store()?.sync_on(syncing(waiting.clone(), move || role.leads()));
     let replica = Replica::<C>::of(shard.clone(), store.reader(), background);
     let Settings { raft, heartbeat, answer_within } = config;
-    let network = Piggybacking { network, answer_within, announced };
+    let network = Piggybacking { network, answer_within, announced, leases };
     let node = Node::<C>::new(number, raft, network, store, replica).await;
     let node = node.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
     if log.orders_erasure() {

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `log/` | the Raft log of a replica |
 //! | `peer/` | connections between nodes |
-//! | `leading/` | heartbeats, and confirming the lead for reads |
+//! | `leading/` | heartbeats, confirming the lead for reads, and leases |
 //! | `membership/` | founding, joining, leaving and recovering a cluster |
 //! | `data/` | copying and comparing the files of nodes |
 

@@ -1,4 +1,4 @@
-//! Changes three things about the requests of openraft to other nodes.
+//! Changes four things about the requests of openraft to other nodes.
 //!
 //! **Commit indexes** are sent to followers together with the next entries.
 //!
@@ -19,11 +19,14 @@
 //!
 //! **Time limits** of requests with entries are those of openraft's heartbeats. In a slow network, the answers would
 //! arrive later, and no entry could be committed. So these requests have a longer limit.
+//!
+//! **Answers** wait until every node with a lease has the entries, too (`leading/leases`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
@@ -39,7 +42,8 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, RaftTypeConfig};
 
-use super::types::GroupTypes;
+use super::leading::leases::Leases;
+use super::types::{GroupTypes, NodeId};
 
 /// Followers know the commit index within this time if no entries follow.
 const COMMIT_WITHIN: Duration = Duration::from_millis(2);
@@ -85,52 +89,76 @@ where
     })
 }
 
+/// The answers of another node to requests with entries.
+type Answers<'s, C> = BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>;
+
+/// Delays each answer of the node `target` until `leases` release it.
+fn released<C: GroupTypes>(
+    answers: Answers<'_, C>,
+    target: NodeId,
+    leases: Arc<Leases<C>>,
+) -> Answers<'_, C> {
+    Box::pin(answers.then(move |answer| {
+        let leases = leases.clone();
+        async move {
+            if let Ok(Ok(Some(matched))) = answer {
+                leases.release(target, matched).await;
+            }
+            answer
+        }
+    }))
+}
+
 /// Creates the connections of a node, which make these changes.
-pub(super) struct Piggybacking<N> {
+pub(super) struct Piggybacking<C: GroupTypes, N> {
     pub network: N,
     /// Time limit for the answer to a request with entries.
     pub answer_within: Duration,
     pub announced: Announced,
+    pub leases: Option<Arc<Leases<C>>>,
 }
 
-impl<N> Piggybacking<N> {
-    fn with<P>(&self, peer: P) -> Piggyback<P> {
-        Piggyback { peer, answer_within: self.answer_within, announced: self.announced.clone() }
+impl<C: GroupTypes, N> Piggybacking<C, N> {
+    fn with<P>(&self, target: NodeId, peer: P) -> Piggyback<C, P> {
+        let (announced, leases) = (self.announced.clone(), self.leases.clone());
+        Piggyback { target, peer, answer_within: self.answer_within, announced, leases }
     }
 }
 
-impl<C, N> RaftNetworkFactory<C> for Piggybacking<N>
+impl<C, N> RaftNetworkFactory<C> for Piggybacking<C, N>
 where
     C: GroupTypes,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
-    type Network = Piggyback<N::Network>;
+    type Network = Piggyback<C, N::Network>;
 
     async fn new_client(&mut self, target: C::NodeId, member: &C::Node) -> Self::Network {
         let peer = self.network.new_client(target, member).await;
-        self.with(peer)
+        self.with(target, peer)
     }
 
     async fn new_heartbeat_client(&mut self, target: C::NodeId, member: &C::Node) -> Self::Network {
         let peer = self.network.new_heartbeat_client(target, member).await;
-        self.with(peer)
+        self.with(target, peer)
     }
 
     async fn new_snapshot_client(&mut self, target: C::NodeId, member: &C::Node) -> Self::Network {
         let peer = self.network.new_snapshot_client(target, member).await;
-        self.with(peer)
+        self.with(target, peer)
     }
 }
 
 /// A connection to another node. All calls except `stream_append` and `full_snapshot` are passed on unchanged.
-pub(super) struct Piggyback<N> {
+pub(super) struct Piggyback<C: GroupTypes, N> {
+    target: NodeId,
     peer: N,
     answer_within: Duration,
     announced: Announced,
+    leases: Option<Arc<Leases<C>>>,
 }
 
-impl<C, N> RaftNetworkV2<C> for Piggyback<N>
+impl<C, N> RaftNetworkV2<C> for Piggyback<C, N>
 where
     C: GroupTypes,
     N: NetAppend<C>
@@ -155,7 +183,7 @@ where
         &'s mut self,
         requests: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<Answers<'s, C>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
@@ -163,7 +191,13 @@ where
         let note = move |request: &AppendEntriesRequest<C>| announced.note(request);
         let requests = Box::pin(with_next_entries::<C, S>(requests).inspect(note));
         let option = RPCOption::new(self.answer_within);
-        NetStreamAppend::stream_append(&mut self.peer, requests, option)
+        let answers = NetStreamAppend::stream_append(&mut self.peer, requests, option);
+        match (self.leases.clone(), self.target) {
+            (Some(leases), target) => {
+                Box::pin(answers.map_ok(move |it| released(it, target, leases)))
+            }
+            (None, _) => answers,
+        }
     }
 
     async fn vote(

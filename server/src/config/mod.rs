@@ -153,6 +153,9 @@ settings! {
         start election_ms: u32 = 500;
         /// Whether this node takes the lead whenever it can.
         start prefers_lead: bool = false;
+        /// Whether voters answer `linearizable` reads without asking the leader. Writes then wait for the slowest voter, and reads
+        /// rely on clocks. All nodes need the same value.
+        start read_leases: bool = false;
         /// The region of this node. The replicas of each further group are spread over the regions.
         live region: String = String::new();
         /// How much of its log the leader keeps in MiB while another node lacks entries. A node that lacks deleted entries copies

@@ -20,11 +20,12 @@ use world::{Seen, World};
 const STEPS: u64 = 60;
 
 /// Minimum number of events per thousand walks. Without enough faults a run proves little.
-const WANTED: [(&str, u64); 21] = [
+const WANTED: [(&str, u64); 22] = [
     ("written", 4_000),
     ("written together", 1_000),
     ("read", 1_000),
     ("read refused", 10),
+    ("read with a lease", 2_000),
     ("left without an answer", 100),
     ("answered when asked again", 100),
     ("another leader", 1_000),
@@ -158,6 +159,50 @@ fn a_round_without_an_end_does_not_block_later_reads() {
     world.finish().unwrap();
 }
 
+#[test]
+fn no_node_gets_a_lease_before_all_voters_use_them() {
+    for seed in [0, 4] {
+        let mut world = World::with_leases_on(seed, &[1, 2]).unwrap();
+        assert_eq!(world.holders_during(5000).unwrap(), [].into());
+        world.restart_with_leases(3).unwrap();
+        world.await_leases().unwrap();
+        world.finish().unwrap();
+    }
+}
+
+#[test]
+fn a_new_leader_waits_for_the_lease_of_a_paused_node() {
+    for seed in [0, 4, 8] {
+        let mut world = World::with_leases_on(seed, &[1, 2, 3]).unwrap();
+        let waited = world.hand_over_while_holder_is_paused().and_then(|()| world.finish());
+        waited.unwrap_or_else(|what| panic!("walk {seed}: {what}"));
+    }
+}
+
+#[test]
+fn leases_end_when_the_voters_change() {
+    World::with_leases_on(0, &[1, 2, 3]).unwrap().shrink_while_holder_is_cut_off().unwrap();
+}
+
+#[test]
+fn writes_go_on_while_a_node_with_a_lease_is_slow_or_paused() {
+    let of_follower = [
+        Trouble::Paused,
+        Trouble::Slow(Direction::To, 200),
+        Trouble::Slow(Direction::From, 500),
+        Trouble::Lossy(200),
+    ];
+    let kinds = of_follower.map(|trouble| (false, trouble));
+    for (leads, trouble) in kinds.into_iter().chain([(true, Trouble::Paused)]) {
+        let mut world = World::with_leases_on(0, &[1, 2, 3]).unwrap();
+        world.await_leases().unwrap();
+        let pause_ms = world.longest_pause(leads, trouble).unwrap();
+        assert!(pause_ms <= if leads { 5000 } else { 1000 }, "{pause_ms} ms, {leads}: {trouble:?}");
+        world.finish().unwrap();
+        world.await_leases().unwrap();
+    }
+}
+
 /// All kinds of trouble that one node can have while the others go on.
 fn troubles() -> Vec<Trouble> {
     let directions = [Direction::From, Direction::To, Direction::Both];
@@ -215,8 +260,8 @@ fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
         campaign.each(&walks, |number| {
             let name = Name { seed, workload: "walk".to_owned(), step: Some(*number), crash: None };
             campaign.case(&name, || {
-                let mut world =
-                    World::new(mixed(seed, *number)).map_err(|error| error.to_string())?;
+                let begin = if number % 3 == 2 { World::with_leases } else { World::new };
+                let mut world = begin(mixed(seed, *number)).map_err(|error| error.to_string())?;
                 for step in 0..STEPS {
                     world.step().map_err(|what| format!("walk {number}, step {step}: {what}"))?;
                 }

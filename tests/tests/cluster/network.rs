@@ -3,21 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::Node;
 use blockdb::cluster::leading::confirming;
+use blockdb::cluster::leading::leases::Lease;
+use blockdb::cluster::leading::rounds::Rounds;
 use blockdb::cluster::membership::returning::{Known, Probation};
 use blockdb::cluster::{
     Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
 use blockdb::host::simulated::Dice;
-use openraft::async_runtime::OneshotSender;
+use openraft::async_runtime::{OneshotSender, WatchReceiver};
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{OneshotReceiverOf, SnapshotOf};
@@ -56,6 +59,8 @@ pub struct Weather {
     pub nodes: BTreeMap<NodeId, Node<Types>>,
     /// The log and the probation of each node that was started.
     pub started: BTreeMap<NodeId, (RaftLog, Arc<Probation>)>,
+    /// The rounds of the nodes that can be asked for leases.
+    pub rounds: BTreeMap<NodeId, Weak<Rounds<Types, Wires>>>,
     /// Blocked links.
     pub blocked: BTreeSet<Link>,
     /// Messages per thousand that break their connection.
@@ -104,6 +109,7 @@ impl Network {
             dice: Dice::new(seed),
             nodes: BTreeMap::new(),
             started: BTreeMap::new(),
+            rounds: BTreeMap::new(),
             blocked: BTreeSet::new(),
             lost: 0,
             delay_ms: 1,
@@ -143,6 +149,23 @@ impl Network {
             Known::of(weather.nodes.get(&to)?, log, from)
         };
         self.carry((to, from)).await.then_some(known)
+    }
+
+    /// Asks the leader that node `from` knows for a lease.
+    pub async fn lease(&self, from: NodeId, length: Duration) -> Option<Lease> {
+        let (to, support) = {
+            let weather = self.weather();
+            let (log, probation) = weather.started.get(&from)?;
+            let leader = weather.nodes.get(&from)?.metrics().borrow_watched().current_leader;
+            (leader.filter(|leader| *leader != from)?, probation.support(from, log)?)
+        };
+        if !self.carry((from, to)).await {
+            return None;
+        }
+        let rounds = self.weather().rounds.get(&to)?.upgrade()?;
+        let (_, lease) = rounds.lease(Some(support), length).await.ok()?;
+        drop(rounds);
+        self.carry((to, from)).await.then_some(lease)?
     }
 
     /// Carries a message over `link`. Returns whether it arrives. If not, the connection has broken.
@@ -294,6 +317,19 @@ impl RaftNetworkV2<Types> for Wire {
         let admits = move |it: &Probation| it.may_elect(last.as_ref());
         let vote = move |node: Node<Types>| async move { node.pre_vote(request).await };
         self.call(&option, admits, vote).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let last = request.last_log_id().copied();
+        let admits = move |it: &Probation| it.may_elect(last.as_ref());
+        let take = move |node: Node<Types>| async move {
+            node.handle_transfer_leader(request).await.map_err(RaftError::Fatal)
+        };
+        self.call(&option, admits, take).await
     }
 
     async fn full_snapshot(

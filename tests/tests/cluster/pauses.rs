@@ -14,12 +14,12 @@ const LASTS_MS: u64 = 10_000;
 /// Time between an answer and the next write.
 const BETWEEN_MS: u64 = 50;
 /// How long a client waits for an answer before it sends its next write.
-const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
 impl World {
     /// Creates a cluster whose clients wait for a fixed time.
     pub fn with_patient_clients(seed: u64) -> Result<World> {
-        World::with(seed, Some(ANSWER_WITHIN))
+        World::with(seed, Some(ANSWER_WITHIN), &[])
     }
 
     /// Writes one record after the other while the leader or a follower is in trouble. Returns the longest time between two

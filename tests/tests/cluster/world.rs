@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::{self, Node, Settings, Start, Timing, Waiting};
+use blockdb::cluster::leading::leases::Leases;
 use blockdb::cluster::leading::rounds::Rounds;
 use blockdb::cluster::membership::founding;
 use blockdb::cluster::membership::returning::Returning;
@@ -32,6 +33,8 @@ mod copying;
 mod erasing;
 #[path = "faults.rs"]
 pub mod faults;
+#[path = "leases.rs"]
+mod leases;
 #[path = "older.rs"]
 mod older;
 #[path = "pauses.rs"]
@@ -87,6 +90,8 @@ pub struct World {
     /// Size of the log that nodes keep always, and while they lead and another node lacks entries. In some walks it is
     /// minimal, so that nodes must copy ledgers.
     kept_bytes: [u64; 2],
+    /// The nodes that use leases when they start.
+    pub with_leases: BTreeSet<NodeId>,
     pub seen: Seen,
     /// The shards of all nodes that were started, including those that have stopped.
     pub shards: Vec<Weak<Shard>>,
@@ -144,10 +149,10 @@ fn is_of_group(error: &Error) -> bool {
 
 impl World {
     pub fn new(seed: u64) -> Result<World> {
-        World::with(seed, None)
+        World::with(seed, None, &[])
     }
 
-    fn with(seed: u64, patience: Option<Duration>) -> Result<World> {
+    fn with(seed: u64, patience: Option<Duration>, with_leases: &[NodeId]) -> Result<World> {
         let mut seats = BTreeMap::new();
         for (node, disk) in founded() {
             let (disk, clock) = (disk.process_crash_image(), SimClock::new(START_US));
@@ -172,6 +177,7 @@ impl World {
                 2 => [1, 64 << 20],
                 _ => [1; 2],
             },
+            with_leases: with_leases.iter().copied().collect(),
             seen: Seen::new(),
             shards: Vec::new(),
             runtime: Runtime::new(mixed(seed, 100)),
@@ -195,11 +201,17 @@ impl World {
         let [log_bytes_max, behind_bytes_max] = self.kept_bytes;
         let log = founding::open_log(database)?;
         let announced = Announced::default();
+        let leases = self.with_leases.contains(&node).then(|| {
+            Arc::new(
+                self.runtime.handle().wait(async { Leases::new(log.clone(), &Timing::default()) }),
+            )
+        });
         let start = Start {
             number: node,
             config: self.config.clone(),
             network: self.network.of(node),
             announced: announced.clone(),
+            leases: leases.clone(),
             log: log.clone(),
             log_bytes_max,
             behind_bytes_max,
@@ -212,7 +224,7 @@ impl World {
         self.shards.push(Arc::downgrade(shard));
         let started = self.runtime.handle().wait(consensus::start::<Types, _, _>(shard, start))?;
         let (wires, of_log) = (self.network.of(node), log.clone());
-        let rounds = Rounds::new(started.clone(), of_log, shard.clone(), announced, wires);
+        let rounds = Rounds::new(started.clone(), of_log, shard.clone(), announced, leases, wires);
         let begun = Returning::begin(started.clone(), log.clone());
         let returning = self.runtime.handle().wait(begun)?;
         let mut weather = self.network.weather();
@@ -231,6 +243,13 @@ impl World {
             returning.run(ask, report).await;
         });
         let rounds = Arc::new(rounds);
+        self.network.weather().rounds.insert(node, Arc::downgrade(&rounds));
+        if self.with_leases.contains(&node) {
+            let (network, rounds) = (self.network.clone(), rounds.clone());
+            self.runtime.handle().run_later(async move {
+                rounds.keep_lease(|length| network.lease(node, length)).await;
+            });
+        }
         seat.running = Some(Running { db, node: started, rounds, is_ready: false });
         Ok(())
     }
@@ -288,6 +307,7 @@ impl World {
         opened.iter().try_for_each(|db| self.check_pairs(db))?;
         self.copy()?;
         self.note_shown();
+        self.check_leases()?;
         let leader = NODES.into_iter().find(|node| self.leads(*node));
         if leader.is_some() && leader != self.leader {
             self.leader = leader;

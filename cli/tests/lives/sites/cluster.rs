@@ -77,6 +77,7 @@ impl Cluster {
             config: consensus::config(&Timing::default())?,
             network: self.network.of(id),
             announced: Announced::default(),
+            leases: None,
             log: log.clone(),
             log_bytes_max: 64 << 20,
             behind_bytes_max: 64 << 20,

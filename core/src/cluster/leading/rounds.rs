@@ -14,7 +14,7 @@
 //!   in a later term. So the answer is `not_leader` until this node has opened a new epoch.
 //! - **Paused process.** Answers can be read much later. They still prove that the data was the newest at time t, which is
 //!   after the read began. A question of an earlier round proves nothing for this one, so its voter is asked again.
-//! - **Clocks** only limit how long a round waits. There is no lease.
+//! - **Clocks** only limit how long a round waits. Reads that rely on clocks are an option (`leases/`).
 //! - **Changed members.** A change of the voters is committed before the next one begins, and the majorities of two
 //!   successive sets overlap: openraft passes through a joint set, of which it needs both majorities. The set that
 //!   openraft reports can be older than the newest one in the log by one change. The first later leader was elected by one
@@ -39,6 +39,7 @@ use openraft::network::NetAppend;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::Mutex;
 
+use super::leases::{Electorate, Lease, Leases};
 use super::shared_round::SharedRound;
 use super::voters::{Ballot, Voters};
 use crate::cluster::consensus::Node;
@@ -76,6 +77,7 @@ where
     log: RaftLog,
     shard: Arc<Shard>,
     announced: Announced,
+    leases: Option<Arc<Leases<C>>>,
     /// Time limit of a round. All later reads wait for its end.
     within: Duration,
     round: SharedRound<Permit>,
@@ -89,19 +91,29 @@ where
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
-    /// Creates the rounds of `node`, which replicates `shard` with `log`. It was started with `announced`, and reaches the
-    /// others through `network`.
+    /// Creates the rounds of `node`, which replicates `shard` with `log`. It was started with `announced` and `leases`, and
+    /// reaches the others through `network`.
     pub fn new(
         node: Node<C>,
         log: RaftLog,
         shard: Arc<Shard>,
         announced: Announced,
+        leases: Option<Arc<Leases<C>>>,
         network: N,
     ) -> Self {
         // In a slow network, an answer takes up to four fifths of the shortest time until an election.
         let within = Duration::from_millis(2 * node.config().election_timeout_max);
         let voters = Mutex::new(Voters::new(network, within));
-        Rounds { node, log, shard, announced, within, round: SharedRound::default(), voters }
+        Rounds {
+            node,
+            log,
+            shard,
+            announced,
+            leases,
+            within,
+            round: SharedRound::default(),
+            voters,
+        }
     }
 
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
@@ -123,13 +135,18 @@ where
     /// Returns the newest entry that this node has applied, after it has confirmed its lead. A node that has applied this
     /// entry has the data for all reads that began before this call, and before `support` was made.
     pub async fn latest(&self, support: Option<Support>) -> Result<u64> {
+        self.confirmed(support).await.map(|(_, applied)| applied)
+    }
+
+    /// [`Rounds::latest`], and the permit whose epoch is confirmed.
+    async fn confirmed(&self, support: Option<Support>) -> Result<(Permit, u64)> {
         let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
         let applied = self.catch_up().await?;
         match support {
             Some(support) if self.ballot(permit)?.is_won_with(support) => {}
             _ => self.confirm(permit).await?,
         }
-        Ok(applied)
+        Ok((permit, applied))
     }
 
     /// Announces the newest entry as committed, unless this was done before. Otherwise, a node that needs this entry for a
@@ -159,6 +176,67 @@ where
                 format!("this node has not applied log entry {newest} in time; try again"),
             )),
         }
+    }
+
+    /// Returns the entry that this node needs for a linearizable read that has begun, if it has a lease.
+    pub fn leased(&self) -> Option<u64> {
+        let (lease, last) = self.leases.as_ref()?.held()?;
+        let led = self.shard.permit().ok().and_then(|permit| self.shard.epoch().term_of(permit));
+        // The leader knows which entries others may have applied, so it need not wait for those that are on their way.
+        Some(if led == Some(lease.term) { lease.from.max(self.announced.newest()) } else { last })
+    }
+
+    /// [`Rounds::latest`] for a node that asks for a lease of this `length`. Without `support`, this node asks itself.
+    pub async fn lease(
+        &self,
+        support: Option<Support>,
+        length: Duration,
+    ) -> Result<(u64, Option<Lease>)> {
+        let (permit, applied) = self.confirmed(support).await?;
+        let grant = || {
+            let (leases, group) = (self.leases.as_ref()?, self.electorate(permit, applied)?);
+            leases.grant(support.map_or(group.leader, |it| it.node), length, &group)
+        };
+        Ok((applied, grant()))
+    }
+
+    /// Renews the lease of this node while it votes, until it stops. `ask` asks another node that leads for a lease of the given
+    /// length. Returns at once if the node uses no leases.
+    pub async fn keep_lease<F: Future<Output = Option<Lease>>>(&self, ask: impl Fn(Duration) -> F) {
+        let Some(leases) = &self.leases else { return };
+        let length = leases.length();
+        loop {
+            let (runs, votes) = {
+                let metrics = self.node.metrics();
+                let metrics = metrics.borrow_watched();
+                let votes = metrics.membership_config.voter_ids().any(|voter| voter == metrics.id);
+                (metrics.running_state.is_ok(), votes)
+            };
+            if !runs {
+                return;
+            }
+            let next = C::now() + length / 3;
+            // Without a lease, reads ask the leader, and report why that fails.
+            let asked = async {
+                match (votes, self.shard.leads()) {
+                    (false, _) => None,
+                    (true, true) => self.lease(None, length).await.ok()?.1,
+                    (true, false) => ask(length).await,
+                }
+            };
+            leases.renew(asked).await;
+            C::sleep_until(next).await;
+        }
+    }
+
+    /// Returns the group in the epoch of `permit`, unless this has ended or the voters are being changed.
+    fn electorate(&self, permit: Permit, applied: u64) -> Option<Electorate> {
+        let term = self.shard.epoch().term_of(permit)?;
+        let metrics = self.node.metrics();
+        let metrics = metrics.borrow_watched();
+        let [voters] = &metrics.membership_config.get_joint_config()[..] else { return None };
+        let members = metrics.membership_config.log_id().as_ref().map_or(0, |it| it.index);
+        Some(Electorate { leader: metrics.id, term, applied, voters: voters.clone(), members })
     }
 
     /// Runs a round. Returns the permit whose epoch is confirmed.

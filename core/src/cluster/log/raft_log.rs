@@ -117,6 +117,12 @@ impl RaftLog {
         (state.hard.vote, state.last(), state.hard.committed)
     }
 
+    /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or 0.
+    pub(in crate::cluster) fn ends(&self) -> (Option<LogId>, u64) {
+        let state = self.shared.group.state.lock();
+        (state.last(), state.last_members)
+    }
+
     /// Notes that the entries up to `index` are to be deleted.
     pub(in crate::cluster) fn note_unneeded(&self, index: u64) {
         let mut state = self.shared.group.state.lock();

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use super::encoding::{HardState, Malformed, decode_entry};
 use super::index::EntryIndex;
 use super::tail::Tail;
-use crate::cluster::types::{Entry, LogId, Vote};
+use crate::cluster::types::{Entry, LogId, Payload, Vote};
 use crate::error::{Code, Error, Result};
 use crate::log::{Frame, FrameKind, FramePlace};
 
@@ -19,13 +19,15 @@ pub(in crate::cluster) struct GroupState {
     pub tail: Tail,
     /// Entries up to this one are to be deleted. They still exist while another node receives them.
     pub unneeded: u64,
+    /// The last entry that changes the members, if it was added since the log was opened. Otherwise 0.
+    pub last_members: u64,
 }
 
 impl GroupState {
     /// The state of an empty log. The newest entries stay in memory, up to `cache_bytes`.
     pub fn new(cache_bytes: usize) -> Self {
         let (hard, index) = (HardState::default(), EntryIndex::default());
-        GroupState { hard, index, tail: Tail::new(cache_bytes), unneeded: 0 }
+        GroupState { hard, index, tail: Tail::new(cache_bytes), unneeded: 0, last_members: 0 }
     }
 
     /// Returns the newest entry, or the last purged one if there are no entries.
@@ -87,12 +89,18 @@ impl GroupState {
 
     /// Adds a written entry.
     pub fn push(&mut self, entry: Entry, place: FramePlace) {
+        if matches!(entry.payload, Payload::Membership(_)) {
+            self.last_members = entry.log_id.index;
+        }
         self.index.push(entry.log_id, place);
         self.tail.push(entry);
     }
 
     /// Applies a truncation.
     pub fn truncate(&mut self, first_void: u64) {
+        if self.last_members >= first_void {
+            self.last_members = 0;
+        }
         self.index.truncate(first_void);
         self.tail.truncate(first_void);
     }

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use super::client::Peer;
 use super::convert;
 use super::dialogue::{Open, exchange};
+use crate::cluster::leading::leases::Lease;
 use crate::cluster::leading::rounds::Support;
 use crate::collection::CollectionId;
 use crate::database::leader::CommonEnd;
@@ -55,8 +56,27 @@ impl Peer {
 
     /// Asks this node for the newest entry that it has applied. The node must be the leader.
     pub async fn latest(&mut self, support: Option<Support>) -> Result<u64> {
+        Ok(self.ask_latest(support, 0).await?.applied)
+    }
+
+    /// Asks this node for a lease of this `length`. The node must be the leader. An earlier version grants none.
+    pub async fn lease(&mut self, support: Support, length: Duration) -> Result<Option<Lease>> {
+        let answer = self.ask_latest(Some(support), length.as_millis() as u64).await?;
+        let lease = |wire::Lease { term, from, length_ms }| Lease {
+            term,
+            from,
+            length: Duration::from_millis(length_ms),
+        };
+        Ok(answer.lease.map(lease))
+    }
+
+    async fn ask_latest(
+        &mut self,
+        support: Option<Support>,
+        lease_ms: u64,
+    ) -> Result<wire::LatestResponse> {
         let support = support.map(|Support { node, term }| wire::Support { node, term });
-        let question = wire::LatestRequest { target: self.target(), support };
+        let question = wire::LatestRequest { target: self.target(), support, lease_ms };
         if !self.asking.is_unknown {
             let mut line = self.line().map_err(|error| failed(error.to_string()))?;
             let begin = move |questions| async move { line.latest_each(questions).await };
@@ -75,13 +95,10 @@ impl Peer {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
                     self.asking.is_unknown = true
                 }
-                answer => {
-                    return answer.map(|it| it.applied).map_err(|status| failed(status.message()));
-                }
+                answer => return answer.map_err(|status| failed(status.message())),
             }
         }
-        let latest = self.ask(question, LATEST_WITHIN, async |mut line, it| line.latest(it).await);
-        Ok(latest.await?.applied)
+        self.ask(question, LATEST_WITHIN, async |mut line, it| line.latest(it).await).await
     }
 
     /// Asks this node to store an event of `user` in the audit log. The node must be the leader.

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use blockdb_proto::cluster as wire;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -20,6 +21,7 @@ use crate::cluster::consensus::Node;
 use crate::cluster::data::comparing;
 use crate::cluster::data::copying;
 use crate::cluster::data::missing::MissingEntries;
+use crate::cluster::leading::leases::Lease;
 use crate::cluster::leading::rounds::{Rounds, Support};
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::joining;
@@ -240,12 +242,21 @@ impl PeerService {
         &self,
         request: Request<wire::LatestRequest>,
     ) -> Answer<wire::LatestResponse> {
-        let wire::LatestRequest { target, support } = request.into_inner();
+        let wire::LatestRequest { target, support, lease_ms } = request.into_inner();
         self.check(target.as_ref())?;
         let support = support.map(|wire::Support { node, term }| Support { node, term });
         self.rounds.announce().await;
-        let applied = self.rounds.latest(support).await.map_err(status)?;
-        Ok(Response::new(wire::LatestResponse { applied }))
+        let answer = match support.is_some() && lease_ms > 0 {
+            true => self.rounds.lease(support, Duration::from_millis(lease_ms)).await,
+            false => self.rounds.latest(support).await.map(|applied| (applied, None)),
+        };
+        let (applied, lease) = answer.map_err(status)?;
+        let lease = lease.map(|Lease { term, from, length }| wire::Lease {
+            term,
+            from,
+            length_ms: length.as_millis() as u64,
+        });
+        Ok(Response::new(wire::LatestResponse { applied, lease }))
     }
 
     pub(super) async fn note(&self, request: Request<wire::NoteRequest>) -> Answer<wire::Empty> {

@@ -31,6 +31,11 @@ impl Collector for Figures {
         )?;
         page.gauge("cluster_term", "Term of the cluster; each election raises it", status.term)?;
         page.gauge("cluster_problems", "Problems of the cluster", status.problems.len() as u64)?;
+        page.gauge(
+            "cluster_lease",
+            "1 if this node has a lease for reads",
+            u64::from(self.0.has_lease()),
+        )?;
         let agreements = self.0.agreements();
         page.count(
             "cluster_agreements",
@@ -65,6 +70,14 @@ impl Figures {
         let all = || numbers.iter().map(|number| [("group", &**number)]).zip(replicas.values());
         let leads = all().map(|(label, replica)| (label, f64::from(replica.cluster().leads())));
         page.family("group_leads", "1 if this node leads the group", MetricType::Gauge, leads)?;
+        let leases =
+            all().map(|(label, replica)| (label, f64::from(replica.cluster().has_lease())));
+        page.family(
+            "group_lease",
+            "1 if this node has a lease for reads of the group",
+            MetricType::Gauge,
+            leases,
+        )?;
         let lost =
             all().map(|(label, replica)| (label, replica.cluster().contact().lost().as_secs_f64()));
         let about = "Time without contact to a leader of the group";

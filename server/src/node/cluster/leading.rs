@@ -7,6 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::Node;
+use blockdb::cluster::leading::rounds::{Rounds, Support};
 use blockdb::cluster::membership::members;
 use blockdb::cluster::membership::returning::Probation;
 use blockdb::cluster::peer::{Peer, Peers};
@@ -16,6 +17,7 @@ use blockdb::document::Document;
 use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 
 use super::contact::Contact;
 use crate::beat;
@@ -59,15 +61,35 @@ impl Way {
         Ok((number, self.peers.peer(number, &member)))
     }
 
-    /// Asks the leader for its newest entry. Uses the connection in `known` again while the same node leads.
-    pub async fn latest(&self, known: &mut Option<(u64, Peer)>) -> Result<u64> {
+    /// The connection to the leader. Uses the one in `known` again while the same node leads.
+    fn known_leader<'k>(&self, known: &'k mut Option<(u64, Peer)>) -> Result<&'k mut Peer> {
         let leader = members::leader(&self.node).map(|(number, _)| number);
         let (_, peer) = match known.take().filter(|(last, _)| Some(*last) == leader) {
             Some(same) => known.insert(same),
             None => known.insert(self.leader()?),
         };
+        Ok(peer)
+    }
+
+    fn support(&self) -> Option<Support> {
         let (log, probation) = &self.votes;
-        peer.latest(probation.support(self.identity.node, log)).await
+        probation.support(self.identity.node, log)
+    }
+
+    /// Asks the leader for its newest entry, over the connection in `known` if it fits.
+    pub async fn latest(&self, known: &mut Option<(u64, Peer)>) -> Result<u64> {
+        self.known_leader(known)?.latest(self.support()).await
+    }
+
+    /// Renews the lease of this node as long as it runs, if it uses leases.
+    pub async fn keep_lease(self, rounds: Arc<Rounds>) {
+        let (way, known) = (&self, &Mutex::new(None));
+        let ask = |length| async move {
+            let mut known = known.lock().await;
+            let lease = way.known_leader(&mut known).ok()?.lease(way.support()?, length).await;
+            lease.inspect_err(|error| tracing::debug!(%error, "the lease was not renewed")).ok()?
+        };
+        rounds.keep_lease(ask).await;
     }
 
     /// Blocks until `answer` is ready. Works on every thread, including those of the runtime.

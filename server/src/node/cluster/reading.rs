@@ -118,7 +118,12 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
         }
     };
     let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
-    if cluster.has_for(&wish).await.is_ok() {
+    let leased = (wish.reads == Reads::Linearizable).then(|| cluster.rounds.leased()).flatten();
+    let has_data = match leased {
+        Some(needed) => cluster.has_applied(needed).await,
+        None => cluster.has_for(&wish).await,
+    };
+    if has_data.is_ok() {
         let mut own = request();
         if !cluster.leads() {
             own.extensions_mut().insert(Forwardable);
@@ -152,6 +157,11 @@ impl Cluster {
         self.database.shard.leads()
     }
 
+    /// Whether this node has a lease, with which it answers linearizable reads without a message.
+    pub fn has_lease(&self) -> bool {
+        self.rounds.leased().is_some()
+    }
+
     /// Waits until this node has everything that was acknowledged before this call.
     pub async fn catch_up_with_leader(&self) -> Result<()> {
         self.has_for(&Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) })
@@ -167,6 +177,11 @@ impl Cluster {
         if wish.reads == Reads::Session {
             needed = needed.max(wish.seen);
         }
+        self.has_applied(needed).await
+    }
+
+    /// Waits until this node has applied the entry `needed`.
+    async fn has_applied(&self, needed: u64) -> Result<()> {
         if self.applied() >= needed {
             return Ok(());
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::cluster::consensus::{self, GROUP, Start, Timing};
+use blockdb::cluster::leading::leases::Leases;
 use blockdb::cluster::leading::rounds::Rounds;
 use blockdb::cluster::membership::ended::Ended;
 use blockdb::cluster::membership::founding;
@@ -154,11 +155,13 @@ impl Cluster {
         };
         let peers = network(&common.other_lines);
         shard.set_erasure_wait_s(settings.erasure_wait_s);
+        let leases = settings.read_leases.then(|| Arc::new(Leases::new(log.clone(), &timing)));
         let start = Start {
             number: identity.node,
             config: consensus::config(&timing)?,
             network: network(&common.raft_lines),
             announced: announced.clone(),
+            leases: leases.clone(),
             log: log.clone(),
             log_bytes_max: shard.env.tuning.log_bytes_max,
             behind_bytes_max: u64::from(settings.log_mb) << 20,
@@ -176,6 +179,7 @@ impl Cluster {
             log.clone(),
             database.shard.clone(),
             announced,
+            leases,
             peers.clone(),
         ));
         let (notes, (give, wanted)) = (Arc::<Notes>::default(), mpsc::channel(1));
@@ -215,6 +219,7 @@ impl Cluster {
         if database.shard.current().light.is_some() {
             tasks.spawn(light::fill_when_chosen(database.clone(), identity.node, give.clone()));
         }
+        tasks.spawn(way.clone().keep_lease(rounds.clone()));
         tasks.spawn(pass_probation(returning, standing.clone(), give));
         tasks.spawn(comparing::compare(
             database.clone(),
