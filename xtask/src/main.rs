@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|foreign|package|release|platforms|vectors|reports|pages`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
@@ -28,7 +28,7 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::{Part, compiler, schema, soak, sql, suites};
+use crate::checks::{Part, compiler, schema, soak, sql, suites, upgrade};
 use crate::languages::{bundlers, node, python, swift, verifier};
 use crate::release::target::Target;
 use crate::release::{archives, sql_package};
@@ -88,6 +88,11 @@ enum Task {
         /// Write tests/golden/NAME with this build. Existing folders are never overwritten
         #[arg(long, value_name = "NAME")]
         write: Option<String>,
+    },
+    /// Build the command of an earlier commit, and upgrade a cluster of it to this build while clients write
+    Upgrade {
+        /// A commit or a tag that has groups
+        revision: String,
     },
     /// Check our proofs with third-party implementations: Rust crates, and packages from PyPI, npm and Go
     Foreign,
@@ -172,6 +177,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
+        Task::Upgrade { revision } => upgrade::run(&revision),
         Task::Foreign => checks::run(&[Part::Foreign]),
         Task::Package { language, platform, program } => package(language, platform, program),
         Task::Release { folder } => release::complete(&std::path::absolute(folder)?),

@@ -26,6 +26,7 @@ mod members;
 mod pauses;
 mod reads;
 mod recovery;
+mod upgrade;
 
 /// Whether the tests use large counts.
 fn is_full() -> bool {

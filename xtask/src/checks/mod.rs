@@ -8,6 +8,7 @@ pub mod bugs;
 pub mod clients;
 pub mod compiler;
 pub mod embedded;
+mod failed;
 pub mod foreign;
 pub mod leftovers;
 pub mod network;
@@ -21,6 +22,7 @@ pub mod storage;
 pub mod suites;
 mod table;
 mod types;
+pub mod upgrade;
 
 use std::process::Command;
 use std::time::Instant;
@@ -145,6 +147,7 @@ pub fn run(only: &[Part]) -> anyhow::Result<()> {
         left_out.extend(skipped::ON_REQUEST.map(|(check, why)| (check.to_owned(), why.to_owned())));
     }
     table::print(&spent, &left_out, started.elapsed());
+    failed::take().iter().for_each(|test| terminal::row(false, test));
     let failed = spent.iter().filter(|spent| spent.outcome == Outcome::Failed);
     let failed: Vec<String> = failed.map(|spent| spent.part.name()).collect();
     anyhow::ensure!(failed.is_empty(), "{} failed; see the errors above", failed.join(", "));
@@ -308,10 +311,8 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
     // of the Python and Node packages, which have no tests.
     let threads = tests_at_once().to_string();
     let words = ["--tests", "--no-tests", "fail", "--test-threads", &threads, "-E", filter];
-    Step::tree(name, ["nextest", "run"], words)
-        .program(nextest)
-        .env("BLOCKDB_SEED", seed().to_string())
-        .run()
+    let step = Step::tree(name, ["nextest", "run"], words).program(nextest);
+    failed::during(|| step.env("BLOCKDB_SEED", seed().to_string()).run())
 }
 
 /// Notes the checks that Rust tests leave out on this machine. The output of a test that passes is not shown.

@@ -19,11 +19,12 @@ impl fmt::Display for Skipped {
 impl std::error::Error for Skipped {}
 
 /// The checks that no full run includes, and the commands that run them.
-pub const ON_REQUEST: [(&str, &str); 5] = [
+pub const ON_REQUEST: [(&str, &str); 6] = [
     ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
     ("sql tests", "they are slow to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
     ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
+    ("upgrade", "it needs the build of an earlier commit; run `cargo xtask upgrade REVISION`"),
     ("seeded defects", "they need a second build; run `cargo xtask soak bugs`"),
 ];
 

@@ -1,0 +1,81 @@
+//! The Rust tests that have failed, for the last table. Their own output can be thousands of lines earlier.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use crate::workspace;
+
+/// Number of lines that are shown of each failure.
+const LINES_MAX: usize = 6;
+/// Number of characters that are shown of each line.
+const LINE_MAX: usize = 300;
+
+static NOTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// The report of nextest, as `.config/nextest.toml` names it. It does not depend on the build folder.
+fn report() -> PathBuf {
+    workspace::root().join("target/nextest/default/junit.xml")
+}
+
+/// Runs nextest with `run`, and notes the tests that fail.
+pub fn during(run: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    match std::fs::remove_file(report()) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        _ => {}
+    }
+    let ran = run();
+    // Without a report, no test has run, and `ran` has the reason.
+    if let Ok(text) = std::fs::read_to_string(report()) {
+        NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(failures(&text));
+    }
+    ran
+}
+
+/// Returns the name and the first lines of each failure that was noted since the last call.
+pub fn take() -> Vec<String> {
+    std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+fn failures(report: &str) -> Vec<String> {
+    let failure = |case: &str| {
+        let value =
+            |name: &str| Some(case.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0);
+        let (_, failure) = case.split_once("<failure").or_else(|| case.split_once("<error"))?;
+        let (tag, rest) = failure.split_once('>')?;
+        let text =
+            if tag.ends_with('/') { tag.trim_end_matches('/') } else { rest.split('<').next()? };
+        let mut shown = format!("{} {}", value("classname")?, value("name")?);
+        for line in unescaped(text).trim().lines().take(LINES_MAX) {
+            shown.push_str("\n          ");
+            shown.extend(line.chars().take(LINE_MAX));
+        }
+        Some(shown)
+    };
+    report.split("<testcase").skip(1).filter_map(failure).collect()
+}
+
+fn unescaped(text: &str) -> String {
+    let entities =
+        [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
+    entities.iter().fold(text.to_owned(), |text, (entity, plain)| text.replace(entity, plain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failed_tests_are_named_with_their_cause() {
+        let report = r#"<testsuite name="a::b">
+            <testcase name="good" classname="a::b" time="1"></testcase>
+            <testcase name="m::bad" classname="a::b"><failure message="x" type="test failure">at &apos;a.rs&apos;
+1 &lt; 2</failure><system-out>more</system-out></testcase>
+            <testcase name="slow" classname="a::b"><failure type="test timeout"/></testcase>"#;
+        let expected = [
+            "a::b m::bad\n          at 'a.rs'\n          1 < 2",
+            "a::b slow\n          type=\"test timeout\"",
+        ];
+        assert_eq!(failures(report), expected);
+    }
+}
