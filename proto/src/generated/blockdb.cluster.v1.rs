@@ -40,6 +40,9 @@ pub struct LatestRequest {
     /// Missing if the node is not sure of its votes.
     #[prost(message, optional, tag = "2")]
     pub support: ::core::option::Option<Support>,
+    /// The length of the lease that the node of `support` asks for, or 0.
+    #[prost(uint64, tag = "3")]
+    pub lease_ms: u64,
 }
 /// States that a node has not voted in a later term than this one. The leader need not ask this node to confirm its lead.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -54,6 +57,22 @@ pub struct LatestResponse {
     /// Index of the log entry.
     #[prost(uint64, tag = "1")]
     pub applied: u64,
+    /// Missing if the leader grants none.
+    #[prost(message, optional, tag = "2")]
+    pub lease: ::core::option::Option<Lease>,
+}
+/// While a lease lasts, no log entry is committed that its holder lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lease {
+    /// The term of the leader.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The holder needs this entry.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// It counts from the moment at which the holder has asked.
+    #[prost(uint64, tag = "3")]
+    pub length_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NoteRequest {
