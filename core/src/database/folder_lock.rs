@@ -95,7 +95,7 @@ pub(crate) fn is_shared(error: &Error) -> bool {
 }
 
 /// Takes the lock of the folder. Waits for another process as long as the options allow.
-pub(super) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn VfsLock>> {
+pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn VfsLock>> {
     let (host, wait_ms) = (&options.host, options.wait_ms);
     let deadline_us = host.clock.monotonic_us().saturating_add(wait_ms.saturating_mul(1000));
     let more = announcement(options);

@@ -9,7 +9,7 @@ use crate::collection::{CollectionId, Descriptor, Settings, Status};
 use crate::database::Options;
 use crate::database::background::Crew;
 use crate::database::backup::restore;
-use crate::database::folder_lock::{is_locked, missing, sync_name, wait_for_lock};
+use crate::database::folder_lock::{is_locked, missing, sync_name};
 use crate::database::groups::{Parent, check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
 use crate::database::opening::clock_doubt;
@@ -34,7 +34,7 @@ use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::replica::group_log;
 use crate::shard::state::View;
 
-pub(crate) use crate::database::folder_lock::take_lock;
+pub(crate) use crate::database::folder_lock::{take_lock, wait_for_lock};
 
 /// The embedded database has one shard.
 pub(crate) const SHARD: u32 = 0;

@@ -132,10 +132,13 @@ fn continue_group(dir: &Path, options: &Options, cluster: [u8; 16]) -> Result<Ne
 /// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
 pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>> {
     let vfs = &*options.host.vfs;
-    let Some((id, restart)) = RestartPoint::load(vfs, dir, recovery::SHARD)? else {
+    let load = || RestartPoint::load(vfs, dir, recovery::SHARD);
+    if load()?.is_none() {
         return Ok(None);
-    };
-    let _lock = recovery::take_lock(vfs, dir, false)?;
+    }
+    // A replica that has just stopped may still be closing, which also changes its restart point.
+    let _lock = recovery::wait_for_lock(dir, &options.clone().create(false).wait_ms(10_000))?;
+    let Some((id, restart)) = load()? else { return Ok(None) };
     let (log, last) = open_log(dir, options, id, &restart)?;
     log.close()?;
     Ok(Some(newest_of(&restart, last)))
