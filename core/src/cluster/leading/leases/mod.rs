@@ -38,6 +38,7 @@ use self::grants::Grants;
 use crate::cluster::consensus::Timing;
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, NodeId};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 
 /// A lease, as the leader grants it.
@@ -101,7 +102,8 @@ impl<C: GroupTypes> Leases<C> {
         let Held { lease, until } = (*self.held.lock())?;
         let (last, last_members) = self.log.ends();
         let last = last.filter(|it| it.leader_id.term == lease.term && it.index >= lease.from)?;
-        (last_members <= lease.from && self.now() < until).then_some((lease, last.index))
+        let has_same_members = last_members <= lease.from || bug!("lease_outlives_members");
+        (has_same_members && self.now() < until).then_some((lease, last.index))
     }
 
     /// Grants a lease to `node`, which has asked for one of this `length`. The lead must have been confirmed since it has asked.
