@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use blockdb::api::remote::Credentials;
+use blockdb::api::remote::identity::split_database;
 use blockdb::api::remote::status::explain;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use tonic_health::pb::HealthCheckRequest;
@@ -13,13 +15,17 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Returns `unavailable` if the server at `url` does not answer, or if one of its health checks fails.
 pub fn check_ready(url: &str, options: &ConnectOptions) -> Result<()> {
+    let (url, database) = split_database(url)?;
     let endpoint = options.security()?.endpoint(url)?;
     let endpoint = endpoint.connect_timeout(ANSWER_WITHIN).timeout(ANSWER_WITHIN);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
     let answer = runtime.block_on(async {
         // The empty name stands for the whole server.
-        HealthClient::new(endpoint.connect_lazy()).check(HealthCheckRequest::default()).await
+        let headers = Credentials::default().meant_for(database);
+        HealthClient::with_interceptor(endpoint.connect_lazy(), headers)
+            .check(HealthCheckRequest::default())
+            .await
     });
     let answer = answer.map_err(|status| Error::new(Code::Unavailable, explain(url, &status).1))?;
     match answer.into_inner().status() {

@@ -35,6 +35,7 @@ impl Ui {
             return Ok(serve(cli.open_files()?, !self.no_open, output)?);
         };
         // Each node of a cluster has the console.
+        let (urls, _) = blockdb::api::remote::identity::split_database(urls)?;
         let url = urls.split(',').next().unwrap_or(urls).trim().trim_end_matches('/');
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let detail =

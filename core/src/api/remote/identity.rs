@@ -4,11 +4,14 @@
 //! The first answer contains the id of the database. Later requests contain this id, and a server with another
 //! database refuses them before it does anything. So this needs no messages of its own. Servers of earlier versions
 //! ignore the header.
+//!
+//! A new client cannot know which of two databases is meant. So its addresses can end with `?database=ID`.
 
 use std::sync::OnceLock;
 
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
+use crate::collection::CollectionId;
 use crate::error::{Error, Result};
 
 /// The header with the id of the database. In a request, [`ANY`] asks for the id. In a response, [`OTHER`] means that
@@ -22,18 +25,35 @@ pub const OTHER: &str = "other";
 /// [`DATABASE`] if it is less than the usual 100.
 pub const STREAMS: &str = "blockdb-streams";
 
+/// Splits `?database=ID` off the end of the addresses.
+pub fn split_database(urls: &str) -> Result<(&str, Option<CollectionId>)> {
+    let Some((urls, id)) = urls.split_once("?database=") else { return Ok((urls, None)) };
+    match CollectionId::parse(id.trim()) {
+        Some(id) => Ok((urls, Some(id))),
+        None => Err(Error::invalid(
+            "invalid id after ?database=: write it after the last address, as `blockdb describe _system` prints it",
+        )),
+    }
+}
+
 /// The database of a client, which all its addresses share.
 #[derive(Debug)]
 pub(super) struct Identity {
     /// The id, and the address that returned it.
     known: OnceLock<(HeaderValue, String)>,
     has_others: bool,
+    /// The id that the addresses name.
+    named: Option<CollectionId>,
 }
 
 impl Identity {
-    /// For a client with several addresses if it `has_others`.
-    pub fn new(has_others: bool) -> Self {
-        Identity { known: OnceLock::new(), has_others }
+    /// For a client with several addresses if it `has_others`. They may have `named` their database.
+    pub fn new(has_others: bool, named: Option<CollectionId>) -> Self {
+        let known = named.map_or_else(OnceLock::new, |id| {
+            let id = HeaderValue::try_from(id.to_string());
+            OnceLock::from((id.expect("an id has only letters, digits and dashes"), String::new()))
+        });
+        Identity { known, has_others, named }
     }
 
     /// Whether the id is known and has to be compared.
@@ -45,7 +65,9 @@ impl Identity {
     pub fn add_to(&self, headers: &mut HeaderMap) {
         match self.known.get() {
             None => headers.insert(DATABASE, HeaderValue::from_static(ANY)),
-            Some((id, _)) if self.has_others => headers.insert(DATABASE, id.clone()),
+            Some((id, _)) if self.has_others || self.named.is_some() => {
+                headers.insert(DATABASE, id.clone())
+            }
             // The database of a single server may be replaced while clients are connected.
             Some(_) => None,
         };
@@ -58,6 +80,11 @@ impl Identity {
             // Another address may have answered first. Its requests are compared from now on.
             let _ = self.known.set((id.clone(), url.to_owned()));
             return Ok(());
+        }
+        if let Some(named) = self.named {
+            return Err(Error::invalid(format!(
+                "{url} has another database than {named}, which the address names; connect to a server of this database"
+            )));
         }
         let first = self.known.get().map_or("another address", |(_, first)| first);
         Err(Error::invalid(format!(

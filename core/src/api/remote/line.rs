@@ -20,7 +20,7 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::api::remote::connections::Connections;
 use crate::api::remote::dialing::Dial;
-use crate::api::remote::identity::Identity;
+use crate::api::remote::identity::{Identity, split_database};
 use crate::api::remote::reads::{Reads, Spread};
 use crate::api::remote::routes::{Destination, Routes};
 use crate::api::remote::security::{Credentials, Security};
@@ -126,8 +126,9 @@ impl Line {
         reads: Option<Reads>,
         security: &Security,
     ) -> Result<Line> {
+        let (urls, named) = split_database(urls)?;
         let has_others = urls.contains(',');
-        let identity = Arc::new(Identity::new(has_others));
+        let identity = Arc::new(Identity::new(has_others, named));
         let connect = |url: &str| {
             Connections::new(url.trim(), timeout, has_others, security, identity.clone())
         };
@@ -138,7 +139,7 @@ impl Line {
 
     /// Prepares connections to a server without an address.
     pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Line> {
-        let identity = Arc::new(Identity::new(false));
+        let identity = Arc::new(Identity::new(false, None));
         let connections = vec![Connections::dialing(&server, identity.clone())];
         let (spread, credentials) = (Spread::new(""), Credentials::default());
         Line::over(connections, identity, spread, timeout, None, credentials, Some(server))

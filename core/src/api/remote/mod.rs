@@ -158,6 +158,7 @@ impl ConnectOptions {
 
     /// Connects to a server, and waits up to the timeout if it is still starting. `urls` may contain several
     /// addresses of one cluster, separated by commas, as in `http://a,b,c`; the first one that answers is used.
+    /// With `?database=ID` at the end, servers of other databases refuse the client.
     /// Errors: `invalid_argument` for an invalid address, or if the addresses belong to different databases;
     /// `unavailable` if no server answers in time.
     pub fn connect(&self, urls: &str) -> Result<Db> {

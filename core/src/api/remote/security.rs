@@ -9,8 +9,10 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
 use crate::access::is_token;
+use crate::api::remote::identity::DATABASE;
 use crate::api::remote::reads::Mark;
 use crate::api::trust::read_bounded;
+use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::text::{decode, decode_pem};
@@ -43,9 +45,18 @@ impl fmt::Debug for Given {
 pub struct Credentials {
     token: Option<MetadataValue<Ascii>>,
     mark: Option<Mark>,
+    database: Option<MetadataValue<Ascii>>,
 }
 
 impl Credentials {
+    /// Names the database that the calls are meant for. Servers of other ones refuse them.
+    pub fn meant_for(self, database: Option<CollectionId>) -> Self {
+        let header = |id: CollectionId| {
+            id.to_string().parse().expect("an id has only letters, digits and dashes")
+        };
+        Credentials { database: database.map(header), ..self }
+    }
+
     /// Adds the headers of reads that any node may answer.
     pub(super) fn reading(self, mark: Mark) -> Self {
         Credentials { mark: Some(mark), ..self }
@@ -62,6 +73,9 @@ impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.token {
             request.metadata_mut().insert("authorization", token.clone());
+        }
+        if let Some(database) = &self.database {
+            request.metadata_mut().insert(DATABASE, database.clone());
         }
         if let Some(mark) = &self.mark {
             mark.add_to(request.metadata_mut());
@@ -144,7 +158,7 @@ impl Security {
             Ok::<_, Error>(Identity::from_pem(certificate, read(vfs, "client key", &key)?))
         });
         Ok(Security {
-            credentials: Credentials { token: credentials.transpose()?, mark: None },
+            credentials: Credentials { token: credentials.transpose()?, ..Credentials::default() },
             authority: authority.transpose()?.map(Certificate::from_pem),
             identity: identity.transpose()?,
         })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use blockdb::api::remote::identity::split_database;
 use blockdb::api::remote::status::explain;
 use blockdb::api::remote::{Credentials, Security, addresses};
 use blockdb::{Code, ConnectOptions, Error, Result};
@@ -96,11 +97,12 @@ fn ask_first<T>(
     within: Duration,
     call: impl AsyncFn(Client) -> Result<Response<T>, Status>,
 ) -> Result<T> {
-    let security = options.security()?;
+    let (security, (urls, database)) = (options.security()?, split_database(urls)?);
+    let credentials = security.credentials().meant_for(database);
     let mut refusal = Error::invalid("no address of a server was given");
     let mut has_answer = false;
     for url in addresses(urls) {
-        let status = match ask_one(&url, &security, within, &call)? {
+        let status = match ask_one(&url, (&security, &credentials), within, &call)? {
             Ok(answer) => return Ok(answer),
             Err(status) => status,
         };
@@ -196,7 +198,7 @@ fn has_majority(status: &StatusResponse) -> bool {
 
 fn ask_one<T>(
     url: &str,
-    security: &Security,
+    (security, credentials): (&Security, &Credentials),
     within: Duration,
     call: &impl AsyncFn(Client) -> Result<Response<T>, Status>,
 ) -> Result<Result<T, Status>> {
@@ -204,7 +206,7 @@ fn ask_one<T>(
     let runtime = runtime.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
     let endpoint = security.endpoint(url)?.connect_timeout(Duration::from_secs(5)).timeout(within);
     let answer = runtime.block_on(async {
-        call(ClusterClient::with_interceptor(endpoint.connect_lazy(), security.credentials())).await
+        call(ClusterClient::with_interceptor(endpoint.connect_lazy(), credentials.clone())).await
     });
     Ok(answer.map(Response::into_inner))
 }

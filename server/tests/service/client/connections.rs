@@ -72,6 +72,8 @@ fn a_client_refuses_an_address_that_has_another_database() {
         db
     };
     let (one, other, later) = (open("one"), open("other"), free_address());
+    let [first_id, second_id] =
+        [&one, &other].map(|db| db.collection("_system").describe().unwrap().id);
     let mut first = whole(&one, ANY_PORT);
     let urls = format!("{},http://{later}", first.url);
     // The second server does not run yet.
@@ -81,6 +83,11 @@ fn a_client_refuses_an_address_that_has_another_database() {
     let refused = Db::connect(&urls).unwrap_err();
     first.stop();
     let failed_over = events.insert(("e-2", doc! {})).unwrap_err();
+    // A new client only reaches the second server.
+    let named = Db::connect(&format!("{urls}?database={first_id}")).unwrap_err();
+    assert!(named.detail().contains("another database"), "{named}");
+    let meant = Db::connect(&format!("{urls}?database={second_id}")).unwrap();
+    assert_eq!(meant.collection("events").count().unwrap(), 0);
     for error in [refused, failed_over] {
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
         assert!(error.detail().contains("different databases"), "{error}");
