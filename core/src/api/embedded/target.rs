@@ -8,7 +8,7 @@ use crate::api::embedded::named;
 use crate::api::embedded::places::{first_after, first_behind};
 use crate::api::engine::{Records, Visit};
 use crate::api::info::BlockInfo;
-use crate::api::place::{LogBound, Span};
+use crate::api::place::{LogBound, Place, Span};
 use crate::api::range::{IntoItem, Keyed};
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
@@ -52,12 +52,30 @@ impl Target<'_> {
         self.database.shard.readers().settled_view(self.name, reach)
     }
 
+    /// [`Target::settled`] for a read that ends at `until`. The records of a prepared transaction get later times and positions than all
+    /// applied entries. So a read that ends within these entries does not wait.
+    fn settled_until(&self, reach: Reach<'_>, until: LogBound) -> Result<View> {
+        if until == LogBound::Open {
+            return self.settled(reach);
+        }
+        self.database.check_open()?;
+        let state = self.database.shard.snapshot();
+        let view = state.by_name(self.name)?;
+        let is_applied = match until {
+            LogBound::Open => false,
+            LogBound::Place(Place::Time(time)) => time.micros() <= state.last_time_us,
+            LogBound::Place(Place::Seq(seq)) | LogBound::Record { seq, .. } => seq < view.end_seq,
+            LogBound::Event(mark) => mark.seq < view.end_seq,
+        };
+        if is_applied { Ok(view.clone()) } else { self.settled(reach) }
+    }
+
     /// Returns the view for reading `reach` in the newest state or at an earlier moment: after the commit of the record
     /// `as_of`, or after all records committed up to its time. Errors: `precondition_failed` if the log has no such record,
     /// and `unavailable` if this node may lack records of that moment.
     pub fn settled_as_of(&self, reach: Reach<'_>, as_of: LogBound) -> Result<View> {
         let horizon = Horizon::of(&self.database.shard, as_of);
-        let newest = self.settled(reach)?;
+        let newest = self.settled_until(reach, as_of)?;
         if as_of == LogBound::Open {
             return Ok(newest);
         }
@@ -317,7 +335,7 @@ impl Target<'_> {
     /// Returns records in sequence order.
     pub fn changes(&self, span: Span) -> Result<Records> {
         let horizon = Horizon::of(&self.database.shard, span.until);
-        let view = self.settled(Reach::Collection)?;
+        let view = self.settled_until(Reach::Collection, span.until)?;
         let from_seq = first_after(self.database, &view, span.after, 0)?;
         let end_seq = first_behind(self.database, &view, span.until, u64::MAX)?;
         horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;

@@ -16,7 +16,6 @@ use crate::host::supervision;
 use crate::limits::PAGE_RECORDS_MAX;
 use crate::proof::{LeafKind, Positions};
 use crate::shard::state::View;
-use crate::shard::two_phase::Reach;
 
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[Offer::generic::<ListErased>()];
@@ -88,7 +87,8 @@ impl Operation for ListErased {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<ErasedPage> {
-        let view = on.on(&self.collection).settled(Reach::Collection)?;
+        // Transactions erase nothing, so the list need not wait for prepared ones.
+        let view = on.on(&self.collection).view()?;
         let (after, until) = (self.after.as_deref(), self.until.as_deref());
         let first_seq = first_after(on.database, &view, LogBound::parse_given(after)?, 0)?;
         let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, messages};
 use crate::groups::messages::hub::{Hub, Replica, if_lost};
@@ -72,7 +73,10 @@ impl Hub {
             let shard = &replica.database.shard;
             let before_us = shard.env.times.now_us().saturating_sub(UNDECIDED_US);
             let mut by_home = BTreeMap::<u32, Vec<TxnId>>::new();
-            for old in shard.participant().prepared().iter().filter(|it| it.since_us < before_us) {
+            let prepared = shard.participant().prepared();
+            let since_us = prepared.iter().map(|it| it.since_us).min().unwrap_or_default();
+            let since = Timestamp::from_micros(since_us);
+            for old in prepared.iter().filter(|it| it.since_us < before_us) {
                 by_home.entry(old.terms.home).or_default().push(old.terms.txn);
             }
             problems.extend(by_home.into_iter().map(|(home, txns)| {
@@ -83,7 +87,7 @@ impl Hub {
                 let advice = if home == 0 { String::new() } else { format!(". {}", if_lost(home)) };
                 format!(
                     "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
-                     {home} can decide: start its nodes{advice}",
+                     {home} can decide: start its nodes{advice}. Meanwhile `export --until {since}` reads the earlier records",
                     txns[0]
                 )
             }));

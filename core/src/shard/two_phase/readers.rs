@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::state::TwoPhase;
 use super::terms::{TxnId, conflict};
 use crate::collection::CollectionId;
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::{Background, patience, quick, supervision};
@@ -227,11 +228,13 @@ impl Readers<'_> {
             let left_us = deadline_us.saturating_sub(self.now_us());
             if left_us == 0 || !self.can_end() {
                 let home = state.two_phase.get(txn).map_or(0, |met| met.terms.home);
+                let applied = Timestamp::from_micros(state.last_time_us);
                 return Err(Error::new(
                     Code::LockTimeout,
                     format!(
                         "the data is being changed by transaction {txn}, which is prepared but not \
-                         decided; group {home} decides it"
+                         decided; group {home} decides it. Reads that end at {applied} do not wait, such as \
+                         `export --until {applied}`"
                     ),
                 ));
             }

@@ -9,7 +9,10 @@ use blockdb::limits::TOMBSTONE_MS;
 use blockdb::shard::commit::requests::{Answer, Mark};
 use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::transaction::locks::LockFigures;
-use blockdb::{Code, Durability, IndexOptions, Result, Transaction, TransactionOptions, doc};
+use blockdb::{
+    Code, Durability, IndexOptions, LogBound, Result, Timestamp, Transaction, TransactionOptions,
+    doc,
+};
 use blockdb_tests::simulation::images::Crash;
 use blockdb_tests::simulation::{Machine, oracle};
 
@@ -66,6 +69,29 @@ fn a_prepared_transaction_outlives_the_log_segment_that_held_it() {
     // After all participants have resolved, the decision has the time of the records.
     assert_eq!(node.participant().decision(terms.txn), Some((Verdict::Commit, landed.time_us)));
     oracle::verify(node.db()).expect("clean");
+}
+
+#[test]
+fn a_read_that_ends_before_a_prepared_transaction_does_not_wait_for_it() {
+    let (node, terms, legs) = alone(13);
+    let digest = node.prepare(&terms, &legs).expect("prepared");
+    let accounts = node.db().collection("accounts");
+    let last = accounts.insert(("later", doc! {})).expect("not locked");
+    let until = |bound: LogBound| accounts.changes(None, bound)?.collect::<Result<Vec<_>>>();
+    let waiting = until(LogBound::Open).expect_err("not decided");
+    assert!(waiting.detail().contains(&format!("--until {}", last.timestamp)), "{waiting}");
+    let after_last = Timestamp::from_micros(last.timestamp.micros() + 1);
+    assert_eq!(until(after_last.into()).expect_err("not decided").code(), Code::LockTimeout);
+    let bounds = [last.timestamp.into(), last.seq.into(), LogBound::from(&last)];
+    let read = || bounds.map(|bound| until(bound).expect("it ends before the transaction"));
+    let before = read();
+    assert!(before.iter().all(|records| records.last() == Some(&last)));
+    assert_eq!(accounts.erasures(LogBound::Open, LogBound::Open).expect("listed").len(), 0);
+
+    let (verdict, time_us) =
+        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
+    assert_eq!(read(), before);
 }
 
 #[test]
