@@ -44,6 +44,8 @@ fn one_node_continues_after_the_others_are_lost_for_good() {
     });
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
     events.insert_many((0..1000).map(|n| (format!("{n:04}"), doc! { "n": n }))).unwrap();
+    let origin = events.origin().unwrap();
+    shell.write("held.checkpoint", events.checkpoint().unwrap());
     (1..=3).for_each(|node| cluster.kill(node));
     let look = |node: u64| {
         let line = format!("blockdb --db node-{node}/data --output json cluster recover");
@@ -57,6 +59,11 @@ fn one_node_continues_after_the_others_are_lost_for_good() {
     let alone = Db::connect(&cluster.url(best)).unwrap().collection("events");
     assert_eq!(alone.count().unwrap(), 1000);
     alone.insert(("after", doc! {})).unwrap();
+    // The log has a new origin, and contains the checkpoint of the old one.
+    assert!(alone.checkpoint().unwrap().starts_with(&format!("{origin}~")));
+    for options in ["", "--against held.checkpoint"] {
+        shell.ok(&format!("blockdb --db {} verify {options}", cluster.url(best)));
+    }
     let status = ask(&cluster.url(best), Question::Status).unwrap();
     assert_eq!(status.nodes.len(), 1);
     // The other old nodes do not form a second cluster with the same data.

@@ -76,7 +76,7 @@ pub(super) fn log_id(position: LogPosition) -> LogId {
 }
 
 /// Converts the position of an entry for the shard.
-fn position(id: LogId) -> LogPosition {
+pub(super) fn position(id: LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
 }
 

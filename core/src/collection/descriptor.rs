@@ -76,7 +76,7 @@ pub struct Descriptor {
     pub id: CollectionId,
     /// The name. It can be used again after the collection was dropped.
     pub name: String,
-    /// The number of earlier logs with this name, from dropped collections. After a restore it is
+    /// The number of earlier logs with this name, from dropped collections. After a restore or a recovery it is
     /// taken from the clock in milliseconds, so that it exceeds the number of all logs that may
     /// have existed since the backup.
     pub predecessors: u64,
@@ -100,6 +100,9 @@ pub struct Descriptor {
     pub holds: Vec<Hold>,
     /// The position of the newest leaf with a postponed erasure that is not complete (`shard/erasure/postponed.rs`).
     pub postponed_seq: Option<u64>,
+    /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/replica/renewal.rs`). It stays
+    /// known when the collection moves.
+    pub recovered_seq: Option<u64>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -220,6 +223,9 @@ impl Descriptor {
         if let Some(seq) = self.postponed_seq {
             object.insert("postponed_erasure", Value::Int(seq as i64));
         }
+        if let Some(seq) = self.recovered_seq {
+            object.insert("recovered", Value::Int(seq as i64));
+        }
         if let Some(tombstone) = &self.tombstone {
             let dropped = Timestamp::from_micros(tombstone.dropped_us);
             object.insert("dropped_at", Value::Timestamp(dropped));
@@ -274,6 +280,7 @@ impl Descriptor {
                 .map_err(|_| malformed("next_index_id"))?,
             holds,
             postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
+            recovered_seq: Some(number(&object, "recovered")?).filter(|seq| *seq > 0),
         })
     }
 

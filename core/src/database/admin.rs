@@ -51,11 +51,10 @@ impl Database {
             return Err(missing);
         }
         check_minimum(0, &settings, is_confirmed(options.changes()))?;
-        let place = state.directory.as_ref().and_then(|directory| directory.places.get(name));
+        let moved = state.directory.as_ref().map_or(0, |directory| directory.logs_of(name));
         let groups = self.all_groups()?;
         let _naming = groups.naming.lock();
-        let predecessors = self.predecessors(&groups, name)?;
-        let predecessors = predecessors.max(place.map_or(0, |place| place.incarnation));
+        let predecessors = self.predecessors(&groups, name)?.max(moved);
         let random = &*self.shard.env.host.random;
         let descriptor = Descriptor {
             id: CollectionId::random(random),
@@ -71,6 +70,7 @@ impl Database {
             next_index_id: 0,
             holds: Vec::new(),
             postponed_seq: None,
+            recovered_seq: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;

@@ -8,18 +8,21 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use crate::collection::SYSTEM_NAME;
+use crate::collection::{Descriptor, SYSTEM_NAME};
 use crate::database::background::Crew;
 use crate::database::others::OtherGroups;
 use crate::database::recovery::SHARD;
 use crate::database::verify::claims::Claims;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
+use crate::ledger::StoredLeaf;
 use crate::shard::Shard;
 use crate::shard::background::restart::{PartOf, RestartPoint};
 use crate::shard::commit::acts::Act;
+use crate::shard::placement::directory::Listing;
 
 /// The folder with the folders of the other groups.
 pub(super) const GROUPS: &str = "groups";
@@ -68,11 +71,24 @@ impl Parent {
         PartOf { database_id: self.shard.env.database_id, group: number }
     }
 
-    /// The number of earlier logs of the system collection of group 0. The other groups of a restored database must not use the
-    /// origins of the original either.
-    pub fn predecessors(&self) -> u64 {
+    /// The number of earlier logs that the system collection of group 0 had when group `number` was added. The other groups of a
+    /// restored database must not use the origins of the original either.
+    pub fn predecessors(&self, number: u32) -> Result<u64> {
         let state = self.shard.snapshot();
-        state.collections[&state.system].descriptor.predecessors
+        let system = &state.collections[&state.system];
+        // Only a recovery changes it while the other groups exist.
+        if system.descriptor.recovered_seq.is_none() {
+            return Ok(system.descriptor.predecessors);
+        }
+        let listings = system.revisions(Listing::group_key(number).as_bytes())?;
+        let added_seq = listings.iter().map(|entry| entry.seq).min().unwrap_or(u64::MAX);
+        let revisions = system.history(system.descriptor.key().as_bytes())?;
+        match revisions.iter().rfind(|leaf| leaf.seq < added_seq).and_then(StoredLeaf::body) {
+            Some(body) => {
+                Ok(Descriptor::from_document(&Document::from_canonical(body)?)?.predecessors)
+            }
+            None => Ok(0),
+        }
     }
 
     /// The signing keys of the database.

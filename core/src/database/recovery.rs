@@ -10,7 +10,7 @@ use crate::database::Options;
 use crate::database::background::Crew;
 use crate::database::backup::restore;
 use crate::database::folder_lock::{is_locked, missing, sync_name, wait_for_lock};
-use crate::database::groups::{Parent, check_part, crew_for, system_name};
+use crate::database::groups::{check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
 use crate::database::opening::clock_doubt;
 use crate::disk::{Vfs, VfsLock};
@@ -123,7 +123,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         Some(_) => shard.sealer.statistics.remove(&shard.env)?,
         None => shard.sealer.statistics.load(&shard.env)?,
     }
-    let predecessors = options.parent.as_ref().map_or(0, Parent::predecessors);
+    let predecessors =
+        options.parent.as_ref().map_or(Ok(0), |it| it.predecessors(options.group))?;
     shard.register(vec![Descriptor { predecessors, ..system_descriptor(database_id, part) }])?;
     let mut descriptors = registry(&shard).map_err(missing_is_corrupt)?;
     restart.describe(&mut descriptors);
@@ -342,6 +343,7 @@ fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descrip
         next_index_id: 0,
         holds: Vec::new(),
         postponed_seq: None,
+        recovered_seq: None,
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Checkpoints signed after the backup are not in the copy, but clients remember them. To avoid contradicting them,
 //! each restored log continues under a new origin, for which nothing was signed yet. Its first leaf names the log it
-//! continues.
+//! continues. A replica that continues without the majority of its group does the same (`replica/renewal.rs`).
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -23,7 +23,16 @@ use crate::shard::placement::directory::retire_groups;
 use crate::shard::state::{ShardState, View};
 
 /// Maximum number of collections whose new incarnation is logged by one entry.
-const COLLECTIONS_OF_ENTRY_MAX: usize = 1_000;
+pub(in crate::shard) const COLLECTIONS_OF_ENTRY_MAX: usize = 1_000;
+
+/// Why a log continues under a new origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::shard) enum Cause {
+    /// The database was restored from a backup.
+    Restore,
+    /// Its group has lost the majority of its replicas.
+    Recovery,
+}
 
 /// A consistent state of all collections. All its records are in blocks.
 #[derive(Debug)]
@@ -50,9 +59,9 @@ pub struct CommonEnd {
 /// How a log began that is not the first one of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beginning {
-    /// By a restore.
+    /// By a restore, or by the recovery of its group.
     Restored {
-        /// The position of the leaf that the restore has added.
+        /// The position of the leaf that has begun it.
         seq: u64,
     },
     /// As a new collection.
@@ -100,6 +109,13 @@ impl Cut {
     }
 }
 
+/// Returns an incarnation for a recovery that is higher than the `known` ones, and than all that the lost replicas can have used. These
+/// have added one per dropped collection, while the clock in milliseconds grows much faster.
+pub fn incarnation_after(known: impl IntoIterator<Item = u64>, now_us: i64) -> u64 {
+    let newest = known.into_iter().max().unwrap_or(1);
+    u64::try_from(now_us / 1000).unwrap_or(0).max(newest.saturating_add(1))
+}
+
 /// Starts the new incarnation of all logs in a restored database, if this is still to be done. If a crash
 /// interrupts it, the next opening completes it.
 pub fn begin_incarnation(shard: &Shard) -> Result<()> {
@@ -134,7 +150,7 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
     // The system collection comes first, because the descriptors of the others are records of it.
     due.sort_by_key(|view| (view.core.id != state.system, view.core.id));
     for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
-        record_incarnations(&act, views, incarnation, &lost)?;
+        record_incarnations(&act, views, incarnation, Cause::Restore, &lost)?;
     }
     // Only now, because the first new leaf of a log has to be its incarnation.
     retire_groups(&act)?;
@@ -186,26 +202,29 @@ fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Result<()> {
     act.shard.commit(Work::Write(batch.finish())).map(drop)
 }
 
-fn record_incarnations(
+/// Begins the new logs of `views` with one entry. All their leaves must be in blocks.
+pub(in crate::shard) fn record_incarnations(
     act: &Act<'_>,
     views: &[&View],
     incarnation: u64,
+    cause: Cause,
     lost: &BTreeMap<CollectionId, Positions>,
 ) -> Result<()> {
     let system = act.shard.env.database_id;
     let mut batch = BatchBuilder::new(act.permit, None);
     batch.part(system);
     for view in views.iter().filter(|view| view.core.id == system) {
-        add_incarnation(&act.shard.env, &mut batch, view, incarnation)?;
+        add_incarnation(&act.shard.env, &mut batch, view, incarnation, cause)?;
     }
     for view in views {
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.predecessors = incarnation - 1;
+        descriptor.recovered_seq = (cause == Cause::Recovery).then_some(view.end_seq);
         act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
     for view in views.iter().filter(|view| view.core.id != system) {
         batch.part(view.core.id);
-        add_incarnation(&act.shard.env, &mut batch, view, incarnation)?;
+        add_incarnation(&act.shard.env, &mut batch, view, incarnation, cause)?;
         if let Some(positions) = lost.get(&view.core.id) {
             add_lost_erasure(&act.shard.env, &mut batch, view, positions)?;
         }
@@ -254,6 +273,7 @@ fn add_incarnation(
     batch: &mut BatchBuilder,
     view: &View,
     incarnation: u64,
+    cause: Cause,
 ) -> Result<()> {
     let root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
     let now_us = env.times.now_us();
@@ -263,6 +283,9 @@ fn add_incarnation(
     object.insert("size", Value::Int(view.end_seq as i64));
     object.insert("root", Value::Binary(root.to_vec()));
     object.insert("restored_at", Value::Timestamp(Timestamp::from_micros(now_us)));
+    if cause == Cause::Recovery {
+        object.insert("cause", Value::String("recovery".to_owned()));
+    }
     add_own_leaf(env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);
     Ok(())
 }

@@ -1,21 +1,18 @@
 //! `cluster`: creates and administers a cluster.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use blockdb::cluster::Member;
 use blockdb::cluster::membership::founding;
-use blockdb::cluster::membership::recovering::{self, Newest, continues};
-use blockdb::{Code, ConnectOptions, Error, Options, Result};
+use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{
-    Others, PEER_ADDRESS_DEFAULT, Question, RecoverGroupRequest, StatusResponse, ask_as,
-    check_address, check_announced, full_status, running_cluster, status_to_json,
+    PEER_ADDRESS_DEFAULT, Question, RecoverGroupRequest, StatusResponse, ask_as, check_address,
+    check_announced, full_status, status_to_json,
 };
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 
-use super::{groups, recover_group};
+use super::{groups, recover_group, recover_node};
 use crate::args::{Cli, DB_DEFAULT};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -84,12 +81,15 @@ Example:
   blockdb --db http://127.0.0.1:7420 cluster recover --group 2
 
 If the cluster has no leader, stop its nodes, and run the first command on each. Run the second one
-on the node with the highest term, or with equal terms on the one with the highest entry.
+on the node with the highest term, or with equal terms on the one with the highest entry. If there
+are further groups, start this node, and let the other remaining ones --rejoin. Then run the command
+with the URL of the cluster, which continues each group from its best replica.
 
 If only a further group has lost its majority, leave the nodes running. The third command shows what
 the group would lose. With --yes, it continues from its best replica.
 
-Writes stored only on lost nodes are gone.")]
+Writes stored only on lost nodes are gone, also erasures and holds. The recovered logs get new
+origins, as after a restore.")]
     Recover {
         /// Recover only this group of the running cluster
         #[arg(long, value_name = "N")]
@@ -97,7 +97,10 @@ Writes stored only on lost nodes are gone.")]
         /// If no replica of the group is left: lose its collections, and free their names
         #[arg(long, requires = "group")]
         give_up: bool,
-        /// Continue. Without --group, no other old node may run afterwards: delete their folders
+        /// Prepare this folder for joining the recovered node, with its replicas of further groups
+        #[arg(long, conflicts_with = "group")]
+        rejoin: bool,
+        /// Continue. The lost nodes must not run any more
         #[arg(long)]
         yes: bool,
     },
@@ -129,11 +132,17 @@ impl Cluster {
             Action::Remove { node } => Question::Remove(*node),
             Action::OfGroups(action) => return action.run(cli, output),
             Action::Leave => return leave(cli, output),
-            &Action::Recover { group: Some(group), give_up: gives_up, yes: confirmed } => {
+            &Action::Recover { group: Some(group), give_up: gives_up, yes: confirmed, .. } => {
                 let request = RecoverGroupRequest { group, confirmed, gives_up };
                 return recover_group::run(request, cli, output);
             }
-            Action::Recover { yes, .. } => return recover(*yes, cli, output),
+            Action::Recover { rejoin: true, yes, .. } => {
+                return recover_node::rejoin(*yes, cli, output);
+            }
+            Action::Recover { yes, .. } if cli.url().is_some() => {
+                return recover_group::run_for_waiting(*yes, cli, output);
+            }
+            Action::Recover { yes, .. } => return recover_node::run(*yes, cli, output),
         };
         let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
         if question == Question::Drain && urls.contains(',') {
@@ -192,7 +201,7 @@ pub(super) fn urls_of(cli: &Cli) -> Result<String> {
 }
 
 /// Returns the URL of the server at `address`. It uses TLS if an authority was given.
-fn url_of(cli: &Cli, address: &str) -> String {
+pub(super) fn url_of(cli: &Cli, address: &str) -> String {
     let has_authority =
         std::env::var_os("BLOCKDB_CA").is_some_and(|authority| !authority.is_empty());
     let has_tls = cli.ca.is_some() || has_authority;
@@ -228,108 +237,6 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     note(output.format(), &text);
     Ok(())
-}
-
-/// Shows the last entry of a stopped node, or lets the node continue alone.
-fn recover(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
-    if cli.url().is_some() {
-        let detail = "`cluster recover` needs the folder of a stopped node; for one group of a running cluster, add --group N";
-        return Err(Error::invalid(detail).into());
-    }
-    let (dir, options) = (cli.folder()?, cli.writing()?);
-    let Newest { term, entry, node } = recovering::newest(dir, &options)?;
-    let groups = recovering::newest_of_groups(dir, &options)?;
-    let silent = refuse_running(cli, dir, &options)?;
-    if !silent.is_empty() {
-        let text = format!(
-            "{} did not answer, and may run although this machine cannot reach them: recover the cluster only if their machines \
-             are lost for good",
-            silent.join(" and ")
-        );
-        note(output.format(), &text);
-    }
-    if yes {
-        recovering::continue_alone(dir, &options)?;
-    }
-    if output.is_json() {
-        let end_of = |(group, end): (&u32, &Option<Newest>)| json!({ "group": group, "term": end.map(|it| it.term), "entry": end.map(|it| it.entry) });
-        let groups: Vec<Value> = groups.iter().map(end_of).collect();
-        let found = json!({ "node": node, "term": term, "entry": entry, "groups": groups });
-        return Ok(output.object(&found)?);
-    }
-    if !yes && !groups.is_empty() {
-        return compare_groups(Newest { term, entry, node }, &groups, output);
-    }
-    let shown = dir.display();
-    output.line(&match yes {
-        true => format!(
-            "node {node} continues alone with everything up to term {term}, entry {entry}. Start it with `blockdb --db {shown} \
-             serve`. Delete the folders of all other old nodes, then let these nodes join again"
-        ),
-        false => format!(
-            "node {node} has everything up to term {term}, entry {entry}. If no other remaining node has a higher term, or a \
-             higher entry of the same term, run this again with --yes"
-        ),
-    })?;
-    Ok(())
-}
-
-/// Shows the end of each group's log. Group 0 alone says nothing about the others, because each has a log of its own.
-fn compare_groups(
-    root: Newest,
-    groups: &BTreeMap<u32, Option<Newest>>,
-    output: &mut Output,
-) -> Outcome {
-    let all =
-        std::iter::once((0, Some(root))).chain(groups.iter().map(|(group, end)| (*group, *end)));
-    let row = |(group, end): (u32, Option<Newest>)| match end {
-        Some(end) => vec![group.to_string(), end.term.to_string(), end.entry.to_string()],
-        None => vec![group.to_string(), "no replica".to_owned(), String::new()],
-    };
-    output.rows(&["group", "term", "entry"], all.map(row).collect())?;
-    let node = root.node;
-    output.line(&match groups.values().all(Option::is_some) {
-        false => format!(
-            "node {node} cannot continue alone, because it lacks a group: use a node with replicas of all groups, or restore a backup"
-        ),
-        true => format!(
-            "compare each group with the other remaining nodes. With --yes, node {node} continues with these entries. It loses the \
-             later writes of each group in which another node has a higher term, or a higher entry of the same term. Transactions \
-             over several groups can then be incomplete"
-        ),
-    })?;
-    Ok(())
-}
-
-/// Fails if the cluster of the node in `dir` still has a majority. Another cluster with the same data and keys would accept
-/// writes at the same time. Returns the members that did not answer.
-fn refuse_running(cli: &Cli, dir: &Path, options: &Options) -> Result<Vec<String>> {
-    let (own, others) = founding::others(options, dir)?;
-    let urls: Vec<String> = others.iter().map(|address| url_of(cli, address)).collect();
-    // Nodes of earlier versions show the secret id.
-    let is_own = |cluster: &[u8]| [own.shown(), own.group].iter().any(|own| cluster == own);
-    // This node may have learned at its last start that a newer cluster continues its own.
-    let is_continued = founding::is_continued(options, dir)?;
-    let is_related = |cluster: &[u8]| {
-        let found = <[u8; 16]>::try_from(cluster).unwrap_or_default();
-        is_continued || is_own(cluster) || continues(found, own.shown())
-    };
-    let status = match running_cluster(is_related, &urls, &cli.connect_options()?)? {
-        Others::Running(status) => status,
-        Others::Silent(silent) => return Ok(silent),
-    };
-    let (node, leader, shown) = (own.node, status.leader, dir.display());
-    let is_member = is_own(&status.cluster) && status.nodes.iter().any(|it| it.node == node);
-    let advice = match is_member {
-        true => format!("start node {node} with `blockdb --db {shown} serve`"),
-        false => format!(
-            "node {node} does not belong to it any more: delete the folder {shown}. To use the machine again, let it join with \
-             `blockdb --db {shown} serve --join ADDRESS`"
-        ),
-    };
-    Err(Error::invalid(format!(
-        "the cluster need not be recovered, because node {leader} leads it and most voters run: {advice}"
-    )))
 }
 
 impl Init {

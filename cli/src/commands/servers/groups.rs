@@ -183,6 +183,13 @@ pub fn move_collection(cli: &Cli, name: &str, to: u32, format: Format) -> Result
     Asked::new(cli, format)?.move_collection(name, Some(to), &Patience { no_wait: false }).map(drop)
 }
 
+/// Returns the groups that wait for their recovery, after that of group 0.
+pub fn waiting(cli: &Cli, format: Format) -> Result<Vec<u32>> {
+    let status = Asked::new(cli, format)?.send(&Order::Show(None))?;
+    let waiting = status.groups.iter().filter(|it| it.is_recovering && it.voters.is_empty());
+    Ok(waiting.map(|it| it.group).collect())
+}
+
 /// Waits until the recovery of a group has ended.
 pub fn await_recovery(cli: &Cli, group: u32, format: Format) -> Result<()> {
     let asked = Asked::new(cli, format)?;

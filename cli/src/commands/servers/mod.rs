@@ -5,5 +5,6 @@ pub mod dev;
 pub mod groups;
 pub mod health;
 mod recover_group;
+mod recover_node;
 pub mod serve;
 pub mod ui;

@@ -1,6 +1,6 @@
-//! `cluster recover --group`: continues one group of a running cluster that has lost its majority.
+//! `cluster recover` on a running cluster: continues further groups that have lost their majority.
 
-use blockdb::Timestamp;
+use blockdb::{Code, Error, Timestamp};
 use blockdb_server::node::cluster::{RecoverGroupRequest, RecoverGroupResponse, recover_group};
 use serde_json::{Value, json};
 
@@ -28,6 +28,59 @@ pub fn run(request: RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Outc
     }
 }
 
+/// Recovers all groups that wait after the recovery of group 0, or shows what they would lose.
+pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outcome {
+    let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
+    let waiting = groups::waiting(cli, output.format())?;
+    if waiting.is_empty() {
+        let detail = "no group waits for its recovery. For one that has lost its majority, add --group N. For the whole cluster, \
+                      name the folder of a stopped node";
+        return Err(Error::invalid(detail).into());
+    }
+    let (mut recovered, mut lost) = (Vec::new(), Vec::new());
+    for group in waiting {
+        let mut request = RecoverGroupRequest { group, confirmed: false, gives_up: false };
+        let mut loss = recover_group(&urls, request, &options)?;
+        if loss.node.is_none() {
+            lost.push(group.to_string());
+        } else if confirmed {
+            request.confirmed = true;
+            loss = recover_group(&urls, request, &options)?;
+            recovered.push(group);
+        }
+        if output.is_json() {
+            output.object(&to_json(&request, &loss))?;
+        } else {
+            output.line(&format!("Group {group}:"))?;
+            print_loss(group, &loss, output)?;
+        }
+        output.flush()?;
+    }
+    if confirmed && !lost.is_empty() {
+        // The others may need this group to end a move or a transaction, so this does not wait for them.
+        let detail = format!(
+            "no running node has a replica of group {}: let one rejoin that has, or run `cluster recover --group N --give-up \
+             --yes`. The recovery of all other groups has begun",
+            lost.join(", ")
+        );
+        return Err(Error::new(Code::PreconditionFailed, detail).into());
+    }
+    for group in recovered {
+        groups::await_recovery(cli, group, output.format())?;
+    }
+    if !output.is_json() {
+        output.line(match (confirmed, lost.is_empty()) {
+            (true, _) => "All groups take writes again, and get new replicas.",
+            (false, true) => "If all remaining nodes have rejoined, run this again with --yes.",
+            (false, false) => {
+                "If all remaining nodes have rejoined, give up each group without a replica with --group N --give-up --yes. Then \
+                 run this again with --yes."
+            }
+        })?;
+    }
+    Ok(())
+}
+
 fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> Outcome {
     let replicas = loss.replicas.iter().map(|it| match it.term.zip(it.entry) {
         Some((term, entry)) => vec![it.node.to_string(), term.to_string(), entry.to_string()],
@@ -44,7 +97,8 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
     output.line(&match loss.node {
         Some(node) => format!(
             "The best replica is that of node {node}. It has the writes until {}. Later ones that only the other nodes have \
-             are lost, even if they were acknowledged. Erasures, holds, drops and settings since then are undone: repeat them.",
+             are lost, even if they were acknowledged. Erasures, holds, drops and settings since then are undone: repeat them. \
+             Transactions over several groups can be incomplete. The logs of the group get new origins, as after a restore.",
             Timestamp::from_micros(loss.time_us)
         ),
         None => format!("No running node has a replica of group {group}. All its collections are lost."),

@@ -1,16 +1,19 @@
-//! Tests that one group continues after the loss of its majority, while the others go on.
+//! Tests that groups continue after the loss of their majority: one while the others go on, or all together with group 0.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Code, Db, doc};
-use blockdb_server::node::cluster::{GroupsResponse, RecoverGroupRequest, recover_group};
+use blockdb_server::node::cluster::{
+    GroupsResponse, Question, RecoverGroupRequest, ask, recover_group,
+};
 use serde_json::{Value, json};
 
 use super::Stage;
 use super::light::join_as;
+use crate::shell::cluster::free_ports;
 
 /// Five nodes. The nodes 1 to 3 have the groups 1 and 2, with the collections `b` and `c`.
-fn five_nodes() -> Stage {
+pub(super) fn five_nodes() -> Stage {
     let mut stage = Stage::start(&["a", "b", "c"]).replacing_after(0);
     join_as(&mut stage.cluster, "voter");
     join_as(&mut stage.cluster, "voter");
@@ -22,7 +25,7 @@ fn is_complete(status: &GroupsResponse) -> bool {
     status.groups.iter().all(|group| group.is_complete)
 }
 
-fn recover(stage: &Stage, arguments: &str) -> Value {
+pub(super) fn recover(stage: &Stage, arguments: &str) -> Value {
     serde_json::from_str(&stage.ok(&format!("--output json cluster recover {arguments}"))).unwrap()
 }
 
@@ -50,6 +53,10 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
     stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
     stage.cluster.kill(1);
     stage.await_groups(|status| status.groups[1].silent == [1, 2]);
+    // A leader counts on a silent replica for some seconds.
+    for group in [1, 2] {
+        stage.await_groups(|_| stage.run(&format!("cluster recover --group {group}")).status == 0);
+    }
     let refused = stage.run("cluster remove 1");
     assert!(refused.stderr.contains("cluster recover --group"), "{refused:?}");
 
@@ -140,6 +147,7 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
             stage.run("cluster recover --group 3 --yes").stderr.contains("--give-up")
         });
         let shown = recover(&stage, "--group 3 --give-up --yes");
+        assert!(db.collection("_system.3").origin().unwrap().contains("/_system.3~"));
         assert_eq!(shown["collections"], json!([{ "name": "home", "records": null }]));
     });
     let kept = db.collection("other").count().unwrap();
@@ -174,4 +182,46 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     assert_ne!(stage.run("cluster recover --group 3 --give-up --yes").status, 0);
     recover(&stage, "--group 3 --yes");
     assert!(stage.db.collection("d").get("k").unwrap().is_some());
+}
+
+#[test]
+fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_replica() {
+    let mut stage = Stage::start(&["a", "b", "c"]);
+    stage.await_groups(|status| is_complete(status) && status.places.is_empty());
+    // Node 2 misses the records of `b`, and that `a` leaves group 0.
+    stage.cluster.kill(2);
+    stage.await_groups(|status| status.groups.iter().all(|it| ![0, 2].contains(&it.leader)));
+    let records = (0..200).map(|number| (format!("k{number}"), doc! {}));
+    stage.db.collection("b").insert_many(records).unwrap();
+    stage.ok("cluster move a --to 2");
+    [1, 3].into_iter().for_each(|node| stage.cluster.kill(node));
+    let offline = |stage: &Stage, node: u64, options: &str| {
+        stage.shell.run(&format!("blockdb --db node-{node}/data cluster recover {options}"))
+    };
+    let shown = offline(&stage, 2, "");
+    assert!(["erasures", "holds", "transactions"].iter().all(|it| shown.stderr.contains(it)));
+    let refused = offline(&stage, 3, "--rejoin");
+    assert!(refused.stderr.contains("no recovered node answers"), "{refused:?}");
+    let said = offline(&stage, 2, "--yes");
+    assert!(said.status == 0 && said.stdout.contains("--rejoin"), "{said:?}");
+
+    stage.cluster.start_node(2);
+    stage.await_groups(|status| status.problems.iter().any(|it| it.contains("waits for its")));
+    let said = offline(&stage, 3, "--rejoin");
+    assert_eq!(said.status, 0, "{said:?}");
+    let seed = ask(&stage.cluster.url(2), Question::Status).unwrap().nodes.remove(0).peer_address;
+    stage.cluster.start_node_with(3, &["--join", &seed, "--peer-listen", &free_ports(1)[0]]);
+    let status = stage.await_groups(|status| status.groups[0].voters.len() == 2);
+    let best = format!("of node {}", status.groups[0].voters[1]);
+    stage.await_groups(|_| stage.run("cluster recover").stdout.contains(&best));
+    stage.ok("cluster recover --yes");
+
+    assert_eq!(stage.db.collection("b").count().unwrap(), 200);
+    assert_eq!(names(&stage.db), ["a", "b", "c"]);
+    assert!(stage.db.collection("a").origin().unwrap().contains("/a~"));
+    // Group 2 has deleted its copy of `a`, and knows the stamps of the forgotten move.
+    stage.ok("cluster move a --to 2");
+    stage.await_groups(is_complete);
+    stage.verify();
+    assert_eq!(restored(&stage).collection("b").count().unwrap(), 200);
 }

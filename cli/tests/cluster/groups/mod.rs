@@ -8,6 +8,7 @@ mod light;
 mod losing;
 mod moving;
 mod nodes;
+mod origins;
 mod retention;
 mod scenarios;
 mod subjects;

@@ -134,7 +134,7 @@ fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
     let ends = serde_json::from_str::<serde_json::Value>(&shown).unwrap()["groups"].clone();
     assert!([0, 1].iter().all(|&at| ends[at]["group"] == at + 1 && ends[at]["entry"].is_u64()));
     let shown = stage.shell.ok("blockdb --db node-2/data --output table cluster recover");
-    assert!(shown.contains("compare each group"), "{shown}");
+    assert!(shown.contains("higher term in group 0"), "{shown}");
     assert!(
         stage
             .shell
@@ -142,6 +142,8 @@ fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
             .contains("continues alone")
     );
     stage.cluster.start_node(2);
+    stage.await_groups(|status| status.groups[0].leader == 2);
+    stage.ok("cluster recover --yes");
     let alone = Db::connect(&stage.cluster.url(2)).unwrap();
     transfer(&alone, 2);
     for bank in BANKS {

@@ -130,11 +130,7 @@ impl ReceivingFolder {
         let (vfs, dir) = (&*self.options.host.vfs, &self.dir);
         mark(vfs, dir, &self.before)?;
         make_folders(vfs, dir, &FOLDERS)?;
-        let restart = RestartPoint::path(dir, SHARD);
-        let removed = found(vfs.unlink(&restart));
-        // Without this sync, a power loss could bring back the restart point, but not the ledgers that it names.
-        let synced = removed.and_then(|_| vfs.sync_dir(restart.parent().unwrap_or(dir)));
-        synced.during("remove", &restart)?;
+        remove_restart_point(vfs, dir)?;
         let log = self.before.1.member.is_none().then(|| log_folder(dir));
         // The token may be the only one of an administrator, and no other node has it.
         let token = administrator::file_in(dir);
@@ -144,6 +140,22 @@ impl ReceivingFolder {
         make_folders(vfs, dir, &FOLDERS)?;
         Ok(Taking { folder: self, open: None, restart: None })
     }
+}
+
+/// Turns the folder of a node into that of a new node whose copy was interrupted. The next copy replaces its replica of group 0, and
+/// keeps those of further groups. The caller must hold the lock of the folder.
+pub(in crate::cluster) fn forget_node(options: &Options, dir: &Path) -> Result<()> {
+    let vfs = &*options.host.vfs;
+    mark(vfs, dir, &(CollectionId::random(&*options.host.random), RestartPoint::default()))?;
+    remove_restart_point(vfs, dir)
+}
+
+fn remove_restart_point(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let restart = RestartPoint::path(dir, SHARD);
+    let removed = found(vfs.unlink(&restart));
+    // Without this sync, a power loss could bring back the restart point, but not the ledgers that it names.
+    let synced = removed.and_then(|_| vfs.sync_dir(restart.parent().unwrap_or(dir)));
+    synced.during("remove", &restart)
 }
 
 /// Stores the mark of a folder with an incomplete copy.

@@ -41,6 +41,19 @@ impl LogReader {
         self.shared.group.state.lock().last_unneeded()
     }
 
+    /// Calls `each` for all existing entries from `first` on.
+    pub(in crate::cluster) fn each_from(
+        &self,
+        first: u64,
+        mut each: impl FnMut(Entry) -> Result<()>,
+    ) -> Result<()> {
+        let mut walk = Walk::new(self, first..);
+        while let Some(entry) = walk.next()? {
+            each(entry)?;
+        }
+        Ok(())
+    }
+
     /// Returns all existing entries in a range.
     fn all(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>> {
         self.shared.read(bounds(range), usize::MAX, |_| Ok(()))

@@ -13,6 +13,10 @@ use crate::error::{Code, Error, Result};
 /// Size of the file in bytes, at most.
 const BYTES_MAX: usize = 64;
 
+/// The advice for the folder of a remaining node after a recovery.
+pub const KEEP_GROUPS: &str = "If the cluster has further groups, this folder may have the best replica of one, so keep it, and run \
+                               `cluster recover --rejoin` on it when the recovered node runs";
+
 /// Why a node must not run any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
@@ -69,8 +73,9 @@ impl Ended {
             ),
             Ended::Continued => Error::invalid(format!(
                 "a newer cluster continues the database of node {node}, because `blockdb cluster recover` was run for another \
-                 node. The newer cluster lacks writes that only old nodes have: if you need them, keep a copy of the folder. Then \
-                 {rejoin}. If all nodes of the newer cluster are lost, continue with `blockdb --db {dir} cluster recover`"
+                 node. The newer cluster lacks writes that only old nodes have: if you need them, keep a copy of the folder. \
+                 {KEEP_GROUPS}. Otherwise {rejoin}. If all nodes of the newer cluster are lost, continue with \
+                 `blockdb --db {dir} cluster recover`"
             )),
         }
     }

@@ -1,9 +1,12 @@
 //! Lets one node continue alone after more than half of the voters are permanently lost.
 //!
 //! Normally only a majority can change the members. So this module writes the change directly to the log of the stopped
-//! node: an entry that names this node as the only voter. After its next start the node elects itself and applies
-//! everything in its log. Writes that only the lost nodes had stored are lost. The cluster gets a new id, so that lost
-//! nodes that return are rejected.
+//! node (`alone.rs`): an entry that names this node as the only voter. After its next start the node elects itself.
+//! Writes that only the lost nodes had stored are lost, so all logs get new origins (`shard/replica/renewal.rs`). The
+//! cluster gets a new id, so that lost nodes that return are rejected.
+//!
+//! This concerns group 0. The best replica of a further group can be on any remaining node. So these nodes rejoin with their
+//! replicas, and the groups wait until an operator recovers them (`groups/recovery`).
 //!
 //! The new id also shows which cluster it continues. So old nodes that start again with their old folders see that their
 //! database has a newer cluster, and stop (`peer/recalling.rs`). An id has 4 random bytes that stay the same, the number
@@ -13,17 +16,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::ended::Ended;
-use super::founding::open_stopped_log;
-use crate::cluster::data::receiving::replaced;
+use super::alone::Alone;
+use super::ended::{Ended, KEEP_GROUPS};
+use super::founding::{is_member, open_stopped_log};
+use super::joining::keep_number;
+use crate::cluster::data::receiving::{forget_node, replaced};
 use crate::cluster::log::encoding::membership_of;
 use crate::cluster::log::raft_log::RaftLog;
-use crate::cluster::types::{Entry, LogId, Member, Membership, NodeId, Payload};
+use crate::cluster::types::{LogId, Member, Membership, NodeId};
 use crate::collection::CollectionId;
 use crate::database::{Options, group_dir, recovery};
 use crate::error::{Code, Error, Result};
 use crate::shard::background::restart::RestartPoint;
-use crate::shard::replica::member;
+use crate::shard::incarnation::incarnation_after;
+use crate::shard::placement::directory::{Directory, suspend_groups};
+use crate::shard::replica::member::{self, Identity};
+use crate::shard::replica::renewal::renew_logs;
 
 /// End of a stopped node's log. Among several nodes, the greatest value belongs to the node with the most complete log:
 /// it has the highest term, and among equal terms the highest entry.
@@ -84,49 +92,54 @@ pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, O
     load(dir, options)?.1.groups.iter().copied().map(end_of).collect()
 }
 
-/// Makes the stopped node in `dir` the only voter of its cluster, in all groups. Returns the end of its log of group 0. Fails if the
-/// node lacks a replica of a group.
+/// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. Returns the end of its log before that.
 pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
-    let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
-    let (_, restart) = load(dir, options)?;
-    let cluster = restart.member.as_ref().ok_or_else(no_node)?.identity.group;
-    let cluster = next_group(cluster, options.host.random.array());
-    let of_group = |group: &u32| (group_dir(dir, *group), options.clone().of_group(*group));
-    for (group, (dir, options)) in restart.groups.iter().map(|group| (group, of_group(group))) {
-        load(&dir, &options).map_err(|error| {
-            Error::invalid(format!(
-                "this node has no complete replica of group {group}, so it cannot continue the database alone: use a node with \
-                 replicas of all groups, or restore a backup ({})",
-                error.detail()
-            ))
-        })?;
-    }
-    // Group 0 comes last. After a crash before it, the command can be repeated.
-    for (dir, options) in restart.groups.iter().map(of_group) {
-        continue_group(&dir, &options, cluster)?;
-    }
-    continue_group(dir, options, cluster)
+    let (found, before) = (newest(dir, options)?, begin_cluster(dir, options)?);
+    let own = before.get_node(&found.node).cloned().ok_or_else(|| removed(found.node, dir))?;
+    Alone::change(dir, options, |alone| {
+        let (database, state) = (&alone.database, alone.database.shard.snapshot());
+        let directory = state.directory.clone().unwrap_or_default();
+        let known = state.collections.values().map(|view| view.descriptor.incarnation());
+        let now_us = options.host.clock.wall_us();
+        let incarnation = incarnation_after(known.chain(directory.incarnations()), now_us);
+        renew_logs(&database.shard, incarnation, &directory)?;
+        suspend_groups(&database.shard, incarnation)?;
+        // The ids of the old replicas contain these numbers.
+        for (number, member) in before.nodes() {
+            keep_number(database, *number, member.clone())?;
+        }
+        Ended::remove(&*options.host.vfs, dir)?;
+        // The members come last. After a crash before them, the node cannot lead, and the command can be repeated.
+        alone.set_members(only(found.node, own)?)
+    })?;
+    Ok(found)
 }
 
-/// Makes a replica the only voter of its group, in the cluster with the id `cluster`.
-fn continue_group(dir: &Path, options: &Options, cluster: [u8; 16]) -> Result<Newest> {
+/// Gives the stopped node in `dir` the id of a new cluster, so that the old nodes refuse its new entries. Returns the old members.
+fn begin_cluster(dir: &Path, options: &Options) -> Result<Membership> {
     let vfs = &*options.host.vfs;
+    let _lock = recovery::take_lock(vfs, dir, false)?;
     let (id, mut restart) = load(dir, options)?;
-    let (log, last) = open_log(dir, options, id, &restart)?;
-    let found = newest_of(&restart, last);
     let member = restart.member.as_mut().ok_or_else(no_node)?;
-    let own = membership_of(&member.members.bytes)?.get_node(&found.node).cloned();
-    let own = own.ok_or_else(|| removed(found.node, dir))?;
-    // Store the new id first. If a crash follows, the node belongs to a cluster without other nodes, and the command
-    // can be repeated.
-    member.identity.group = cluster;
+    let members = membership_of(&member.members.bytes)?;
+    if members.get_node(&member.identity.node).is_none() {
+        return Err(removed(member.identity.node, dir));
+    }
+    member.identity.group = next_group(member.identity.group, options.host.random.array());
     restart.store(vfs, dir, id, recovery::SHARD)?;
-    let entry_id = LogId::new_term_index(last.leader_id.term, last.index + 1);
-    let entry = Entry { log_id: entry_id, payload: Payload::Membership(only(found.node, own)?) };
-    log.store()?.add(vec![entry])?;
-    log.close()?;
+    Ok(members)
+}
+
+/// Prepares the folder of a stopped node for joining the cluster that continues its own. It gives up its replica of group 0, and keeps
+/// those of further groups.
+pub fn prepare_to_rejoin(dir: &Path, options: &Options) -> Result<()> {
+    let vfs = &*options.host.vfs;
+    let _lock = recovery::take_lock(vfs, dir, false)?;
+    if !is_member(options, dir)? {
+        return Err(no_node());
+    }
     Ended::remove(vfs, dir)?;
-    Ok(found)
+    forget_node(options, dir)
 }
 
 /// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
@@ -141,19 +154,25 @@ pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>
     Ok(Some(newest_of(&restart, last)))
 }
 
-/// Makes the stopped replica of a further group in `dir` its only voter, with the new id `successor` and the addresses `own`.
-pub fn succeed(dir: &Path, options: &Options, successor: NodeId, own: Member) -> Result<()> {
+/// Makes the stopped replica of a further group in `dir` its only voter, with the identity `successor` and the addresses `own`. Its logs
+/// get the number `incarnation`.
+pub fn succeed(
+    dir: &Path,
+    options: &Options,
+    (successor, own): (Identity, Member),
+    incarnation: u64,
+    directory: &Directory,
+) -> Result<()> {
+    Alone::change(dir, options, |alone| {
+        alone.set_members(only(successor.node, own)?)?;
+        renew_logs(&alone.database.shard, incarnation, directory)
+    })?;
     let vfs = &*options.host.vfs;
     let _lock = recovery::take_lock(vfs, dir, false)?;
     let (id, mut restart) = RestartPoint::load(vfs, dir, recovery::SHARD)?.ok_or_else(no_node)?;
-    let (log, last) = open_log(dir, options, id, &restart)?;
-    let log_id = LogId::new_term_index(last.leader_id.term, last.index + 1);
-    log.store()?
-        .add(vec![Entry { log_id, payload: Payload::Membership(only(successor, own)?) }])?;
-    log.close()?;
     Ended::remove(vfs, dir)?;
-    // The id comes last. After a crash before it, all of this is repeated.
-    restart.member.as_mut().ok_or_else(no_node)?.identity.node = successor;
+    // The identity comes last. After a crash before it, all of this is repeated.
+    restart.member.as_mut().ok_or_else(no_node)?.identity = successor;
     restart.store(vfs, dir, id, recovery::SHARD)
 }
 
@@ -184,7 +203,7 @@ fn load(dir: &Path, options: &Options) -> Result<(CollectionId, RestartPoint)> {
             }
             Some(_) if found.1.is_light => Err(Error::invalid(format!(
                 "{} belongs to a light node, which lacks the collections of group 0: use the folder of a voter, or restore \
-                 a backup",
+                 a backup. {KEEP_GROUPS}",
                 dir.display()
             ))),
             Some(_) => Ok(found),
@@ -216,8 +235,9 @@ fn incomplete(dir: &Path, before: Option<&member::Member>) -> Result<Error> {
     let dir = dir.display();
     Ok(Error::invalid(format!(
         "{dir} has incomplete data, because the process of its node ended while it copied the data of another one. Run \
-         `blockdb cluster recover` with the folder of another node that is left.{others} When that node runs, delete \
-         {dir} and join with `blockdb --db {dir} serve --join ADDRESS`. If no other node is left, restore a backup"
+         `blockdb cluster recover` with the folder of another node that is left.{others} {KEEP_GROUPS}. Otherwise delete \
+         {dir} when that node runs, and join with `blockdb --db {dir} serve --join ADDRESS`. If no other node is left, restore \
+         a backup"
     )))
 }
 

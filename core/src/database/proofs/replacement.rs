@@ -83,8 +83,11 @@ impl Database {
     /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
     /// has them, also after a move. `None` if it does not.
     fn find_beginning(&self, view: &View) -> Result<Option<Beginning>> {
-        let state = self.key_shard().snapshot();
         let own = &view.descriptor;
+        if let Some(seq) = own.recovered_seq {
+            return Ok(Some(Beginning::Restored { seq }));
+        }
+        let state = self.key_shard().snapshot();
         let revisions = state.collections[&state.system].history(own.key().as_bytes())?;
         for (place, revision) in revisions.into_iter().enumerate() {
             let Slot::Live { body, .. } = revision.slot else { continue };

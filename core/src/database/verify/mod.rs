@@ -30,6 +30,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use crate::collection::Status;
 use crate::database::Database;
 use crate::database::verify::claims::{Claims, Held, is_other_log};
 use crate::database::verify::signatures::KnownKeys;
@@ -224,6 +225,13 @@ impl Database {
                     Some(false) => {}
                 }
             }
+            // After a move, this group does not know the origins from before a recovery.
+            let has_replaced = |view: &&View| {
+                view.descriptor.recovered_seq.is_some()
+                    && view.descriptor.status == Status::Live
+                    && run.keys.origin(view).is_some_and(|own| is_other_log(&own, origin))
+            };
+            let found = found.or_else(|| own().find(has_replaced));
             if found.is_none() && run.keys.unreadable {
                 // The damage of the keys is already a fault.
                 report.not_checked.push(format!("anything else: no log {origin:?} was found"));

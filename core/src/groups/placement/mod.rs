@@ -8,4 +8,5 @@ pub(super) mod places;
 pub mod plan;
 pub mod replicas;
 pub(super) mod steward;
+mod strays;
 pub(super) mod survey;

@@ -189,6 +189,16 @@ impl Hub {
         Ok(self.try_call(moving.from, &Size { id })?.saturating_sub(copied))
     }
 
+    /// Gives up a move in its target. Returns false if it is too late.
+    fn withdraw(self: &Arc<Self>, order: Order, moving: Move) -> Result<bool> {
+        let may_be_skipped = moving.phase == Phase::Withdrawing && moving.to != 0;
+        match self.try_call(moving.to, &Withdraw { order }) {
+            // Before the switch, the target cannot have taken over. It deletes its copy when it runs again (`strays.rs`).
+            Err(error) if may_be_skipped && error.code() == Code::Unavailable => Ok(true),
+            withdrawn => withdrawn,
+        }
+    }
+
     /// Returns the next state of the place, if the phase has ended.
     fn step(self: &Arc<Self>, place: &Placement, moving: Move) -> Result<Option<Placement>> {
         let (Move { from, to, phase }, order) =
@@ -216,7 +226,7 @@ impl Hub {
                 self.try_call(from, &Forget { order })?;
                 Some(Placement { moving: None, ..place.clone() })
             }
-            Phase::Cancelling | Phase::Withdrawing if self.try_call(to, &Withdraw { order })? => {
+            Phase::Cancelling | Phase::Withdrawing if self.withdraw(order, moving)? => {
                 self.try_call(from, &Resume { order })?;
                 Some(Placement { moving: None, ..place.clone() })
             }

@@ -127,7 +127,6 @@ impl Hub {
             let detail = format!("group {group} is being recovered; try again in a moment");
             return Err(Error::new(Code::Conflict, detail));
         }
-        // A move can only be given up with the help of its target.
         self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
         check_indexes(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
@@ -168,6 +167,11 @@ impl Hub {
                 format!("collection {name:?} is not being copied to another group"),
             )
         };
+        let switching = place.as_ref().filter(|it| it.is_switching()).and_then(|it| it.moving);
+        if let Some(Move { to, .. }) = switching.filter(|it| it.to != 0) {
+            let reason = format!("only group {to} knows whether it has taken over");
+            return Err(is_late().note(format!("{reason}. {}", if_lost(to))));
+        }
         let (place, moving) = copying.ok_or_else(is_late)?;
         let moving = Some(Move { phase: Phase::Withdrawing, ..moving });
         let next =

@@ -177,8 +177,14 @@ impl Hub {
         if self.directory().places.get(name) != before {
             return Ok(false);
         }
-        let next = Placement { stamp: before.map_or(1, |before| before.stamp + 1), ..next };
+        let next = Placement { stamp: self.stamp_of(before) + 1, ..next };
         Listing::Place(name.to_owned(), next).record(&act).map(|()| true)
+    }
+
+    /// The highest stamp that a group can know for the name with this place. After a recovery of group 0, the groups can know those of
+    /// lost records. Its incarnation is far higher than these.
+    pub(in crate::groups) fn stamp_of(&self, place: Option<&Placement>) -> u64 {
+        place.map_or(0, |place| place.stamp).max(self.root.incarnation() - 1)
     }
 }
 

@@ -21,8 +21,9 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::links::{Change, Members};
 use crate::shard::background::restart::RestartPoint;
-use crate::shard::placement::directory::{Group, ReplicaId};
+use crate::shard::placement::directory::{Directory, Group, Recovery, ReplicaId};
 use crate::shard::replica::member::Identity;
+use crate::shard::replica::renewal::begin_empty;
 
 /// The folder of a replica on this node.
 #[derive(Clone, Debug)]
@@ -121,14 +122,14 @@ impl Hub {
             let listed = listed.ok_or_else(|| {
                 Error::new(Code::Conflict, "the group does not want this replica any more")
             })?;
-            if let Some(from) =
-                listed.recovery.as_ref().filter(|it| it.to == id).and_then(|it| it.from)
-            {
-                return self.succeed(folder, from, id).map(|()| Needed::Nothing);
+            let recovery = listed.recovery.as_ref();
+            if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
+                return self.succeed(folder, recovery, &directory).map(|()| Needed::Nothing);
             }
             folder.delete()?;
             if !listed.is_founded {
-                return self.found(folder, identity).map(|()| Needed::Nothing);
+                let incarnation = recovery.map(|it| it.incarnation);
+                return self.found(folder, identity, incarnation).map(|()| Needed::Nothing);
             }
         } else if receiving::interrupted(options, dir)?.is_none() {
             return Ok(Needed::Nothing);
@@ -137,9 +138,9 @@ impl Hub {
         Ok(Needed::Copy(Box::new(ReceivingFolder::without_data(dir, options)?), target))
     }
 
-    /// Turns the replica `from` into `successor`, the only voter of its group.
-    fn succeed(&self, folder: &Folder, from: ReplicaId, successor: ReplicaId) -> Result<()> {
-        if folder.replica()? != Some(from) {
+    /// Turns the replica from which a group is recovered into its successor, the only voter.
+    fn succeed(&self, folder: &Folder, recovery: &Recovery, directory: &Directory) -> Result<()> {
+        if folder.replica()? != recovery.from {
             let detail = format!(
                 "{} lacks the data from which group {} was recovered",
                 folder.dir.display(),
@@ -147,12 +148,23 @@ impl Hub {
             );
             return Err(Error::new(Code::NotFound, detail));
         }
-        recovering::succeed(&folder.dir, &folder.options, successor, members::own(&self.root)?.1)
+        let (identity, own) = members::own(&self.root)?;
+        let successor = (Identity { node: recovery.to, ..identity }, own);
+        recovering::succeed(
+            &folder.dir,
+            &folder.options,
+            successor,
+            recovery.incarnation,
+            directory,
+        )
     }
 
-    fn found(&self, folder: &Folder, identity: Identity) -> Result<()> {
+    /// Creates the first replica of a group. It has an `incarnation` if it replaces a group that was given up.
+    fn found(&self, folder: &Folder, identity: Identity, incarnation: Option<u64>) -> Result<()> {
         let Folder { dir, options, .. } = folder;
-        Database::open(dir, &options.clone().create(true))?.close_completely()?;
+        let created = Database::open(dir, &options.clone().create(true))?;
+        incarnation.map_or(Ok(()), |incarnation| begin_empty(&created.shard, incarnation))?;
+        created.close_completely()?;
         let (_, own) = members::own(&self.root)?;
         let members = Membership::new(
             vec![BTreeSet::from([identity.node])],

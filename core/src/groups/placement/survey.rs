@@ -186,7 +186,12 @@ impl Survey {
         for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
             let nodes = || group.replicas.iter().copied().map(node_of);
             let silent: Vec<String> = self.silent(*number).iter().map(u64::to_string).collect();
-            if group.is_recovering() && silent.is_empty() {
+            if group.is_waiting {
+                problems.push(format!(
+                    "group {number} waits for its recovery, so its collections cannot be used: let all remaining nodes rejoin, then run \
+                     `blockdb --db URL cluster recover`"
+                ));
+            } else if group.is_recovering() && silent.is_empty() {
                 problems.push(format!("group {number} is being recovered"));
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
                 let nodes = BTreeSet::from_iter(nodes());

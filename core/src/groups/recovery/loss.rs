@@ -23,6 +23,8 @@ messages! {
     struct Remains {
         /// Its id.
         id: ReplicaId,
+        /// The incarnation of its system collection. Each recovery of the group raises it.
+        incarnation: u64,
         /// The term of its last entry.
         term: u64,
         /// The index of this entry.
@@ -59,6 +61,7 @@ impl Remains {
         });
         Remains {
             id,
+            incarnation: data.incarnation(),
             term,
             entry,
             members,
@@ -124,16 +127,18 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// The replica with the newest entry. It has all acknowledged writes that any of the others has.
-    pub fn best(&self) -> Option<&Remains> {
-        self.nodes.values().flatten().max_by_key(|it| (it.term, it.entry, it.time_us))
+    /// The replica with the newest entry, and its node. It has all acknowledged writes that any of the others has. The entries of a
+    /// replica that has missed an earlier recovery were given up then, so they do not count.
+    pub fn best(&self) -> Option<(u64, &Remains)> {
+        let found = self.nodes.iter().filter_map(|(node, it)| Some((*node, it.as_ref()?)));
+        found.max_by_key(|(_, it)| (it.incarnation, it.term, it.entry, it.time_us))
     }
 
     /// Whether the replicas that answer can elect a leader by themselves.
     fn has_majority(&self) -> bool {
         let answers = |id: &&ReplicaId| self.nodes.values().flatten().any(|it| it.id == **id);
         // During a change, the old and the new voters need a majority each.
-        let members = self.best().map(|best| &best.members).filter(|it| !it.is_changing);
+        let members = self.best().map(|(_, best)| &best.members).filter(|it| !it.is_changing);
         members.is_some_and(|it| 2 * it.voters.iter().filter(answers).count() > it.voters.len())
     }
 }
@@ -147,7 +152,7 @@ impl Hub {
         };
     }
 
-    /// The replica that an unfinished recovery has stopped on this node. It is needed if the successor is lost too.
+    /// The replica that an unfinished recovery has stopped on this node, or that the node had before the recovery of group 0.
     fn set_aside(&self, group: u32) -> Result<Option<Remains>> {
         let is_unlisted =
             |it: &Arc<Group>| it.is_recovering() && it.replica_on(self.node).is_none();
@@ -201,7 +206,7 @@ impl Hub {
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         let records: BTreeMap<_, _> =
-            loss.best().iter().flat_map(|best| best.records.iter().copied()).collect();
+            loss.best().into_iter().flat_map(|(_, best)| best.records.iter().copied()).collect();
         let own = places().filter(|(_, place)| place.group == group);
         loss.collections =
             own.map(|(name, place)| (name.clone(), records.get(&place.id).copied())).collect();

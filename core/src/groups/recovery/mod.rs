@@ -8,7 +8,9 @@
 //!
 //! The successor has a new id. So it refuses the messages of the lost replicas, which are meant for its old one. All other
 //! replicas are deleted like those that have left, but only when the recovery is done: until then, another one can
-//! continue from them. The plan then adds new ones.
+//! continue from them. The plan then adds new ones. The logs of the successor get new origins (`shard/replica/renewal.rs`).
+//!
+//! After a recovery of group 0, all further groups wait for these steps. The nodes that rejoin keep their old replicas for them.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -24,7 +26,8 @@ use self::loss::Loss;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
-use crate::shard::placement::directory::{Group, Recovery, node_of};
+use crate::shard::incarnation::incarnation_after;
+use crate::shard::placement::directory::{Group, Recovery};
 
 impl Hub {
     /// Records that a group continues from its best replica, as `loss` has found it. If `gives_up`, it must have none, and begins again
@@ -33,10 +36,9 @@ impl Hub {
         let (number, best) = (loss.group, loss.best());
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {
-            (Some(best), false) => node_of(best.id),
+            (Some((node, _)), false) => node,
             (None, true) => loss.founder,
-            (Some(best), true) => {
-                let node = node_of(best.id);
+            (Some((node, _)), true) => {
                 return refused(format!(
                     "node {node} has a replica of group {number}: run this without --give-up, and drop the collections that you do not want"
                 ));
@@ -47,10 +49,16 @@ impl Hub {
                 ));
             }
         };
-        let (replicas, leaving) = Default::default();
-        let mut next =
-            Group { replicas, leaving, is_founded: best.is_some(), ..Group::clone(&loss.listed) };
+        let (best, (replicas, leaving)) = (best.map(|(_, best)| best), Default::default());
+        let (is_founded, listed) = (best.is_some(), Group::clone(&loss.listed));
+        let mut next = Group { replicas, leaving, is_founded, is_waiting: false, ..listed };
+        // A recovered directory may lack the records that have added some of the replicas.
+        let remains = || loss.nodes.values().flatten();
+        next.assigned = remains().map(|it| (it.id >> 32) as u32 + 1).fold(next.assigned, u32::max);
         next.add_replica(node);
+        let directory = self.directory();
+        let known = directory.incarnations().chain(remains().map(|it| it.incarnation));
+        let known = known.chain([self.root.incarnation()]);
         next.recovery = Some(Recovery {
             node,
             kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),
@@ -58,6 +66,7 @@ impl Hub {
             to: next.replicas[0],
             term: best.map_or(0, |best| best.term),
             entry: best.map_or(0, |best| best.entry),
+            incarnation: incarnation_after(known, self.root.shard.env.times.now_us()),
             is_done: false,
         });
         // The moves come first. Otherwise one could take a step with the successor, whose data may be older.

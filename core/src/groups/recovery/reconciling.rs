@@ -14,9 +14,6 @@ use crate::groups::messages::hub::Hub;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, Recovery};
 use crate::shard::placement::moving::{MoveSource, Order};
 
-/// The stamp for a collection whose name has another one by now. No later step can concern it.
-const LAST_STAMP: u64 = i64::MAX as u64;
-
 messages! {
     /// Lets the group follow the directory. Returns its collections.
     struct Reconcile {}
@@ -42,9 +39,9 @@ impl Call for Reconcile {
             if !is_usable || is_reserved(name) {
                 continue;
             }
-            let place = directory.places.get(name).filter(|place| place.id == *id);
-            let order = Order { id: *id, stamp: place.map_or(LAST_STAMP, |place| place.stamp) };
-            match (place.is_some_and(|place| place.group == group), status) {
+            let place = directory.places.get(name);
+            let order = Order { id: *id, stamp: at.hub.stamp_of(place) };
+            match (place.is_some_and(|place| (place.id, place.group) == (*id, group)), status) {
                 (true, Status::Live) => {}
                 (true, Status::Leaving) => source.resume(order)?,
                 _ => source.abandon(order)?,
@@ -71,7 +68,7 @@ impl Hub {
         let is_due = |place: &Placement| {
             is_moving_with(place, number) || place.moving.is_some_and(|it| it.to == number)
         };
-        if directory.moving.iter().any(|name| is_due(&directory.places[name])) {
+        if group.is_waiting || directory.moving.iter().any(|name| is_due(&directory.places[name])) {
             return Ok(());
         }
         let own: std::collections::BTreeSet<_> =

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::{CollectionId, SYSTEM_NAME};
+use crate::collection::name::is_reserved;
+use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::ledger::Slot;
@@ -53,6 +54,9 @@ pub struct Group {
     /// Its last recovery. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their folders of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_waiting: bool,
 }
 
 /// How a group has continued after the loss of its majority (`groups/recovery`).
@@ -71,14 +75,16 @@ pub struct Recovery {
     pub term: u64,
     /// The index of this entry.
     pub entry: u64,
+    /// The number of the new logs of its collections.
+    pub incarnation: u64,
     /// Whether the group and the directory agree about its collections again.
     pub is_done: bool,
 }
 
 impl Group {
-    /// Whether its recovery has begun and not ended.
+    /// Whether it waits for its recovery, or this has begun and not ended.
     pub fn is_recovering(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
+        self.is_waiting || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
     }
 
     /// Adds a replica on `node`.
@@ -201,10 +207,15 @@ impl Listing {
         key.starts_with(PREFIX.as_bytes())
     }
 
+    /// The key of the record of a group.
+    pub fn group_key(number: u32) -> String {
+        format!("{PREFIX}group/{number}")
+    }
+
     fn encode(&self) -> Result<(String, Document)> {
         Ok(match self {
             Listing::Group(number, group) => {
-                (format!("{PREFIX}group/{number}"), Document::from_serialize(group)?)
+                (Listing::group_key(*number), Document::from_serialize(group)?)
             }
             Listing::Place(name, place) => {
                 (format!("{PREFIX}place/{name}"), Document::from_serialize(place)?)
@@ -274,6 +285,31 @@ impl Directory {
     /// Whether the collection `name` is or may be in another group than 0.
     pub fn is_elsewhere(&self, name: &str) -> bool {
         self.group_of(name) != 0 || self.places.get(name).is_some_and(Placement::is_switching)
+    }
+
+    /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may have taken over.
+    pub fn lets_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
+        match self.places.get(&descriptor.name).filter(|place| place.id == descriptor.id) {
+            Some(place) if place.is_switching() => place.moving.is_some_and(|it| it.to == group),
+            Some(place) => place.group == group,
+            None => group == 0 || is_reserved(&descriptor.name),
+        }
+    }
+
+    /// The highest number that a log with the name `name` can have had in a further group, or 0.
+    pub fn logs_of(&self, name: &str) -> u64 {
+        let highest = |place: &Placement| self.recovered().fold(place.incarnation, u64::max);
+        self.places.get(name).map_or(0, highest)
+    }
+
+    /// Incarnations that include the highest one of all logs in further groups.
+    pub fn incarnations(&self) -> impl Iterator<Item = u64> + '_ {
+        self.places.values().map(|place| place.incarnation).chain(self.recovered())
+    }
+
+    /// The incarnations of the last recovery of each group.
+    fn recovered(&self) -> impl Iterator<Item = u64> + '_ {
+        self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.incarnation))
     }
 
     /// Whether a collection is switching between two groups.
@@ -363,6 +399,24 @@ pub(in crate::shard) fn retire_groups(act: &Act<'_>) -> Result<()> {
     directory.groups.keys().try_for_each(|number| {
         let retired = Group { is_retired: true, ..Group::default() };
         Listing::Group(*number, retired).record(act)
+    })
+}
+
+/// Records that all further groups wait for their recovery. `incarnation` is that of group 0, which has just been recovered.
+pub fn suspend_groups(shard: &Shard, incarnation: u64) -> Result<()> {
+    let (act, state) = (Act::begin(shard)?, shard.snapshot());
+    let Some(directory) = state.groups() else { return Ok(()) };
+    // The groups may know stamps of records that this directory has lost. The incarnation is far higher than those.
+    for name in &directory.moving {
+        let place = &directory.places[name];
+        let place = Placement { stamp: incarnation.max(place.stamp + 1), ..place.clone() };
+        Listing::Place(name.clone(), place).record(&act)?;
+    }
+    directory.groups.iter().try_for_each(|(number, group)| {
+        let (replicas, leaving) = Default::default();
+        let waiting =
+            Group { replicas, leaving, is_founded: true, is_waiting: true, ..Group::clone(group) };
+        Listing::Group(*number, waiting).record(&act)
     })
 }
 

@@ -141,8 +141,7 @@ impl MoveSource<'_> {
         if descriptor.status == Status::Live {
             check_indexes(&descriptor, target)?;
             let _gate = core.gate.write();
-            let end_us = shard.env.host.clock.monotonic_us() + PREPARED_WITHIN_US;
-            shard.readers().settled_collection(id, end_us)?;
+            self.await_prepared(id)?;
             shard.seal(id)?;
             shard.write_blocks()?;
             shard.signing.sign_if_possible(shard, &[id])?;
@@ -170,7 +169,10 @@ impl MoveSource<'_> {
 
     /// Lets the replicas of the source delete a collection, after the target has adopted it.
     pub fn forget(self, order: Order) -> Result<()> {
-        change(&begin_step(self.0, order)?, order, Status::Leaving, Status::Moved)
+        let act = begin_step(self.0, order)?;
+        // A recovery stops a collection without waiting for its transactions.
+        self.await_prepared(order.id)?;
+        change(&act, order, Status::Leaving, Status::Moved)
     }
 
     /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica.
@@ -183,8 +185,15 @@ impl MoveSource<'_> {
             self.0.write_blocks()?;
             change(&act, order, Status::Live, Status::Leaving)?;
         }
+        self.await_prepared(order.id)?;
         change(&act, order, Status::Leaving, Status::Moved)?;
         change(&act, order, Status::Arriving, Status::Moved)
+    }
+
+    /// Fails with `lock_timeout` if a transaction stays prepared in a collection.
+    fn await_prepared(self, id: CollectionId) -> Result<()> {
+        let end_us = self.0.env.host.clock.monotonic_us() + PREPARED_WITHIN_US;
+        self.0.readers().settled_collection(id, end_us)
     }
 }
 
@@ -208,9 +217,17 @@ impl MoveTarget<'_> {
     /// all its replicas must have deleted their files.
     pub fn expect(self, order: Order, source: &Descriptor) -> Result<()> {
         let act = begin_step(self.0, order)?;
-        match self.0.current().collections.get(&order.id).map(|view| view.descriptor.status) {
+        let status = self.0.current().collections.get(&order.id).map(|view| view.descriptor.status);
+        match status {
             None => {}
-            Some(Status::Arriving) => return Ok(()),
+            Some(Status::Arriving) if stamp_of(self.0, order.id)? == Some(order.stamp) => {
+                return Ok(());
+            }
+            // The copy is from a move that was cancelled while this group did not answer.
+            Some(Status::Arriving) => {
+                change(&act, order, Status::Arriving, Status::Moved)?;
+                return Err(outdated(order.id));
+            }
             Some(_) => return Err(outdated(order.id)),
         }
         check_indexes(source, source)?;

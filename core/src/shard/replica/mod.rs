@@ -7,3 +7,4 @@ pub mod epoch;
 pub mod group_log;
 pub mod light;
 pub mod member;
+pub mod renewal;

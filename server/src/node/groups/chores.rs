@@ -38,6 +38,7 @@ pub async fn run(groups: Arc<Groups>) {
             settle(groups, 0),
             arrange(groups),
             move_collections(groups),
+            delete_stray_copies(groups),
             count_tenants(groups),
             follow_tokens(groups)
         );
@@ -221,6 +222,13 @@ async fn move_collections(groups: &Groups) {
         if !pause.is_zero() {
             let _ = timeout(pause, ordered).await;
         }
+    }
+}
+
+async fn delete_stray_copies(groups: &Groups) {
+    loop {
+        beat::next(SELDOM).await;
+        passing("copies", groups.blocking(|hub| hub.delete_stray_copies()).await);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use blockdb::Result;
 use blockdb::groups::{Loss, Remains};
-use blockdb::shard::placement::directory::node_of;
 use blockdb_proto::cluster::{
     KeptCollection, RecoverGroupRequest, RecoverGroupResponse, ReplicaEnd,
 };
@@ -42,8 +41,8 @@ fn response_of(loss: &Loss) -> RecoverGroupResponse {
     };
     RecoverGroupResponse {
         replicas: loss.nodes.iter().map(end).collect(),
-        node: loss.best().map(|best| node_of(best.id)),
-        time_us: loss.best().map_or(0, |best| best.time_us),
+        node: loss.best().map(|(node, _)| node),
+        time_us: loss.best().map_or(0, |(_, best)| best.time_us),
         collections: loss.collections.iter().map(kept).collect(),
         transactions: loss.transactions.iter().map(ToString::to_string).collect(),
         moves: loss.moves.clone(),

@@ -1,0 +1,90 @@
+//! Tests that witnesses and monitors can distinguish the recovery of a group from an attack.
+
+use blockdb::doc;
+
+use super::Stage;
+use super::losing::{five_nodes, recover};
+use crate::shell::Ran;
+use crate::shell::server::Server;
+
+impl Stage {
+    /// Starts the witness with the lines in `logs.txt`, and asks it to cosign the log of a collection.
+    fn ask_witness(&self, key: &str, name: &str) -> Ran {
+        let serve = "witness serve witness --logs logs.txt --listen 127.0.0.1:0";
+        let witness = Server::with_own_log_format(self.shell.blockdb(serve));
+        self.run(&format!("witness ask {name} --witness '{} {key}'", witness.url))
+    }
+
+    fn monitor(&self, options: &str) -> Ran {
+        let url = self.cluster.url(4);
+        let monitor = format!("monitor {url} --verifier-key logs.txt --once --folder seen");
+        self.shell.run(&format!("blockdb {monitor} {options}"))
+    }
+
+    /// Returns the statement of a new receipt about the log that it replaces.
+    fn replaced_by(&self, name: &str, key: &str) -> String {
+        self.ok(&format!("prove {name} {key} -o receipt"));
+        let checked = self.shell.ok("blockdb check receipt --verifier-key logs.txt");
+        checked.lines().find(|line| line.contains("replaces")).unwrap_or_default().to_owned()
+    }
+}
+
+#[test]
+fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_accepted() {
+    let mut stage = five_nodes();
+    let [a, b, c] = ["a", "b", "c"].map(|name| stage.db.collection(name));
+    stage.shell.write("logs.txt", stage.ok("verifier-key"));
+    let keys = stage.shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    let key = keys.lines().next().unwrap();
+    c.insert(("kept", doc! {})).unwrap();
+    stage.shell.write("held.checkpoint", c.checkpoint().unwrap());
+    assert_eq!(stage.ask_witness(key, "c").status, 0);
+    let before = [&a, &b, &c].map(|collection| collection.origin().unwrap());
+    let local = blockdb::ConnectOptions::new().reads(blockdb::Reads::Local);
+    let copy = local.connect(&stage.cluster.url(3)).unwrap().collection("c");
+    c.insert(("last", doc! {})).unwrap();
+    stage.await_groups(|_| copy.get("last").is_ok_and(|found| found.is_some()));
+
+    // Node 3 misses a record of `b` that the witness and the monitor see.
+    stage.cluster.kill(3);
+    stage.await_groups(|status| status.groups.iter().all(|it| ![0, 3].contains(&it.leader)));
+    b.insert(("lost", doc! {})).unwrap();
+    assert_eq!((stage.ask_witness(key, "b").status, stage.monitor("--ignore c").status), (0, 0));
+    [1, 2].into_iter().for_each(|node| stage.cluster.kill(node));
+    stage.cluster.start_node(3);
+    for group in [1, 2] {
+        let shown = || stage.run(&format!("cluster recover --group {group}")).stdout;
+        stage.await_groups(|_| shown().contains("of node 3"));
+        recover(&stage, &format!("--group {group} --yes"));
+    }
+    b.insert(("other", doc! {})).unwrap();
+    let after = [&a, &b, &c].map(|collection| collection.origin().unwrap());
+    assert_eq!(after[0], before[0]);
+    assert!([1, 2].iter().all(|&at| after[at].starts_with(&format!("{}~", before[at]))));
+
+    let ran = stage.ask_witness(key, "c");
+    assert_eq!(ran.status, 0, "{ran:?}");
+    let line = format!("accept {}", after[1]);
+    for ran in [stage.ask_witness(key, "b"), stage.monitor("")] {
+        assert!(ran.status == 3 && ran.stderr.contains(&line), "{ran:?}");
+    }
+    let lines = [stage.shell.read("logs.txt"), format!("{line}\n").into_bytes()].concat();
+    stage.shell.write("logs.txt", lines);
+    for ran in [stage.ask_witness(key, "b"), stage.monitor("--acknowledge"), stage.monitor("")] {
+        assert_eq!(ran.status, 0, "{ran:?}");
+    }
+
+    // The statement and the earlier checkpoints stay valid in another group.
+    let statement = stage.replaced_by("c", "kept");
+    assert!(statement.contains(&format!("{}, by a restore", before[2])), "{statement}");
+    stage.await_groups(|_| stage.run("cluster move c --to 1").status == 0);
+    assert_eq!(stage.replaced_by("c", "kept"), statement);
+    stage.ok("verify --against held.checkpoint");
+    stage.verify();
+
+    // The next log of the name is a later one.
+    stage.db.drop_collection("b", false).unwrap();
+    stage.ok("create b");
+    let number = |origin: &str| blockdb::proof::LogName::of(origin).number;
+    assert!(number(&b.origin().unwrap()) > number(&after[1]));
+}

@@ -1,0 +1,105 @@
+//! Writes to a stopped replica that is about to become the only voter of its group (`recovering.rs`).
+//!
+//! Everything in the log of an only voter is committed. So its entries are applied, and new ones are added, without Raft. No client
+//! and no other node sees the replica meanwhile, and it signs nothing, because its opening is never finished.
+
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+
+use super::founding;
+use crate::cluster::log::encoding::membership_bytes;
+use crate::cluster::log::raft_log::RaftLog;
+use crate::cluster::replica::{log_id, position};
+use crate::cluster::types::{Command, Entry, LogId, Membership, Payload};
+use crate::database::{Database, Options};
+use crate::error::{Code, Error, Result};
+use crate::shard::Shard;
+use crate::shard::replica::agreement::Agreement;
+
+/// A stopped replica that has applied its whole log, and evaluates writes.
+pub(super) struct Alone {
+    pub database: Arc<Database>,
+    writer: Arc<Writer>,
+}
+
+/// Agrees to each entry that the shard proposes.
+struct Writer {
+    shard: Weak<Shard>,
+    log: RaftLog,
+}
+
+impl Alone {
+    /// Opens the replica in `dir`, and runs `change` on it. Afterwards its restart point covers all entries.
+    pub fn change(
+        dir: &Path,
+        options: &Options,
+        change: impl FnOnce(&Alone) -> Result<()>,
+    ) -> Result<()> {
+        let database = Database::open(dir, &options.clone().create(false).as_member())?;
+        let (shard, log) = (database.shard.clone(), founding::open_log(&database)?);
+        let writer = Arc::new(Writer { shard: Arc::downgrade(&shard), log: log.clone() });
+        let alone = Alone { database, writer };
+        let changed = alone.begin().and_then(|()| change(&alone));
+        let stored =
+            changed.and_then(|()| shard.seal_all()).and_then(|()| shard.make_restart_point());
+        let closed = log.close().map(drop);
+        stored.and(closed).and(alone.database.close())
+    }
+
+    fn begin(&self) -> Result<()> {
+        let (shard, store) = (&self.database.shard, self.writer.log.store()?);
+        shard.join(self.writer.clone())?;
+        let applied = last_applied(shard)?;
+        // A leader can apply entries before its own disk has them.
+        if store.last().is_none_or(|last| last.index < applied.index) {
+            store.begin_behind(applied)?;
+        }
+        store.reader().each_from(applied.index + 1, |entry| apply(shard, entry))?;
+        drop(store);
+        shard.open_epoch()
+    }
+
+    /// Replaces the members of the group.
+    pub fn set_members(&self, members: Membership) -> Result<()> {
+        self.writer.append(Payload::Membership(members))
+    }
+}
+
+impl Writer {
+    fn append(&self, payload: Payload) -> Result<()> {
+        let closed = || Error::new(Code::Closed, "the database was closed");
+        let shard = self.shard.upgrade().ok_or_else(closed)?;
+        let last = last_applied(&shard)?;
+        let log_id = LogId::new_term_index(last.leader_id.term, last.index + 1);
+        self.log.store()?.add(vec![Entry { log_id, payload: payload.clone() }])?;
+        apply(&shard, Entry { log_id, payload })
+    }
+}
+
+impl Agreement for Writer {
+    fn propose(&self, entry: Bytes) -> Result<()> {
+        self.append(Payload::Normal(Command::new(entry)?))
+    }
+}
+
+fn last_applied(shard: &Shard) -> Result<LogId> {
+    let single = || Error::invalid("the database belongs to no cluster");
+    shard.applied_member().map(|(at, _)| log_id(at)).ok_or_else(single)
+}
+
+fn apply(shard: &Shard, entry: Entry) -> Result<()> {
+    let (at, expected) = (position(entry.log_id), shard.current().applied + 1);
+    if at.index != expected {
+        let detail = format!("gap in the log: expected entry {expected}, found {}", at.index);
+        return Err(Error::new(Code::Corrupt, detail));
+    }
+    let members = match entry.payload {
+        Payload::Normal(command) => return shard.apply_agreed(at, command.entry()),
+        Payload::Membership(members) => Some(membership_bytes(&members)?.into()),
+        Payload::Blank => None,
+    };
+    shard.pass_agreed(at, members);
+    Ok(())
+}

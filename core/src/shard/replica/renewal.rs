@@ -1,0 +1,79 @@
+//! Gives the logs of a replica new origins, before it continues without the majority of its group.
+//!
+//! The lost replicas may have signed leaves that this one lacks. Its own last entries may even be some that the group has replaced.
+//! So it must sign nothing more under the old origins. Each log gets a new incarnation, as after a restore (`shard/incarnation.rs`).
+//!
+//! This runs while the replica is stopped, and has no signer. All other replicas of the group are later copies of this one.
+
+use std::collections::BTreeMap;
+
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::disk::found::remove_found;
+use crate::error::{Result, Storage};
+use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
+use crate::shard::incarnation::{COLLECTIONS_OF_ENTRY_MAX, Cause, record_incarnations};
+use crate::shard::placement::directory::Directory;
+use crate::shard::signing::{cosigned, note_path};
+use crate::shard::state::{ShardState, View};
+
+/// Begins the incarnation `incarnation` of each log that can still grow. It can be repeated after a crash.
+pub fn renew_logs(shard: &Shard, incarnation: u64, directory: &Directory) -> Result<()> {
+    let act = Act::begin(shard)?;
+    // The new leaves name the roots of the old logs.
+    end_blocks(shard)?;
+    let state = shard.snapshot();
+    let may_grow = |view: &&View| matches!(view.descriptor.status, Status::Live | Status::Leaving);
+    let mut views: Vec<&View> = state.collections.values().filter(may_grow).collect();
+    // The system collection comes first, because the descriptors of the others are records of it.
+    views.sort_by_key(|view| (view.core.id != state.system, view.core.id));
+    let ids: Vec<CollectionId> = views.iter().map(|view| view.core.id).collect();
+    views.retain(|view| view.descriptor.incarnation() < incarnation);
+    views.iter().try_for_each(|view| view.core.check_end())?;
+    for views in views.chunks(COLLECTIONS_OF_ENTRY_MAX) {
+        record_incarnations(&act, views, incarnation, Cause::Recovery, &BTreeMap::new())?;
+    }
+
+    // The replica may have missed that a collection has left. A signature of its copy would replace the log in the other group.
+    let state = shard.snapshot();
+    for view in ids.iter().filter_map(|id| state.live(*id)) {
+        if !directory.lets_sign(shard.env.group, &view.descriptor) {
+            let descriptor = Descriptor::clone(&view.descriptor);
+            act.record(&Descriptor { status: Status::Leaving, ..descriptor }, None)?;
+        }
+    }
+    end_blocks(shard)?;
+    forget_checkpoints(shard, &ids)
+}
+
+/// Makes an empty group begin with the incarnation `incarnation` of its system collection. It replaces a group without any replica.
+pub fn begin_empty(shard: &Shard, incarnation: u64) -> Result<()> {
+    let (act, state) = (Act::begin(shard)?, shard.snapshot());
+    let descriptor = Descriptor::clone(&state.collections[&state.system].descriptor);
+    act.record(&Descriptor { predecessors: incarnation - 1, ..descriptor }, None)
+}
+
+fn end_blocks(shard: &Shard) -> Result<()> {
+    shard.seal_all()?;
+    shard.write_blocks().map(drop)
+}
+
+/// Removes the checkpoints of the old logs. The restart point covers all entries, so no replay brings them back.
+fn forget_checkpoints(shard: &Shard, ids: &[CollectionId]) -> Result<()> {
+    let vfs = &*shard.env.host.vfs;
+    for id in ids {
+        let core = shard.core(*id)?;
+        remove_found(vfs, &note_path(&core))?;
+        remove_found(vfs, &cosigned::path(&core.dir))?;
+        vfs.sync_dir(&core.dir).during("sync folder", &core.dir)?;
+    }
+    let mut commit_state = shard.committer.lock_state();
+    let mut state = ShardState::clone(&commit_state.state);
+    for id in ids {
+        state.collections.get_mut(id).expect("only a running replica removes collections").signed =
+            None;
+    }
+    shard.publish(&mut commit_state, state);
+    drop(commit_state);
+    shard.make_restart_point()
+}
