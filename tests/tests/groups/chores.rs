@@ -116,7 +116,12 @@ impl World {
         let mut mover = Mover::default();
         loop {
             let is_busy = match self.node(node) {
-                Some(node) => mover.advance(&node.hub),
+                Some(node) => {
+                    if let Err(error) = node.hub.delete_stray_copies() {
+                        self.note(format!("a stray copy is not deleted: {error}"));
+                    }
+                    mover.advance(&node.hub)
+                }
                 None => {
                     mover = Mover::default();
                     false

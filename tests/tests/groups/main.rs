@@ -11,6 +11,7 @@ mod clients;
 mod faults;
 mod feeds;
 mod founding;
+mod losses;
 mod moves;
 mod network;
 mod observations;
@@ -34,7 +35,7 @@ use founding::founded;
 use observations::{MOVING, Observations};
 use tasks::{Checked, locked};
 use transfers::Transfers;
-use world::{Seen, World, text};
+use world::{NODES, Seen, World, text};
 
 /// What the clients of a run do, and the tasks whose messages and entries can fail.
 #[derive(Clone, Copy)]
@@ -55,6 +56,7 @@ const BUSY_ROUND_TRIP: Workload = Workload {
     tasks: &["mover", "transfer", "audit", "settle", "writer", "feed", "work"],
     run: round_trip,
 };
+const WRONG_CLOCKS: Workload = Workload { name: "clocks", run: wrong_clocks, ..BUSY_ROUND_TRIP };
 const CANCEL: Workload = Workload { name: "cancel", tasks: &["mover"], run: cancel };
 
 fn one_transfer(world: &Arc<World>) -> Checked {
@@ -91,6 +93,20 @@ fn round_trip(world: &Arc<World>) -> Checked {
         observations.repeat(world, 2)?;
     }
     check_after_moves(world, &transfers, &observations)
+}
+
+/// Moves a collection under load, while the clocks of the nodes differ by up to 40 s and jump in both directions.
+fn wrong_clocks(world: &Arc<World>) -> Checked {
+    let jump =
+        |world: &World, node| world.shift_clock(node, (world.below(21) as i64 - 10) * 1_000_000);
+    for node in NODES {
+        jump(world, node);
+        world.spawn("clock", world.below(3_000_000), move |world| {
+            jump(world, node);
+            Ok(())
+        });
+    }
+    round_trip(world)
 }
 
 fn cancel(world: &Arc<World>) -> Checked {
@@ -238,6 +254,12 @@ fn a_collection_moves_three_times_with_a_crash_at_each_step() {
 fn a_collection_moves_three_times_despite_faults() {
     let test = "a_collection_moves_three_times_despite_faults";
     BUSY_ROUND_TRIP.at_random(test, 300, (12, 800), &["crash", "moved", "transfer committed"]);
+}
+
+#[test]
+fn transfers_feeds_and_moves_stay_right_with_wrong_clocks() {
+    let test = "transfers_feeds_and_moves_stay_right_with_wrong_clocks";
+    WRONG_CLOCKS.at_random(test, 100, (6, 800), &["moved", "transfer committed"]);
 }
 
 #[test]

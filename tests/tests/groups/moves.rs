@@ -16,14 +16,14 @@ const CLEANING_SECONDS_MAX: u64 = 5;
 
 impl World {
     /// Gives an order to the leader of group 0.
-    fn order<T>(&self, order: impl Fn(&Arc<Hub>) -> Result<T>) -> Checked<T> {
+    pub fn order<T>(&self, order: impl Fn(&Arc<Hub>) -> Result<T>) -> Checked<T> {
         self.persist(|| {
             let leader = self.log(0).leader.ok_or_else(broken)?;
             self.ask_node(leader, |node| order(&node.hub))
         })
     }
 
-    fn await_place(&self, name: &str, is_reached: impl Fn(&Placement) -> bool) -> Placement {
+    pub fn await_place(&self, name: &str, is_reached: impl Fn(&Placement) -> bool) -> Placement {
         loop {
             let directory = self.leader(0).and_then(|it| it.shard().snapshot().directory.clone());
             let place = directory.and_then(|directory| directory.places.get(name).cloned());

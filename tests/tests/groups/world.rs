@@ -128,6 +128,12 @@ impl World {
         100 + self.below(if self.below(12) == 0 { 30_000 } else { 1_000 })
     }
 
+    /// Sets the wall clock of a node forward or back.
+    pub fn shift_clock(&self, node: u64, by_us: i64) {
+        self.note(format!("the clock of node {node} jumps by {by_us} us"));
+        self.clocks[node as usize - 1].advance_wall_us(by_us);
+    }
+
     pub fn travel(&self) {
         self.tasks.sleep(self.latency_us());
     }
