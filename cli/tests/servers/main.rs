@@ -1,5 +1,7 @@
 //! Tests the commands that keep running, each as a process: a server, a witness and a monitor.
 
+#[path = "../../../libs/storage/tests/moto/mod.rs"]
+mod moto;
 #[path = "../../../libs/postgres/tests/postgres/server.rs"]
 mod postgres;
 #[path = "../shell/mod.rs"]
@@ -7,6 +9,7 @@ mod shell;
 
 mod alarms;
 mod crowd;
+mod direct_backups;
 mod follow;
 mod following;
 mod monitor;

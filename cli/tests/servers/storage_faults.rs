@@ -6,9 +6,6 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
-#[path = "../../../libs/storage/tests/moto/mod.rs"]
-mod moto;
-
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,8 +17,8 @@ use blockdb::host::simulated::Dice;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
 use blockdb_storage::{Place, PlaceOptions, name_of};
-use moto::{Fault, Moto, proxy};
 
+use crate::moto::{Fault, Moto, proxy};
 use crate::shell::PATIENCE;
 use crate::shell::Shell;
 use crate::shell::server::Server;
@@ -79,7 +76,10 @@ impl Faults {
 }
 
 /// The environment of a command that uses the storage at `endpoint`.
-fn environment<'a>(options: &'a PlaceOptions, endpoint: &'a str) -> [(&'static str, &'a str); 5] {
+pub fn environment<'a>(
+    options: &'a PlaceOptions,
+    endpoint: &'a str,
+) -> [(&'static str, &'a str); 5] {
     [
         ("AWS_ENDPOINT_URL_S3", endpoint),
         ("AWS_REGION", options.region.as_deref().unwrap()),

@@ -41,6 +41,10 @@ pub struct Options {
     pub(crate) assumes_writer: bool,
     /// The file of erasures that a restore applies.
     pub(crate) erasures: Option<Arc<str>>,
+    /// Whether a restore may use a state that lacks some groups.
+    pub(crate) accepts_partial: bool,
+    /// The number of nodes of the new cluster, if a restore keeps the groups.
+    pub(crate) restored_nodes: Option<u32>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
     /// The kind of this process, which decides how it shares a folder.
@@ -73,6 +77,8 @@ impl Default for Options {
             encrypts: false,
             assumes_writer: false,
             erasures: None,
+            accepts_partial: false,
+            restored_nodes: None,
             guest_server: None,
             participant: Participant::Program,
             is_in_memory: false,

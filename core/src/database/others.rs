@@ -8,6 +8,7 @@ use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
+use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
 use crate::database::proofs::timestamps::KeptStamp;
 use crate::error::Result;
@@ -37,8 +38,11 @@ impl Usage {
 
 /// The connection to all groups of a cluster.
 pub trait OtherGroups: Debug + Send + Sync {
-    /// Writes a backup of all groups.
-    fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport>;
+    /// Writes a backup of all groups except for those in `without`.
+    fn backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport>;
+
+    /// Lets the leaders of the groups send a direct backup.
+    fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent>;
 
     /// Purges the dropped collections with this name in all groups. Returns the last one of each group.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;

@@ -168,6 +168,13 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     shard.opening.end();
     let applied = shard.current().applied;
     shard.departed.postpone(applied);
+    if !env.read_only && !shard.is_replica() && shard.current().groups().is_some() {
+        report.warnings.push(
+            "this folder has only group 0 of a restored cluster: run `blockdb cluster init` on it, start it, and let the other \
+             nodes join"
+                .to_owned(),
+        );
+    }
     if env.read_only && shard.current().groups().is_some() {
         let shown = match shard.current().light {
             Some(_) => "the system collection",

@@ -152,6 +152,18 @@ impl Field for Bytes {
     }
 }
 
+/// Like its bytes in UTF-8.
+impl Field for String {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.len() as u32).put(out);
+        out.extend_from_slice(self.as_bytes());
+    }
+
+    fn take(from: &mut &[u8]) -> Option<Self> {
+        String::from_utf8(<Bytes as Field>::take(from)?.into()).ok()
+    }
+}
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests {

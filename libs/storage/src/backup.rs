@@ -15,13 +15,17 @@
 //!
 //! A run deletes only parts of its own number or earlier ones that its list does not name. A later list names none of these,
 //! because it only reuses parts of the list before.
+//!
+//! A backup without a local copy has other parts, and the same rules (`backup/direct.rs`).
 
+mod direct;
 mod fetch;
 mod sums;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
+use blockdb::database::backup::direct::Head;
 use blockdb::text::hex;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
@@ -32,6 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Place;
 use crate::runtime::blocking;
+pub use direct::BlockingBucket;
 pub use fetch::{fetch, reset};
 pub use sums::Sums;
 
@@ -41,8 +46,10 @@ const PART_BYTES: u64 = 8 << 20;
 const PARTS_AT_ONCE: usize = 4;
 /// How often the newest list is looked for. New backups can delete it before it is read.
 const LOOKS_MAX: usize = 5;
-/// The version of the list.
+/// The version of a list of files.
 const FORMAT: u32 = 1;
+/// The version of the list of a direct backup.
+const FORMAT_DIRECT: u32 = 2;
 
 /// The list of all files of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +65,33 @@ pub struct List {
     /// The incarnation of the database that has stored it. Lists of earlier builds have none.
     #[serde(default)]
     pub incarnation: Option<u64>,
+    /// The groups that the newest state lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<u32>,
     files: Vec<StoredFile>,
+    /// The head of a direct backup, which has no files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    direct: Option<Head>,
+}
+
+impl List {
+    /// Whether the backup was sent without a local copy.
+    pub fn is_direct(&self) -> bool {
+        self.format == FORMAT_DIRECT
+    }
+
+    /// Fails unless the backup in `place` is of the kind that `is_direct` names. One kind cannot continue the other.
+    pub fn check_kind(&self, place: &Place, is_direct: bool) -> Result<()> {
+        let (found, advice) = match (self.is_direct(), is_direct) {
+            (true, false) => ("without a local copy", "remove backup.copy"),
+            (false, true) => ("from a local copy", "set backup.copy"),
+            _ => return Ok(()),
+        };
+        let detail = format!(
+            "the backups in {place} were sent {found}; {advice} to continue them, or set backup.place to a new prefix"
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +120,10 @@ pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
         let list: List = serde_json::from_slice(&bytes)
             .map_err(|error| damaged(place, &name, &format!("the list is malformed: {error}")))?;
         return match list.format {
-            FORMAT => Ok(Some((*number, list))),
+            FORMAT | FORMAT_DIRECT if list.is_direct() != list.direct.is_some() => {
+                Err(damaged(place, &name, "the list does not fit its format"))
+            }
+            FORMAT | FORMAT_DIRECT => Ok(Some((*number, list))),
             found => {
                 let detail = format!("{place}: the backup has format {found}; use a newer BlockDB");
                 Err(Error::new(Code::Unsupported, detail))
@@ -152,13 +188,17 @@ pub struct Source<'a> {
 
 /// Stores the backup in a folder as the next one. Returns its number.
 pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
+    store_without(place, source, &[]).await
+}
+
+/// [`store`] for a folder whose newest state `lacks` these groups.
+pub async fn store_without(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u64> {
     let Source { folder, sums, copy, database, incarnation, time_us } = source;
     let (last, files_before) = match newest_of(place, database).await? {
         None => (0, Vec::new()),
-        Some((number, list)) => (number, list.files),
+        Some((number, list)) => list.check_kind(place, false).map(|()| (number, list.files))?,
     };
-    let items = place.list("parts").await?;
-    let held: HashMap<String, u64> = items.into_iter().map(|it| (it.name, it.bytes)).collect();
+    let held = held_parts(place).await?;
     // A rule of the bucket may have deleted old objects.
     let is_held = |part: &Part| held.get(&part.object) == Some(&part.bytes);
     let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_held);
@@ -193,14 +233,38 @@ pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
     while let Some((file, part)) = sending.try_next().await? {
         files[file].parts.push(part);
     }
-    let (copy, database) = (copy.to_owned(), database.to_owned());
-    let list =
-        List { format: FORMAT, time_us, copy, database, incarnation: Some(incarnation), files };
-    put_list(place, number, &list).await?;
-    clean(place, number, &list).await.map_err(|error| {
-        error.note("the new backup is stored, but parts of earlier ones could not be deleted")
-    })?;
+    let list = List {
+        format: FORMAT,
+        time_us,
+        copy: copy.to_owned(),
+        database: database.to_owned(),
+        incarnation: Some(incarnation),
+        lacks: lacks.to_vec(),
+        files,
+        direct: None,
+    };
+    let parts = list.files.iter().flat_map(|file| &file.parts);
+    let used: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
+    complete(place, number, &list, &used).await?;
     Ok(number)
+}
+
+/// The names and lengths of all parts.
+async fn held_parts(place: &Place) -> Result<HashMap<String, u64>> {
+    Ok(place.list("parts").await?.into_iter().map(|it| (it.name, it.bytes)).collect())
+}
+
+/// Makes `list` the backup `number`. `used` are its parts.
+async fn complete(place: &Place, number: u64, list: &List, used: &BTreeSet<&str>) -> Result<()> {
+    put_list(place, number, list).await?;
+    clean(place, number, used).await.map_err(|error| {
+        error.note("the new backup is stored, but parts of earlier ones could not be deleted")
+    })
+}
+
+fn to_json(value: &impl Serialize) -> Result<Bytes> {
+    let failed = |error| Error::new(Code::Internal, format!("cannot write the list: {error}"));
+    serde_json::to_vec(value).map(Bytes::from).map_err(failed)
 }
 
 /// A random text for names.
@@ -217,9 +281,7 @@ async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
         let detail = format!("{place}: another node has stored a backup at the same time");
         Error::new(Code::Unavailable, detail)
     };
-    let text = serde_json::to_vec(list)
-        .map_err(|error| Error::new(Code::Internal, format!("cannot write the list: {error}")))?;
-    let (name, text) = (list_name(number), Bytes::from(text));
+    let (name, text) = (list_name(number), to_json(list)?);
     // A repeated request finds the object of the first one.
     if !place.put_new(&name, text.clone()).await? && place.get(&name).await? != Some(text) {
         return Err(overtaken());
@@ -253,12 +315,10 @@ async fn send(
 }
 
 /// Deletes everything that the list `number` has replaced.
-async fn clean(place: &Place, number: u64, list: &List) -> Result<()> {
+async fn clean(place: &Place, number: u64, used: &BTreeSet<&str>) -> Result<()> {
     for older in lists(place).await?.range(..number) {
         place.delete(&list_name(*older)).await?;
     }
-    let parts = list.files.iter().flat_map(|file| &file.parts);
-    let used: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
     let is_old = |name: &str| {
         let run = name.strip_prefix("parts/").and_then(|rest| rest.split_once('-'));
         run.and_then(|(run, _)| run.parse::<u64>().ok()).is_some_and(|run| run <= number)

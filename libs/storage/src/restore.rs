@@ -10,7 +10,7 @@ use std::path::Path;
 
 use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 
-use crate::backup::fetch;
+use crate::backup::{BlockingBucket, fetch, newest};
 use crate::runtime::block_on;
 use crate::{Place, PlaceOptions, folder_of};
 use download::{Download, missing_folders, remove_empty};
@@ -67,7 +67,21 @@ pub fn restore(
     let missing = missing_folders(dir);
     let restored = Download::begin(dir).and_then(|download| {
         let from = download.backup();
-        let restored = block_on(|| fetch(&place, &from)).and_then(|()| restore(&from));
+        let is_direct = block_on(|| async {
+            match newest(&place).await? {
+                Some((_, list)) if list.is_direct() => return Ok(true),
+                Some(_) => database.check_one_group(backup)?,
+                None => {}
+            }
+            fetch(&place, &from).await.map(|()| false)
+        });
+        let restored = is_direct.and_then(|is_direct| match is_direct {
+            true => {
+                let bucket = BlockingBucket::open(address, &options.place)?;
+                database.restore_direct(&bucket, &from, dir, options.blocks, options.at)
+            }
+            false => restore(&from),
+        });
         let restored = restored.map_err(|error| naming(address, &from, error));
         match (restored, download.remove()) {
             (Err(error), Err(left)) => Err(error.note(left.detail())),

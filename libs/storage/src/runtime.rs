@@ -4,7 +4,7 @@ use std::panic::resume_unwind;
 use std::thread;
 
 use blockdb::{Code, Error, Result};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
 
 /// Runs `work` on a thread that may wait for a disk. It is completed even if the future is dropped.
@@ -21,13 +21,18 @@ pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
     begin: impl FnOnce() -> F + Send,
 ) -> Result<T> {
     on_own_thread(|| {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| not_started("runtime", &error))?;
+        let runtime = new_runtime()?;
         let result = runtime.block_on(begin());
         // The lookup of a name can continue long after the time limit of its request.
         runtime.shutdown_background();
         result
     })
+}
+
+/// A runtime without threads of its own.
+pub(crate) fn new_runtime() -> Result<Runtime> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| not_started("runtime", &error))
 }
 
 /// Runs `work` on a new thread, and waits for its result.

@@ -197,9 +197,11 @@ settings! {
         live place: String = String::new();
         /// When to make them: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
         live schedule: String = "6h".to_owned();
-        /// Folder for the local copy from which a backup in a bucket is stored. It needs about as much space as the
-        /// database.
+        /// Folder for a local copy from which a backup in a bucket is stored. It needs about as much space as the
+        /// database. Without it, the leader of each group sends its blocks straight to the bucket.
         live copy: String = String::new();
+        /// Lost groups that the backups leave out, as `[2]`. Such backups are partial.
+        live without_groups: Vec<u32> = Vec::new();
         /// Lets a restored database continue the backups of its original. The error of its first backup names the value, as
         /// `restore-1797490000123`.
         live take_over: String = String::new();

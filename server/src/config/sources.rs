@@ -128,7 +128,12 @@ fn overlay(config: &mut Config, variable: &str, text: &str) -> Result<()> {
         },
         Value::Array(_) => {
             let each = text.split(',').map(str::trim).filter(|each| !each.is_empty());
-            Some(Value::Array(each.map(|each| Value::String(each.to_owned())).collect()))
+            // An empty list does not show the type of its items. Those of groups are numbers.
+            let item = |each: &str| match name.ends_with("_groups") {
+                true => each.parse().ok().map(Value::Integer),
+                false => Some(Value::String(each.to_owned())),
+            };
+            each.map(item).collect::<Option<_>>().map(Value::Array)
         }
         _ => Some(Value::String(text.to_owned())),
     };

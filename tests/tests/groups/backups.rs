@@ -14,7 +14,7 @@ use crate::world::{World, options};
 
 /// Erases the account `x` of collection `b` in this group at the first check of the rights. A backup makes this check after
 /// its cut, before it fetches leaves.
-struct Eraser(Cell<Option<Db>>);
+pub struct Eraser(pub Cell<Option<Db>>);
 
 impl Supervisor for Eraser {
     fn check_rights(&self) -> Result<()> {

@@ -6,8 +6,10 @@
 //! A wait for a lock fails at once. The module `two_phase` tests the steps of a commit on single shards.
 
 mod backups;
+mod bucket;
 mod chores;
 mod clients;
+mod direct_backups;
 mod faults;
 mod feeds;
 mod founding;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use blockdb::database::backup::direct::Bucket;
 use blockdb::groups::{Links, Message, NodeFacts};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
@@ -120,5 +121,9 @@ impl Links for Process {
 
     fn facts(&self) -> NodeFacts {
         NodeFacts::default()
+    }
+
+    fn open_bucket(&self, _: &str) -> Result<Box<dyn Bucket>> {
+        Ok(Box::new(self.world().ok_or_else(broken)?.bucket.clone()))
     }
 }

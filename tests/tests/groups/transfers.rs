@@ -46,6 +46,20 @@ fn sum(records: &[Record]) -> i64 {
     records.iter().map(|record| number(record, "balance")).sum()
 }
 
+/// Checks that a database has only whole transfers.
+pub fn check_sum(db: &Db) -> Checked {
+    let mut records = Vec::new();
+    for name in COLLECTIONS {
+        for key in ACCOUNTS {
+            records.extend(db.collection(name).get(key).map_err(text)?);
+        }
+    }
+    match sum(&records) {
+        TOTAL => Ok(()),
+        _ => Err(format!("the database has a part of a transfer: {records:?}")),
+    }
+}
+
 pub fn written(record: &Record) -> WrittenInfo {
     let Record { collection, key, seq, revision, .. } = record.clone();
     WrittenInfo { collection, key, seq, revision }

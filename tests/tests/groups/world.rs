@@ -11,6 +11,7 @@ use blockdb::host::simulated::{Dice, SimClock};
 use blockdb::{Db, Options, Result};
 use blockdb_tests::simulation::{FOLDER, tiny};
 
+use crate::bucket::SimBucket;
 use crate::faults::Plan;
 use crate::network::Process;
 use crate::replica::{Log, Replica};
@@ -63,6 +64,7 @@ pub struct World {
     nodes: Mutex<BTreeMap<u64, Node>>,
     /// By node and group. To save time, a replica is only opened when it is needed.
     replicas: Mutex<BTreeMap<(u64, u32), Replica>>,
+    pub bucket: SimBucket,
     pub story: Mutex<Vec<String>>,
     pub seen: Mutex<Seen>,
     /// The number of clients that have not ended.
@@ -87,6 +89,7 @@ impl World {
             logs: image.logs.clone().map(|log| Mutex::new(Log { leader: None, ..log })),
             nodes: Mutex::default(),
             replicas: Mutex::default(),
+            bucket: SimBucket::default(),
             story: Mutex::default(),
             seen: Mutex::default(),
             clients: AtomicU64::new(0),

@@ -16,6 +16,7 @@ Example:
   blockdb --db shop-again restore /mnt/backup/shop
   blockdb --db shop-again restore /mnt/backup/shop --block orders=1200
   blockdb --db shop-again restore s3://backups/shop --at 2026-11-24T05:00:00Z
+  blockdb --db first-node restore s3://backups/shop --nodes 5
 
 --db names a new or empty folder. Every block is hashed again and compared with the
 hashes recorded in the backup. Existing receipts remain valid. The logs continue under new origins:
@@ -33,6 +34,12 @@ pub struct Restore {
     /// File from `blockdb erasures`; the records that it lists are erased again
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
+    /// Accept a state that lacks the collections of lost groups
+    #[arg(long)]
+    partial: bool,
+    /// Restore only group 0 here. A new cluster restores the other groups when it has N nodes
+    #[arg(long, value_name = "N", conflicts_with = "blocks")]
+    nodes: Option<u32>,
 }
 
 fn parse_block(text: &str) -> Result<(String, u64), &'static str> {
@@ -49,11 +56,23 @@ impl Restore {
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = cli.writing()?.apply_erasures(erasures.as_deref());
+        let options = options.accept_partial(self.partial).keep_groups(self.nodes);
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
         let report = restore(&options, &self.dir, to, &blocks, at)?;
         let (time, place) = (&report.time, self.dir.display());
         note(cli.output, &format!("restored the state of {time} from {place}"));
+        if let Some(lacks) = &report.lacks {
+            note(cli.output, &format!("this state is partial: it lacks {lacks}"));
+        }
+        if let Some(nodes) = self.nodes {
+            let text = format!(
+                "this is only group 0. Run `blockdb --db {} cluster init`, start this node, and let others join. The other \
+                 groups are restored when {nodes} nodes run",
+                to.display()
+            );
+            note(cli.output, &text);
+        }
         if let Some(keys) = cli.own_keys() {
             let keys = keys.display();
             note(
@@ -65,7 +84,7 @@ impl Restore {
             note(cli.output, &format!("records that were erased again: {}", applied.records));
             applied.not_applied.iter().for_each(|sentence| note(cli.output, sentence));
         }
-        if report.collections.is_empty() {
+        if report.collections.is_empty() && self.nodes.is_none() {
             note(cli.output, "the backup has no collections of this time");
         }
         let headings = ["collection", "records", "blocks", "leaves", "root"];

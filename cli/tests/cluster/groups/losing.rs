@@ -152,6 +152,36 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
 }
 
 #[test]
+fn scheduled_backups_leave_out_a_lost_group_and_report_that_they_are_partial() {
+    let mut stage = Stage::start(&["a", "b"]);
+    stage.ok("cluster add-groups 1 --replicas 1");
+    stage.ok("create lost --group 3");
+    let status = stage.await_groups(|status| is_complete(status) && status.places.is_empty());
+    let (lost, place) = (status.groups[3].leader, stage.shell.path("backup"));
+    stage.db.backup(&place).unwrap();
+    stage.db.collection("b").insert(("later", doc! {})).unwrap();
+
+    let node = lost % 3 + 1;
+    [lost, node].into_iter().for_each(|node| stage.cluster.kill(node));
+    stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
+    stage.cluster.variables.push(("BLOCKDB_BACKUP_WITHOUT_GROUPS", "3".to_owned()));
+    stage.cluster.start_node(node);
+    let now = format!("blockdb --db {} backup --now", stage.cluster.url(node));
+    let is_partial = |text: &str| text.contains("is partial: it lacks the collections of group 3");
+    stage.await_groups(|_| is_partial(&stage.shell.run(&now).stderr));
+    let is_alert = |line: &str| line.contains("alert") && is_partial(line);
+    stage.await_groups(|_| stage.cluster.log(node).lines().any(is_alert));
+
+    let refused = stage.shell.run("blockdb --db again restore backup");
+    assert!(refused.status != 0 && refused.stderr.contains("--partial"), "{refused:?}");
+    let accepted = stage.shell.run("blockdb --db again restore backup --partial");
+    assert!(accepted.stderr.contains("lacks group 3 with the collections lost"), "{accepted:?}");
+    let again = Db::open(stage.shell.path("again")).unwrap();
+    assert_eq!(names(&again), ["a", "b"]);
+    assert!(again.collection("b").get("later").unwrap().is_some());
+}
+
+#[test]
 fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     let mut stage = five_nodes();
     join_as(&mut stage.cluster, "light");

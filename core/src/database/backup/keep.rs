@@ -50,6 +50,16 @@ impl Keep {
         }
         kept
     }
+
+    /// [`Keep::kept`] for a backup that also has partial states. These never displace a complete one.
+    pub fn kept_with_partial(
+        &self,
+        complete_us: &BTreeSet<i64>,
+        partial_us: &BTreeSet<i64>,
+    ) -> BTreeSet<i64> {
+        let of_all = self.kept(&(complete_us | partial_us));
+        &self.kept(complete_us) | &(&of_all & partial_us)
+    }
 }
 
 fn day(time_us: i64) -> i64 {

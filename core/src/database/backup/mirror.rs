@@ -17,6 +17,7 @@ use bytes::Bytes;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::backup::copy::{Copy, take_folder};
 use crate::database::backup::keep::Keep;
+use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::restore::{descriptors, erasures_from};
 use crate::database::backup::states;
 use crate::database::backup::{BackupReport, check_own, newer};
@@ -25,10 +26,9 @@ use crate::disk::VfsLock;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::ledger::{Ledger, LedgerOptions, Slot, StoredLeaf};
-use crate::proof::{Erasure, Hash, Leaf, LeafKind, Positions, hash_leaf};
-use crate::shard::background::restart::{Copied, RestartPoint};
-use crate::shard::signing::signed::Signed;
+use crate::ledger::{Ledger, LedgerOptions, LedgerPosition, Slot, StoredLeaf};
+use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
+use crate::shard::background::restart::{Copied, Partial, RestartPoint};
 
 /// A backup folder that grows by verified leaves.
 #[derive(Debug)]
@@ -56,19 +56,6 @@ struct Growing {
     unexplained: Positions,
     /// Bytes of the blocks that were added.
     bytes: u64,
-}
-
-/// A collection as a backup has to contain it.
-#[derive(Clone, Debug)]
-pub struct Original {
-    /// Its descriptor.
-    pub descriptor: Descriptor,
-    /// The number of its leaves.
-    pub end_seq: u64,
-    /// The hash of its last block.
-    pub head: Hash,
-    /// If it was dropped, its last signed checkpoint.
-    pub last_note: Option<(Signed, String)>,
 }
 
 impl Mirror {
@@ -238,16 +225,54 @@ impl Mirror {
         Ok(descriptors)
     }
 
-    /// Like [`Mirror::finish`], for a backup of the state at `time_us`, which consists of `originals`. `described` are those of other
-    /// groups than 0. Keeps the earlier states that `keep` includes.
-    pub fn finish_backup(
+    /// Like [`Mirror::finish`], for a backup of `state`. Keeps the earlier states that `keep` includes.
+    pub fn finish_backup(mut self, state: &Originals, keep: &Keep) -> Result<BackupReport> {
+        let (vfs, before) = (self.host.vfs.clone(), self.restart.clone());
+        let mut report = self.sync()?;
+        let others = self.compare(state.collections.iter().map(|(_, original)| original))?;
+        if let Some(id) = others.keys().next().filter(|_| state.partial.is_none()) {
+            return Err(newer(&self.dir, format!("collection {id} is missing")));
+        }
+
+        // The collections of groups that were left out stay in the folder, for the earlier states.
+        report.collections -= others.len() as u64;
+        report.records -= others.values().map(|end| end.records).sum::<u64>();
+        let earlier = before.described.iter().filter(|it| others.contains_key(&it.id)).cloned();
+        self.restart.described = state.described().into_iter().chain(earlier).collect();
+        let earlier = others.into_keys().collect();
+        self.restart.partial = state.partial.clone().map(|it| Partial { earlier, ..it });
+        self.restart.last_time_us = state.time_us;
+        let is_mixed = state.partial.is_some() || before.partial.is_some();
+        if is_mixed && !before.collections.is_empty() {
+            // A crash may have prevented the copy of the last state, which the new one must not replace.
+            states::add(&*vfs, &self.dir, self.database_id, &before, keep)?;
+            // The groups that were left out may have had the latest time.
+            self.restart.last_time_us = state.time_us.max(before.last_time_us + 1);
+        }
+        self.store()?;
+        states::add(&*vfs, &self.dir, self.database_id, &self.restart, keep)?;
+        self.finish_encryption()?;
+        Ok(report)
+    }
+
+    /// Like [`Mirror::finish`], for a folder that must end with `originals`. `described` are the newest descriptors.
+    pub(super) fn finish_copy<'o>(
         mut self,
-        originals: &[Original],
+        originals: impl Iterator<Item = &'o Original>,
         described: Vec<Descriptor>,
-        time_us: i64,
-        keep: &Keep,
-    ) -> Result<BackupReport> {
-        let report = self.sync()?;
+    ) -> Result<()> {
+        self.sync()?;
+        self.compare(originals)?;
+        self.restart.described = described;
+        self.store()?;
+        self.finish_encryption()
+    }
+
+    /// Checks that the logs end with `originals`, and stores the last checkpoints of dropped ones. Returns the other logs.
+    fn compare<'o>(
+        &mut self,
+        originals: impl Iterator<Item = &'o Original>,
+    ) -> Result<BTreeMap<CollectionId, LedgerPosition>> {
         let mut ends = self.restart.collections.clone();
         for Original { descriptor, end_seq, head, last_note } in originals {
             let end = ends.remove(&descriptor.id).unwrap_or_default();
@@ -263,14 +288,7 @@ impl Mirror {
                 self.copy.put_note(descriptor.id, text.as_bytes())?;
             }
         }
-        if let Some(id) = ends.keys().next() {
-            return Err(newer(&self.dir, format!("collection {id} is missing")));
-        }
-        (self.restart.described, self.restart.last_time_us) = (described, time_us);
-        self.store()?;
-        states::add(&*self.host.vfs, &self.dir, self.database_id, &self.restart, keep)?;
-        self.finish_encryption()?;
-        Ok(report)
+        Ok(ends)
     }
 
     /// Makes the new blocks durable, and enters them in the restart point without storing it. The report leaves out the system

@@ -12,15 +12,20 @@
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
 //! `states.rs` keeps earlier states.
 //!
-//! This folder also has the restore (`restore.rs`), the earlier states in a backup (`states.rs`, `keep.rs`), and backups that
-//! are made from the leaves of a server (`mirror.rs`).
+//! This folder also has the restore (`restore.rs`, `spread.rs`), the earlier states in a backup (`states.rs`, `keep.rs`,
+//! `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go to a bucket without a
+//! folder (`direct/`).
 
 pub(crate) mod copy;
+pub mod direct;
 pub mod keep;
 pub mod mirror;
+pub mod original;
 pub(super) mod outside;
+pub mod partial;
 pub mod restore;
 pub mod schedule;
+pub(crate) mod spread;
 pub mod states;
 pub mod succession;
 
@@ -76,17 +81,23 @@ impl Database {
 
     /// [`Database::backup`] that keeps the earlier states of the backup that `keep` includes.
     pub fn backup_and_keep(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
-        self.update_backup(dir, keep).map_err(|error| self.explain_mismatch(dir, error))
+        self.backup_without(dir, keep, &[])
     }
 
-    fn update_backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+    /// [`Database::backup_and_keep`] that leaves out these further groups of a cluster. If there are any, the new state is partial.
+    pub fn backup_without(&self, dir: &Path, keep: &Keep, groups: &[u32]) -> Result<BackupReport> {
+        self.update_backup(dir, keep, groups).map_err(|error| self.explain_mismatch(dir, error))
+    }
+
+    fn update_backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         self.check_writable()?;
         self.check_outside(dir)?;
         if self.shard.current().groups().is_some()
             && let Some(others) = self.other_groups()
         {
-            return others.backup(dir, keep);
+            return others.backup(dir, keep, without);
         }
+        without.first().map_or(Ok(()), |group| Err(partial::not_further(*group)))?;
         self.check_one_group("backed up")?;
         let env = &self.shard.env;
         let check = |found| check_own(found, env.database_id, dir);

@@ -15,10 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::backup::copy::{Copy, check_folder, take_folder};
-use crate::database::backup::states;
+use crate::database::backup::original::Original;
+use crate::database::backup::{partial, spread, states};
 use crate::database::erasure::file::{AppliedErasures, ErasureFile};
 use crate::database::folder_lock::{is_url, refuse_no_folder};
-use crate::database::recovery::SHARD;
+use crate::database::recovery::{FOLDERS, SHARD, make_folders, take_lock};
 use crate::database::{Database, Options};
 use crate::disk::Vfs;
 use crate::disk::encryption::folder::id_in;
@@ -27,6 +28,8 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::background::restart::{Copied, RestartPoint};
+use crate::shard::commit::acts::Act;
+use crate::shard::placement::directory::{Awaited, Directory};
 use crate::shard::state::collection_not_found;
 use crate::text::hex;
 
@@ -41,6 +44,32 @@ pub struct RestoreReport {
     /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasures: Option<AppliedErasures>,
+    /// The groups and collections that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacks: Option<String>,
+}
+
+/// A state in a backup folder.
+pub(super) struct Source<'a> {
+    pub dir: &'a Path,
+    pub database_id: CollectionId,
+    /// The restart point of the folder.
+    pub whole: RestartPoint,
+    /// The state. Of its positions, only the number of leaves is used.
+    pub promised: RestartPoint,
+    /// The collections of the state that other groups restore.
+    pub elsewhere: Vec<Original>,
+}
+
+/// What a restore creates.
+pub(super) enum Scope {
+    /// A database with one group.
+    Whole,
+    /// Group 0 of a cluster that awaits its other groups. Each of them gets this value with its own number.
+    Root(Awaited),
+    /// One of these groups, with the incarnation of its group 0. It gets a new system collection.
+    #[cfg_attr(not(all(feature = "cluster", feature = "client")), allow(dead_code))]
+    Group { incarnation: u64 },
 }
 
 /// One collection as it was restored.
@@ -171,8 +200,26 @@ impl Options {
         time: Option<Timestamp>,
     ) -> Result<()> {
         check_choice(blocks, time)?;
+        if self.restored_nodes.is_some_and(|nodes| nodes == 0 || !blocks.is_empty()) {
+            return Err(Error::invalid(
+                "a restore that keeps the groups needs at least one node, and cannot end at earlier blocks",
+            ));
+        }
         check_name(dir)?;
         check_folder(&*self.host.vfs, dir, |found| check_new(found, dir))
+    }
+
+    /// Refuses [`Options::keep_groups`] for `backup`, which is a backup folder or has the files of one.
+    #[doc(hidden)]
+    pub fn check_one_group(&self, backup: &Path) -> Result<()> {
+        match self.restored_nodes {
+            None => Ok(()),
+            Some(_) => Err(Error::invalid(format!(
+                "the backup in {} can only be restored as one group; --nodes needs a backup that was sent to a bucket without \
+                 backup.copy",
+                backup.display()
+            ))),
+        }
     }
 
     fn restore_state(
@@ -182,43 +229,87 @@ impl Options {
         blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        let (database_id, whole) = load_backup(&*self.host.vfs, backup)
-            .map_err(|error| explain_encrypted(&*self.host.vfs, backup, error))?;
+        self.check_one_group(backup)?;
+        let vfs = &*self.host.vfs;
+        let (database_id, whole) =
+            load_backup(vfs, backup).map_err(|error| explain_encrypted(vfs, backup, error))?;
+        let promised = partial::without_earlier(match time {
+            None => whole.clone(),
+            Some(time) => states::at(vfs, backup, database_id, &whole, time)?,
+        });
+        if let Some(partial) = &promised.partial {
+            let time_us = promised.last_time_us;
+            self.check_partial(
+                Some(partial),
+                time_us,
+                states::complete_until(vfs, backup, time_us)?,
+            )?;
+        }
+        let source = Source { dir: backup, database_id, whole, promised, elsewhere: Vec::new() };
+        self.restore_source(source, dir, blocks, &Scope::Whole)
+    }
+
+    /// Restores the part `scope` of a state.
+    pub(super) fn restore_source(
+        &self,
+        source: Source<'_>,
+        dir: &Path,
+        blocks: &[(&str, u64)],
+        scope: &Scope,
+    ) -> Result<RestoreReport> {
+        let Source { dir: backup, database_id, whole, mut promised, elsewhere } = source;
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
         let file = file.transpose()?;
-        let promised = match time {
-            None => whole.clone(),
-            Some(time) => states::at(&*self.host.vfs, backup, database_id, &whole, time)?,
-        };
         let segment_bytes = self.tuning.ledger_segment_bytes;
         let source = Copy::new(&self.host, backup, segment_bytes);
         let ledger = |id: &CollectionId| {
             source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
         };
-        let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
-        whole.describe(&mut newest);
-        let mut descriptors = match (time, promised.collections.get(&database_id)) {
-            (Some(_), Some(system)) => descriptors(&ledger(&database_id), system.end_seq)?,
-            _ => newest.clone(),
+        let system_end = |point: &RestartPoint| {
+            point.collections.get(&database_id).map_or(0, |system| system.end_seq)
         };
+        let system_seq = system_end(&promised);
+        let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
+        let mut descriptors = match system_seq == system_end(&whole) {
+            true => newest.clone(),
+            false => descriptors(&ledger(&database_id), system_seq)?,
+        };
+        whole.describe(&mut newest);
         promised.describe(&mut descriptors);
         let is_purged = |descriptors: &BTreeMap<CollectionId, Descriptor>, id: &CollectionId| {
             descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
         };
         let ends = ends(&descriptors, blocks, ledger)?;
 
-        check_name(dir)?;
-        let (lock, ()) = take_folder(&*self.host.vfs, dir, |found| check_new(found, dir))?;
-        if let Some(encryption) = self.host.vfs.encryption() {
-            encryption.begin(dir, false)?;
-        }
-        let target = Copy::new(&self.host, dir, segment_bytes);
+        let vfs = &*self.host.vfs;
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
-        target.store(&next, database_id)?;
+        let (lock, system_id, incarnation, abandoned) = match scope {
+            Scope::Group { incarnation } => {
+                // The caller has emptied the folder, and its keys are those of the node.
+                let lock = take_lock(vfs, dir, true)?;
+                make_folders(vfs, dir, &FOLDERS)?;
+                next.part_of = self.parent.as_ref().map(|parent| parent.part(self.group));
+                promised.collections.remove(&database_id);
+                (lock, CollectionId::random(&*self.host.random), *incarnation, Vec::new())
+            }
+            Scope::Whole | Scope::Root(_) => {
+                check_name(dir)?;
+                let (lock, ()) = take_folder(vfs, dir, |found| check_new(found, dir))?;
+                if let Some(encryption) = vfs.encryption() {
+                    encryption.begin(dir, false)?;
+                }
+                let absent = descriptors.values();
+                let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
+                (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
+            }
+        };
+        let target = Copy::new(&self.host, dir, segment_bytes);
+        target.store(&next, system_id)?;
 
         let time = Timestamp::from_micros(promised.last_time_us).to_string();
+        let lacks = promised.partial.as_ref().map(partial::lacking);
         let (mut report, mut requested) =
-            (RestoreReport { time, ..RestoreReport::default() }, Vec::new());
+            (RestoreReport { time, lacks, ..RestoreReport::default() }, Vec::new());
         for (id, promised) in &promised.collections {
             let from = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.
@@ -297,18 +388,30 @@ impl Options {
             next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
         next.clock = promised.clock;
         next.described = promised.described;
-        next.copied = Some(Copied::Whole { incarnation: self.next_incarnation(&newest) });
-        target.store(&next, database_id)?;
+        next.described.extend(abandoned.iter().cloned());
+        next.copied = Some(Copied::Whole { incarnation });
+        target.store(&next, system_id)?;
         drop((lock, target));
 
         let options = Options { create: false, read_only: false, repair: None, ..self.clone() };
         let database = Database::open(dir, &options)?;
+        for descriptor in &abandoned {
+            Act::begin(&database.shard)?.record(descriptor, None)?;
+        }
+        if let Scope::Root(awaited) = scope {
+            let live = elsewhere.iter().filter(|it| it.descriptor.status == Status::Live);
+            spread::note_logs(&database, live.filter(|it| !is_purged(&newest, &it.descriptor.id)))?;
+            let before = Directory::of_ledger(&ledger(&database_id), system_seq)?;
+            let lacks = promised.partial.map(|partial| partial.groups).unwrap_or_default();
+            spread::await_groups(&database, &before, &lacks, awaited, self.erasures.as_deref())?;
+        }
         if let (Some(file), Some(applied)) = (&file, &mut report.erasures) {
             for (id, due) in &requested {
                 database.postpone_listed(*id, due, applied)?;
             }
             let blocks = next.collections.iter().map(|(id, end)| (*id, end.blocks));
-            file.note_later(&blocks.collect(), applied);
+            let others = elsewhere.iter().map(|it| (it.descriptor.id, u64::MAX));
+            file.note_later(&blocks.chain(others).collect(), applied);
         }
         database.close()?;
         Ok(report)

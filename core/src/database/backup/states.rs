@@ -20,7 +20,9 @@ use crate::error::{Code, Error, Result};
 use crate::shard::background::restart::RestartPoint;
 
 /// The copies are stored next to the restart point. Their names end with the time.
-const PREFIX: &str = "restart-";
+const COMPLETE: &str = "restart-";
+/// The same for the states that lack some groups.
+const PARTIAL: &str = "partial-";
 
 impl Database {
     /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup. `invalid_argument` if
@@ -46,23 +48,28 @@ impl Options {
 }
 
 fn times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timestamp>> {
-    let mut all = stored(vfs, dir)?;
+    let mut all = &stored(vfs, dir, COMPLETE)? | &stored(vfs, dir, PARTIAL)?;
     // A crash may have prevented the copy of the newest restart point.
     all.insert(newest.last_time_us);
     Ok(all.into_iter().map(Timestamp::from_micros).collect())
 }
 
-fn path(dir: &Path, time_us: i64) -> PathBuf {
-    let name = format!("{PREFIX}{time_us}");
+fn path(dir: &Path, prefix: &str, time_us: i64) -> PathBuf {
+    let name = format!("{prefix}{time_us}");
     RestartPoint::path(dir, SHARD).with_file_name(name)
 }
 
-/// The times of the stored states.
-fn stored(vfs: &dyn Vfs, dir: &Path) -> Result<BTreeSet<i64>> {
+/// The times of the stored states of one kind.
+fn stored(vfs: &dyn Vfs, dir: &Path, prefix: &str) -> Result<BTreeSet<i64>> {
     let restart = RestartPoint::path(dir, SHARD);
     let entries = list_found(vfs, restart.parent().unwrap_or(dir))?;
-    let time = |name: &str| name.strip_prefix(PREFIX)?.parse().ok();
+    let time = |name: &str| name.strip_prefix(prefix)?.parse().ok();
     Ok(entries.iter().filter_map(|entry| time(&entry.name)).collect())
+}
+
+/// The time of the last complete state until `time_us`.
+pub(super) fn complete_until(vfs: &dyn Vfs, dir: &Path, time_us: i64) -> Result<Option<i64>> {
+    Ok(stored(vfs, dir, COMPLETE)?.range(..=time_us).next_back().copied())
 }
 
 /// Adds the state of a finished backup, and removes those that `keep` does not include.
@@ -74,10 +81,26 @@ pub(in crate::database) fn add(
     keep: &Keep,
 ) -> Result<()> {
     let bytes = state.encode(database_id, SHARD);
-    replace_file(vfs, &path(dir, state.last_time_us), &bytes)?;
-    let all = stored(vfs, dir)?;
-    let kept = keep.kept(&all);
-    all.difference(&kept).try_for_each(|time_us| remove_found(vfs, &path(dir, *time_us)))
+    let prefix = if state.partial.is_some() { PARTIAL } else { COMPLETE };
+    replace_file(vfs, &path(dir, prefix, state.last_time_us), &bytes)?;
+    let (complete, partial) = (stored(vfs, dir, COMPLETE)?, stored(vfs, dir, PARTIAL)?);
+    let kept = keep.kept_with_partial(&complete, &partial);
+    for (prefix, all) in [(COMPLETE, complete), (PARTIAL, partial)] {
+        for time_us in all.difference(&kept) {
+            remove_found(vfs, &path(dir, prefix, *time_us))?;
+        }
+    }
+    Ok(())
+}
+
+/// The error for a backup whose oldest state, that of `first_us`, is after `at`.
+pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
+    let detail = format!(
+        "the backup in {} has no state of {at} or before; its oldest one is of {}",
+        dir.display(),
+        Timestamp::from_micros(first_us)
+    );
+    Error::new(Code::NotFound, detail)
 }
 
 /// The newest state of a backup that is not after `at`. `newest` is the restart point of the backup.
@@ -91,17 +114,12 @@ pub(in crate::database) fn at(
     if newest.last_time_us <= at.micros() {
         return Ok(newest.clone());
     }
-    let all = stored(vfs, dir)?;
+    let complete = stored(vfs, dir, COMPLETE)?;
+    let all = &complete | &stored(vfs, dir, PARTIAL)?;
     let Some(time_us) = all.range(..=at.micros()).next_back() else {
-        let first_us = all.first().copied().unwrap_or(newest.last_time_us);
-        let detail = format!(
-            "the backup in {} has no state of {at} or before; its oldest one is of {}",
-            dir.display(),
-            Timestamp::from_micros(first_us)
-        );
-        return Err(Error::new(Code::NotFound, detail));
+        return Err(none_until(dir, at, all.first().copied().unwrap_or(newest.last_time_us)));
     };
-    let path = path(dir, *time_us);
+    let path = path(dir, if complete.contains(time_us) { COMPLETE } else { PARTIAL }, *time_us);
     match RestartPoint::read(vfs, &path, SHARD)? {
         Some((id, state)) if id == database_id => Ok(state),
         Some(_) => Err(Error::corrupt(&path, 0, "the file belongs to another database")),

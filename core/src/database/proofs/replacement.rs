@@ -3,6 +3,7 @@
 
 use crate::collection::Descriptor;
 use crate::database::Database;
+use crate::database::backup::spread::restored_at;
 use crate::database::proofs::Proven;
 use crate::document::Document;
 use crate::error::{Code, Result};
@@ -68,10 +69,11 @@ impl Database {
         let mut last = (own.id == state.system).then(|| own.name.clone());
         for revision in state.collections[&state.system].history(own.key().as_bytes())? {
             let Slot::Live { body, .. } = revision.slot else { continue };
-            let log = Descriptor::from_document(&Document::from_canonical(body)?)?.log_name();
+            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+            let log = descriptor.log_name();
             let Some(earlier) = last.replace(log.clone()).filter(|it| *it != log) else { continue };
             // The log of a dropped collection gets no leaf for a restore.
-            let size = match restore_leaf(view, revision.time_us)? {
+            let size = match self.restore_of(view, &descriptor, revision.time_us)? {
                 Some(Beginning::Restored { seq }) => seq,
                 _ => view.end_seq,
             };
@@ -94,7 +96,7 @@ impl Database {
             }
             // The first descriptor of the system collection is not stored.
             if place > 0 || own.id == state.system {
-                return restore_leaf(view, revision.time_us);
+                return self.restore_of(view, &descriptor, revision.time_us);
             }
             let all = state.collections.values().map(|other| &other.descriptor);
             let earlier = all.filter(|other| other.name == own.name && other.id != own.id);
@@ -103,6 +105,19 @@ impl Database {
             return Ok(Some(Beginning::Created { earlier }));
         }
         Ok(None)
+    }
+
+    /// Finds the leaf of the restore whose `descriptor` was committed at `time_us`.
+    fn restore_of(
+        &self,
+        view: &View,
+        descriptor: &Descriptor,
+        time_us: i64,
+    ) -> Result<Option<Beginning>> {
+        match restored_at(self.key_shard(), view, descriptor.incarnation())? {
+            Some(seq) => Ok(Some(Beginning::Restored { seq })),
+            None => restore_leaf(view, time_us),
+        }
     }
 }
 

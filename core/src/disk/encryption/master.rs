@@ -69,6 +69,11 @@ impl Masters {
     pub fn find(&self, id: &str) -> Option<&Master> {
         self.0.iter().find(|master| master.id == id)
     }
+
+    /// The place of the key with this id. Newer keys have higher ones.
+    pub fn position(&self, id: &str) -> Option<usize> {
+        self.0.iter().position(|master| master.id == id)
+    }
 }
 
 impl MasterKey {

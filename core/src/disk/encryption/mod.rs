@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `key.rs` | the ciphers |
 //! | `master.rs`, `folder.rs`, `preamble.rs` | the keys: of the operator, of a folder, of a file |
+//! | `backup_key.rs` | the key of a backup that has objects instead of files |
 //! | `file.rs` | the format of an encrypted file |
 //! | `node.rs` | open files, which can be replaced while they are in use |
 //! | `vfs.rs` | the calls of the file system |
@@ -16,6 +17,7 @@
 //! The log is not encrypted by this layer. It encrypts its frames itself (`log/cipher.rs`): each commit writes some hundred
 //! bytes, and its search for torn writes needs the heads of the frames.
 
+mod backup_key;
 mod bits;
 mod file;
 pub(crate) mod folder;
@@ -37,6 +39,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+pub use self::backup_key::{BackupKey, WrappedKey};
 use self::file::{COPY_PAGE, EncryptedFile};
 use self::folder::{FolderKeys, KEY_FILES};
 pub use self::master::MasterKey;

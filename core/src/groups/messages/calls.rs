@@ -15,7 +15,7 @@ use crate::groups::placement::{mover, places, survey};
 use crate::groups::recovery::{loss, reconciling};
 use crate::groups::transactions::{branch_calls, cut, outcome, settling};
 use crate::groups::whole::{
-    administrator, backup, feed, gathering, purging, removed, timestamps, usage,
+    administrator, backup, feed, gathering, purging, removed, restoring, sending, timestamps, usage,
 };
 use crate::shard::Shard;
 use crate::shard::replica::epoch::Permit;
@@ -174,6 +174,8 @@ impl Hub {
             outcome { Run Outcome }
             places { Version Locate Reach IsDropped }
             removed { HasRemoved }
+            restoring { Restored }
+            sending { CompareLogs SendPieces }
             settling { Decide Resolve }
             survey { Report HandOver }
             timestamps { RecordTimestamp }

@@ -213,6 +213,9 @@ impl Hub {
         call: &C,
         patience: Duration,
     ) -> (Option<u64>, Result<C::Reply>) {
+        if let Err(awaited) = self.check_restored(group) {
+            return (None, Err(awaited));
+        }
         let end_us = self.after(patience);
         let mut refusal = String::from("there is no leader");
         loop {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::database::backup::direct::Bucket;
 use crate::disk::fields::fields;
 use crate::error::Result;
 use crate::shard::placement::directory::ReplicaId;
@@ -61,6 +62,9 @@ pub trait Links: Debug + Send + Sync {
 
     /// The state of this node.
     fn facts(&self) -> NodeFacts;
+
+    /// Opens the bucket at `address` with the credentials of this node.
+    fn open_bucket(&self, address: &str) -> Result<Box<dyn Bucket>>;
 }
 
 /// The members of a Raft group, as one of them knows them.

@@ -68,17 +68,6 @@ impl Field for () {
     }
 }
 
-impl Field for String {
-    fn put(&self, out: &mut Vec<u8>) {
-        (self.len() as u32).put(out);
-        out.extend_from_slice(self.as_bytes());
-    }
-
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        String::from_utf8(<Bytes as Field>::take(from)?.into()).ok()
-    }
-}
-
 /// Nodes trust each other, so documents are not checked again.
 impl Field for Document {
     fn put(&self, out: &mut Vec<u8>) {

@@ -212,7 +212,8 @@ impl Hub {
                 2 * others.count() > voters.len()
             };
             let is_needed = |(number, group): &(&u32, &Arc<Group>)| {
-                group.is_founded && !survey.leader(**number).is_some_and(has_majority)
+                let has_data = group.is_founded && group.awaited().is_none();
+                has_data && !survey.leader(**number).is_some_and(has_majority)
             };
             return match own().find(is_needed) {
                 None => Ok(Vec::new()),

@@ -46,7 +46,7 @@ pub enum Needed {
 
 impl Folder {
     /// The id of the replica whose data is in the folder, or was before an interrupted copy.
-    fn replica(&self) -> Result<Option<ReplicaId>> {
+    pub(in crate::groups) fn replica(&self) -> Result<Option<ReplicaId>> {
         match founding::is_member(&self.options, &self.dir)? {
             true => Ok(Some(founding::others(&self.options, &self.dir)?.0.node)),
             false => Ok(None),
@@ -150,7 +150,7 @@ impl Hub {
         recovering::succeed(&folder.dir, &folder.options, successor, members::own(&self.root)?.1)
     }
 
-    fn found(&self, folder: &Folder, identity: Identity) -> Result<()> {
+    pub(in crate::groups) fn found(&self, folder: &Folder, identity: Identity) -> Result<()> {
         let Folder { dir, options, .. } = folder;
         Database::open(dir, &options.clone().create(true))?.close_completely()?;
         let (_, own) = members::own(&self.root)?;

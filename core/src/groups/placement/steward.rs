@@ -54,6 +54,8 @@ impl Hub {
                     handed_over = handed_over.and(self.try_call(number, &HandOver { to }));
                 }
                 Step::Lead(_) => continue,
+                // `whole/restoring.rs` chooses its only replica.
+                _ if group.awaited().is_some() => continue,
                 _ if group.is_founded && (is_urgent || (is_free && may_copy)) => {
                     take(group, step);
                     copies |= is_large(&number);

@@ -10,6 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, BRIEF, Call, messages};
 use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::{Change, Members, NodeFacts};
+use crate::groups::whole::restoring::waiting;
 use crate::shard::placement::directory::{Directory, Group, ReplicaId, node_of};
 
 messages! {
@@ -186,7 +187,9 @@ impl Survey {
         for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
             let nodes = || group.replicas.iter().copied().map(node_of);
             let silent: Vec<String> = self.silent(*number).iter().map(u64::to_string).collect();
-            if group.is_recovering() && silent.is_empty() {
+            if let Some(problem) = waiting(*number, group) {
+                problems.push(problem);
+            } else if group.is_recovering() && silent.is_empty() {
                 problems.push(format!("group {number} is being recovered"));
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
                 let nodes = BTreeSet::from_iter(nodes());

@@ -116,19 +116,22 @@ impl Hub {
         self: &Arc<Self>,
         options: TransactionOptions,
     ) -> Result<(TxnId, Arc<Directory>, Leaders)> {
-        self.cut(|cut| Snap { cut, options }).map(|cut| (cut.id, cut.directory, cut.leaders))
+        self.cut(&[], |cut| Snap { cut, options }).map(|cut| (cut.id, cut.directory, cut.leaders))
     }
 
-    /// Takes a cut. `second` makes the call for step 2, which must use [`At::take_held`].
+    /// Takes a cut of all groups that are not in `without`. `second` makes the call for step 2, which must use [`At::take_held`].
     pub(in crate::groups) fn cut<C: Call>(
         self: &Arc<Self>,
+        without: &[u32],
         second: impl Fn(TxnId) -> C,
     ) -> Result<Cut<C::Reply>> {
         let end_us = self.after(CUT_WITHIN);
         loop {
             let (id, mut leaders) = (self.new_id(), Leaders::new());
             let attempt = self.try_without_switches(|directory| {
-                let taken = self.try_cut(id, &directory.founded(), &mut leaders, &second)?;
+                let mut groups = directory.founded();
+                groups.retain(|group| !without.contains(group));
+                let taken = self.try_cut(id, &groups, &mut leaders, &second)?;
                 Ok((directory.clone(), taken))
             });
             let error = match attempt {

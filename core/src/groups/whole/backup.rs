@@ -1,26 +1,30 @@
-//! A backup of all groups. It has the form of the backup of one group, so it is restored as one database.
+//! A backup of all groups in a folder. It has the form of the backup of one group, so it is restored as one database.
 //!
 //! All groups end their blocks in one cut. The node that writes the backup then fetches the leaves that its folder lacks, and hashes
-//! them again (`database/backup/mirror.rs`).
+//! them again (`database/backup/mirror.rs`). A direct backup uses the same cut (`sending.rs`).
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use super::timestamps::RecordTimestamp;
 use crate::collection::descriptor::Tombstone;
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::{CollectionId, Descriptor};
+use crate::database::backup::direct::run::send_with;
+use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
-use crate::database::backup::mirror::{Mirror, Original};
+use crate::database::backup::mirror::Mirror;
+use crate::database::backup::original::{Original, Originals};
+use crate::database::backup::partial::not_further;
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::others::{OtherGroups, Usage};
 use crate::database::proofs::timestamps::KeptStamp;
-use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::placement::mover::Leaves;
 use crate::host::supervision;
 use crate::proof::LeafKind;
+use crate::shard::background::restart::Partial;
 use crate::shard::commit::entry::Actor;
 use crate::shard::incarnation::Cut;
 use crate::shard::two_phase::TxnId;
@@ -30,57 +34,52 @@ messages! {
     struct EndBlocks { cut: TxnId, }
 }
 
-fields!(Original { descriptor, end_seq, head, last_note });
-
 impl Call for EndBlocks {
     type Reply = (i64, Vec<Original>);
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let shard = at.shard();
         let cut = at.take_held(self.cut, || Cut::everywhere(shard))?;
-        let mut originals = Vec::new();
-        for (id, end_seq) in cut.ends {
-            let view = &cut.state.collections[&id];
-            // The system collections of other groups only describe their collections.
-            if !view.descriptor.status.is_own() || (cut.state.is_part && id == cut.state.system) {
-                continue;
-            }
-            let head = view.core.ledger.chained_head(end_seq)?;
-            // The log of a dropped collection does not grow, so its last checkpoint stays valid.
-            let note = match view.descriptor.status {
-                Status::Live => None,
-                _ => shard.signing.note_of(shard, view)?,
-            };
-            let last_note = note.map(|note| (note.signed, note.text.clone()));
-            originals.push(Original {
-                descriptor: Descriptor::clone(&view.descriptor),
-                end_seq,
-                head,
-                last_note,
-            });
-        }
-        Ok((cut.time_us, originals))
+        Ok((cut.time_us, Original::all_of(shard, &cut)?))
     }
 }
 
 impl Hub {
-    fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+    /// Ends the blocks of all groups that are not in `without`, in one cut.
+    pub(super) fn end_blocks(self: &Arc<Self>, without: &[u32]) -> Result<Originals> {
+        let directory = self.newest_directory()?;
+        if let Some(group) = without.iter().find(|it| !directory.groups.contains_key(it)) {
+            return Err(not_further(*group));
+        }
+        let cut = self.cut(without, |cut| EndBlocks { cut }).map_err(|error| {
+            match error.code() == Code::Unavailable && !directory.groups.is_empty() {
+                true => error.note(
+                    "scheduled backups can leave out a lost group: set backup.without_groups",
+                ),
+                false => error,
+            }
+        })?;
+        let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
+        let lacking = cut.directory.places.iter().filter(|(_, it)| without.contains(&it.group));
+        let names = lacking.map(|(name, _)| name.clone()).collect();
+        let partial = Partial { groups: without.to_vec(), names, earlier: Vec::new() };
+        let mut collections = Vec::new();
+        for (group, (_, originals)) in cut.leaders.into_keys().zip(cut.taken) {
+            collections.extend(originals.into_iter().map(|original| (group, original)));
+        }
+        Ok(Originals { time_us, collections, partial: (!without.is_empty()).then_some(partial) })
+    }
+
+    fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         let mut mirror = Mirror::of_database(&self.root, dir)?;
         for _ in 0..CUTS_MAX {
-            let cut = self.cut(|cut| EndBlocks { cut })?;
-            let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
-            let (mut originals, mut described, mut lacks_documents) =
-                (Vec::new(), Vec::new(), false);
-            for (group, (_, of_group)) in cut.leaders.into_keys().zip(cut.taken) {
-                for original in of_group {
-                    lacks_documents |= self.fetch(&mut mirror, group, &original)?;
-                    described.extend((group != 0).then(|| original.descriptor.clone()));
-                    originals.push(original);
-                }
+            let (state, mut lacks_documents) = (self.end_blocks(without)?, false);
+            for (group, original) in &state.collections {
+                lacks_documents |= self.fetch(&mut mirror, *group, original)?;
             }
             // They may have been erased after the cut. The next cut contains the leaves that say so.
             if !lacks_documents {
-                return mirror.finish_backup(&originals, described, time_us, keep);
+                return mirror.finish_backup(&state, keep);
             }
         }
         Err(erased_too_fast())
@@ -123,10 +122,15 @@ impl Hub {
 }
 
 impl OtherGroups for Weak<Hub> {
-    fn backup(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
+    fn backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         self.upgrade()
             .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
-            .backup(dir, keep)
+            .backup(dir, keep, without)
+    }
+
+    fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent> {
+        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        send_with(&hub.root, &hub, attempt)
     }
 
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {

@@ -7,5 +7,7 @@ pub(super) mod feed;
 pub(super) mod gathering;
 pub(super) mod purging;
 pub(super) mod removed;
+pub(super) mod restoring;
+pub(super) mod sending;
 pub(super) mod timestamps;
 pub(super) mod usage;

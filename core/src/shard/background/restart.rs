@@ -30,7 +30,7 @@ use crate::shard::signing::note_file::sync_note;
 use crate::shard::state::ShardState;
 use crate::shard::two_phase::TwoPhase;
 
-pub use file::{Copied, PartOf, RestartPoint};
+pub use file::{Copied, PartOf, Partial, RestartPoint};
 
 impl Sealer {
     /// Stores that the database has another group.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::collection::{CollectionId, SYSTEM_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::ledger::Slot;
+use crate::ledger::{Ledger, Slot};
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::read::KeyRange;
@@ -53,6 +53,27 @@ pub struct Group {
     /// Its last recovery. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Awaited>,
+}
+
+/// The backup of a group in a restored cluster (`groups/whole/restoring.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Awaited {
+    /// The address of the bucket.
+    pub backup: String,
+    /// The number that the group has in the backup.
+    pub group: u32,
+    /// The time of the state from which group 0 was restored, in microseconds since the epoch.
+    pub time_us: i64,
+    /// The hash of the ends of all logs in this state, in hexadecimal digits.
+    pub sha256: String,
+    /// How many nodes must run before one of them gets the group.
+    pub nodes: u32,
+    /// Whether the restore was given a file of erasures.
+    pub has_erasures: bool,
 }
 
 /// How a group has continued after the loss of its majority (`groups/recovery`).
@@ -79,6 +100,11 @@ impl Group {
     /// Whether its recovery has begun and not ended.
     pub fn is_recovering(&self) -> bool {
         self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
+    }
+
+    /// The backup for which it waits. An operator who gives the group up ends the wait.
+    pub fn awaited(&self) -> Option<&Awaited> {
+        self.restore.as_ref().filter(|_| self.recovery.is_none())
     }
 
     /// Adds a replica on `node`.
@@ -258,6 +284,20 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Reads the directory from the leaves of a system collection before `end_seq`.
+    pub(crate) fn of_ledger(system: &Ledger, end_seq: u64) -> Result<Directory> {
+        let mut directory = Directory::default();
+        for leaf in system.iter(0, true).take(end_seq as usize) {
+            let leaf = leaf?;
+            if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
+                && Listing::is_key(key)
+            {
+                directory.apply(leaf.seq, Listing::decode(key, &Document::from_canonical(body)?)?);
+            }
+        }
+        Ok(directory)
+    }
+
     /// The group of the collection `name`, as far as this state knows.
     pub fn group_of(&self, name: &str) -> u32 {
         if let Some(place) = self.places.get(name) {

@@ -73,9 +73,11 @@ impl Received<'_> {
 
     /// Changes the files into those of the newest backup.
     async fn update(&mut self, place: &Place) -> Result<()> {
-        let Some((number, List { files, .. })) = newest(place).await? else {
+        let Some((number, list)) = newest(place).await? else {
             return Err(Error::new(Code::NotFound, format!("there is no backup in {place}")));
         };
+        list.check_kind(place, false)?;
+        let files = list.files;
         self.last.get_or_insert_with(Instant::now);
         // The list may have been changed by others, and must not name files elsewhere.
         let is_inside = |path: &str| {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::database::Database;
+use blockdb::database::backup::partial::group_names;
 use blockdb::database::backup::schedule::BackupSchedule;
 use blockdb::host::backoff::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
@@ -60,6 +61,8 @@ pub struct State {
     has_looked: bool,
     /// The newest state in the place, by the clock of the log. Any node may have stored it.
     pub last_us: Option<i64>,
+    /// The groups that this state lacks.
+    lacks: Vec<u32>,
     /// When this server began its last good backup, by the clock of the machine.
     began_us: Option<i64>,
     /// When the next one is due.
@@ -139,7 +142,7 @@ impl Backups {
             last: state.last_us.map(text),
             due: text(state.due_us),
             is_running: state.is_running,
-            failure: state.failure,
+            failure: state.problem(),
         })
     }
 
@@ -166,18 +169,23 @@ impl Backups {
         self.is_stopping.send_replace(true);
     }
 
-    /// Makes a backup now. Waits for one that is being made.
+    /// Makes a backup now. Waits for one that is being made. A partial backup is stored, and then reported as
+    /// `precondition_failed`, so that no caller takes it for a complete one.
     pub async fn run(&self, database: &Arc<Database>) -> Result<BackupReport> {
         let mut stored = self.turn.lock().await;
-        self.run_in_turn(database, &mut stored).await
+        let plan = self.plan()?;
+        let report = self.run_in_turn(&plan, database, &mut stored).await?;
+        let Some(partial) = partial(&plan.without) else { return Ok(report) };
+        let detail = format!("{} records were stored, but {partial}", report.records);
+        Err(Error::new(Code::PreconditionFailed, detail))
     }
 
     async fn run_in_turn(
         &self,
+        plan: &Arc<Plan>,
         database: &Arc<Database>,
         stored: &mut Stored,
     ) -> Result<BackupReport> {
-        let plan = self.plan()?;
         let clock = &database.shard.env.host.clock;
         let began_us = clock.wall_us();
         self.lock().is_running = true;
@@ -193,7 +201,7 @@ impl Backups {
         let now_us = clock.wall_us();
         let mut state = self.lock();
         match self.plan.load_full() {
-            Some(now) if Arc::ptr_eq(&now, &plan) => state.note(&plan, done, began_us, now_us),
+            Some(now) if Arc::ptr_eq(&now, plan) => state.note(plan, done, began_us, now_us),
             // The settings have changed meanwhile, so the state describes another place.
             _ => done.map(|(report, _)| report),
         }
@@ -208,8 +216,12 @@ impl Backups {
             return;
         }
         // Another node may have made it meanwhile.
-        match plan.last_us(database).await {
-            Ok(last_us) => self.lock().note_last(&plan, last_us, now_us),
+        match plan.newest(database).await {
+            Ok(newest) => {
+                let (mut state, (last_us, lacks)) = (self.lock(), newest.unzip());
+                state.note_last(&plan, last_us, now_us);
+                state.lacks = lacks.unwrap_or_default();
+            }
             Err(error) => {
                 tracing::warn!(%error, "the place of the backups cannot be read");
                 self.lock().note_failure(&error, now_us);
@@ -217,10 +229,11 @@ impl Backups {
             }
         }
         if self.lock().is_turn(now_us, rank) {
-            match self.run_in_turn(database, &mut stored).await {
-                Ok(BackupReport { blocks, bytes, .. }) => {
-                    tracing::info!(blocks, bytes, "a backup was made");
-                }
+            match self.run_in_turn(&plan, database, &mut stored).await {
+                Ok(BackupReport { blocks, bytes, .. }) => match partial(&plan.without) {
+                    None => tracing::info!(blocks, bytes, "a backup was made"),
+                    Some(partial) => tracing::warn!(blocks, bytes, "{partial}"),
+                },
                 Err(error) => tracing::warn!(%error, "a backup failed"),
             }
         }
@@ -265,6 +278,7 @@ impl State {
         match done {
             Ok((report, time_us)) => {
                 self.began_us = Some(began_us);
+                self.lacks.clone_from(&plan.without);
                 self.note_last(plan, Some(time_us), now_us);
                 (self.failure, self.again_us, self.pause) = (None, 0, None);
                 self.made += 1;
@@ -290,11 +304,16 @@ impl State {
         self.again_us = now_us.saturating_add(pause.as_micros() as i64);
     }
 
-    /// A message for operators if the next backup is late by more than `minutes_max`.
+    /// Why the last attempt has failed, or else what the last backup lacks. `None` after a complete one.
+    pub fn problem(&self) -> Option<String> {
+        self.failure.clone().or_else(|| partial(&self.lacks))
+    }
+
+    /// A message for operators if the next backup is late by more than `minutes_max`, or if the last one is partial.
     pub fn complaint(&self, now_us: i64, minutes_max: u32) -> Option<String> {
         let late_us = now_us.saturating_sub(self.due_us);
         if late_us <= i64::from(minutes_max) * 60_000_000 {
-            return None;
+            return partial(&self.lacks);
         }
         let last = match self.last_us {
             Some(last_us) => {
@@ -302,13 +321,23 @@ impl State {
             }
             None => "there is no good backup yet".to_owned(),
         };
-        let why = match (&self.failure, self.is_running) {
+        let why = match (self.problem(), self.is_running) {
             (Some(failure), _) => format!(": {failure}"),
             (None, true) => "; one is being made".to_owned(),
             (None, false) => String::new(),
         };
         Some(format!("{last}, and the next one is {} minutes late{why}", late_us / 60_000_000))
     }
+}
+
+/// A message for operators if a backup `lacks` groups.
+fn partial(lacks: &[u32]) -> Option<String> {
+    (!lacks.is_empty()).then(|| {
+        format!(
+            "the last backup is partial: it lacks the collections of {}; clear backup.without_groups when all groups work",
+            group_names(lacks)
+        )
+    })
 }
 
 /// The place of this node in the order in which nodes try: first the followers by their number, then the leader.

@@ -1,7 +1,7 @@
 //! The settings of scheduled backups, and one run.
 //!
-//! A backup in a folder is made by the engine. For a bucket, the engine makes it in a local folder first, and `blockdb_storage::backup`
-//! stores the files of this copy:
+//! A backup in a folder is made by the engine. A bucket gets the blocks straight from the leaders of the groups. With `backup.copy`,
+//! the engine makes the backup in a local folder instead, and `blockdb_storage::backup` stores the files of this copy:
 //!
 //! ```text
 //!   <backup.copy>/id        identifies the copy in the bucket
@@ -10,6 +10,7 @@
 //!
 //! The bucket decides what the last backup is. A copy that differs from it is reset to it before the engine continues.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -22,7 +23,7 @@ use blockdb::database::backup::succession::taken_over;
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
-use blockdb_storage::backup::{self, List, Source, Sums};
+use blockdb_storage::backup::{self, BlockingBucket, List, Source, Sums};
 use blockdb_storage::runtime::blocking;
 use blockdb_storage::{Place, PlaceOptions, folder_of};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,8 @@ const INCOMING: &str = "incoming";
 pub struct Plan {
     /// When they are made.
     pub schedule: Schedule,
+    /// The groups that they leave out, in ascending order.
+    pub without: Vec<u32>,
     keep: Keep,
     target: Target,
     /// The restored database that may continue the backups of its original.
@@ -56,6 +59,7 @@ pub struct Plan {
 enum Target {
     Folder(PathBuf),
     Bucket { place: Place, copy: PathBuf },
+    Direct(Place),
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
@@ -90,7 +94,13 @@ impl Plan {
             weekly: settings.keep_weekly,
             monthly: settings.keep_monthly,
         };
-        Ok(Some(Plan { schedule, keep, target, take_over: settings.take_over.clone() }))
+        if settings.without_groups.contains(&0) {
+            return Err(Error::invalid(
+                "backup.without_groups contains 0, but each backup needs group 0, which describes the database",
+            ));
+        }
+        let without = Vec::from_iter(BTreeSet::from_iter(settings.without_groups.iter().copied()));
+        Ok(Some(Plan { schedule, without, keep, target, take_over: settings.take_over.clone() }))
     }
 
     /// Backups in `place`, as if it were a bucket.
@@ -98,7 +108,14 @@ impl Plan {
     pub fn for_test(place: Place, copy: PathBuf) -> Plan {
         let (schedule, keep) =
             (Schedule::Every(3_600_000_000), Keep { last: 1000, ..Keep::default() });
-        Plan { schedule, keep, target: Target::Bucket { place, copy }, take_over: String::new() }
+        let target = Target::Bucket { place, copy };
+        Plan { schedule, without: Vec::new(), keep, target, take_over: String::new() }
+    }
+
+    /// The time of [`Plan::newest`].
+    #[cfg(test)]
+    pub async fn last_us(&self, database: &Arc<Database>) -> Result<Option<i64>> {
+        Ok(self.newest(database).await?.map(|(time_us, _)| time_us))
     }
 
     /// Whether the backups are in the folder `dir`.
@@ -106,25 +123,36 @@ impl Plan {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
     }
 
-    /// Returns when the newest backup was made, in microseconds since 1970. `None` if there is none. Fails if the place has
-    /// the backups of another database.
-    pub async fn last_us(&self, database: &Arc<Database>) -> Result<Option<i64>> {
+    /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if there is none.
+    /// Fails if the place has the backups of another database.
+    pub async fn newest(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
         match &self.target {
             Target::Folder(dir) => {
                 self.check_folder(database, dir).await?;
                 let (database, dir) = (database.clone(), dir.clone());
-                let times = blocking(move || database.backup_times(&dir)).await?;
-                Ok(times.last().map(|time| time.micros()))
+                let read = move || Ok((database.backup_times(&dir)?, database.backup_lacks(&dir)?));
+                let (times, lacks) = blocking(read).await?;
+                Ok(times.last().map(|time| (time.micros(), lacks)))
             }
             Target::Bucket { place, copy } => {
-                let newest = backup::newest_of(place, &database_id(database)).await?;
-                let Some((_, list)) = newest else { return Ok(None) };
-                self.check_owner(database, list.incarnation)?;
-                let (copy, time_us) = (copy.clone(), list.time_us);
-                blocking(move || remove_replaced(&copy, &list.copy)).await?;
-                Ok(Some(time_us))
+                let Some(list) = self.own_list(database, place).await? else { return Ok(None) };
+                let (copy, last) = (copy.clone(), list.copy);
+                blocking(move || remove_replaced(&copy, &last)).await?;
+                Ok(Some((list.time_us, list.lacks)))
+            }
+            Target::Direct(place) => {
+                Ok(self.own_list(database, place).await?.map(|list| (list.time_us, list.lacks)))
             }
         }
+    }
+
+    /// The newest list in `place`. Fails if these settings cannot continue it.
+    async fn own_list(&self, database: &Database, place: &Place) -> Result<Option<List>> {
+        let newest = backup::newest_of(place, &database_id(database)).await?;
+        let Some((_, list)) = newest else { return Ok(None) };
+        self.check_owner(database, list.incarnation)?;
+        list.check_kind(place, matches!(self.target, Target::Direct(_)))?;
+        Ok(Some(list))
     }
 
     /// Makes a backup now. Returns its time, too.
@@ -137,22 +165,31 @@ impl Plan {
             Target::Folder(dir) => self.back_up(database, dir).await,
             Target::Bucket { place, copy } => {
                 // Before the claim, which would delay the backups of the owner.
-                let last = backup::newest_of(place, &database_id(database)).await?;
-                self.check_owner(database, last.and_then(|(_, list)| list.incarnation))?;
+                self.own_list(database, place).await?;
                 let dir = copy.clone();
                 let id = blocking(move || copy_id(&dir)).await?;
-                check_claim(place, &id, wall_us(database)).await?;
-                put_claim(place, &id, wall_us(database)).await?;
-                let done = tokio::select! {
-                    done = self.store(database, (place, copy, &id), stored) => done,
-                    never = repeat_claim(place, &id, database) => match never {},
-                };
-                if let Err(error) = place.delete(CLAIM).await {
-                    tracing::warn!(%error, "other nodes wait some minutes for their next backup");
-                }
-                done
+                claimed(place, &id, database, self.store(database, (place, copy, &id), stored))
+                    .await
+            }
+            Target::Direct(place) => {
+                self.own_list(database, place).await?;
+                // A node that was killed need not wait for the end of its own claim.
+                let reader = database.clone();
+                let member = blocking(move || Ok(reader.shard.restart_point().member)).await?;
+                let id = format!("node-{}", member.map_or(0, |member| member.identity.node));
+                claimed(place, &id, database, self.send(database, place)).await
             }
         }
+    }
+
+    async fn send(&self, database: &Arc<Database>, place: &Place) -> Result<(BackupReport, i64)> {
+        let (database, address) = (database.clone(), place.to_string());
+        let (keep, without) = (self.keep, self.without.clone());
+        blocking(move || {
+            let bucket = BlockingBucket::open(&address, &PlaceOptions::default())?;
+            bucket.store(&database, &keep, &without)
+        })
+        .await
     }
 
     async fn store(
@@ -165,6 +202,7 @@ impl Plan {
         let database_id = database_id(database);
         loop {
             let last = backup::newest_of(place, &database_id).await?;
+            last.iter().try_for_each(|(_, list)| list.check_kind(place, false))?;
             let number = last.as_ref().map_or(0, |(number, _)| *number);
             // Without a backup in the bucket, a known copy still has the earlier states.
             let is_current = last
@@ -179,7 +217,7 @@ impl Plan {
             let incarnation = database.incarnation();
             let (folder, database) = (current.as_path(), database_id.as_str());
             let source = Source { folder, sums: &sums, copy: id, database, incarnation, time_us };
-            let done = backup::store(place, source).await;
+            let done = backup::store_without(place, source, &self.without).await;
             let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
             let number = *done.as_ref().unwrap_or(&number);
             *stored = Stored { number, sums: (!is_damaged).then_some(sums) };
@@ -194,7 +232,7 @@ impl Plan {
         let name = format!("restore-{own}");
         let place = match &self.target {
             Target::Folder(dir) => dir.display().to_string(),
-            Target::Bucket { place, .. } => place.to_string(),
+            Target::Bucket { place, .. } | Target::Direct(place) => place.to_string(),
         };
         match found {
             Some(found) if found > own => Err(taken_over(&place, found)),
@@ -217,8 +255,9 @@ impl Plan {
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
         self.check_folder(database, dir).await?;
         let (database, dir, keep) = (database.clone(), dir.to_owned(), self.keep);
+        let without = self.without.clone();
         blocking(move || {
-            let report = database.backup_and_keep(&dir, &keep)?;
+            let report = database.backup_without(&dir, &keep, &without)?;
             let times = database.backup_times(&dir)?;
             let missing = || Error::corrupt(&dir, 0, "the backup is missing after it was made");
             Ok((report, times.last().ok_or_else(missing)?.micros()))
@@ -269,14 +308,17 @@ async fn prepare(
 fn target(settings: &BackupSettings) -> Result<Target> {
     let BackupSettings { place, copy, .. } = settings;
     if place.starts_with("s3://") {
-        if !Path::new(copy).is_absolute() {
-            return Err(Error::invalid(
-                "backup.copy is missing: a backup in a bucket needs an absolute path for its local copy",
-            ));
+        if !copy.is_empty() && !Path::new(copy).is_absolute() {
+            return Err(Error::invalid(format!(
+                "backup.copy is invalid: use an absolute path instead of {copy:?}, or remove the setting"
+            )));
         }
         let place = Place::open(place, &PlaceOptions::default())
             .map_err(|error| Error::invalid(format!("backup.place: {}", error.detail())))?;
-        return Ok(Target::Bucket { place, copy: PathBuf::from(copy) });
+        return Ok(match copy.is_empty() {
+            true => Target::Direct(place),
+            false => Target::Bucket { place, copy: PathBuf::from(copy) },
+        });
     }
     let folder = folder_of(place).unwrap_or_else(|| PathBuf::from(place));
     match folder.is_absolute() {
@@ -293,6 +335,25 @@ fn database_id(database: &Database) -> String {
 
 fn wall_us(database: &Database) -> i64 {
     database.shard.env.host.clock.wall_us()
+}
+
+/// Runs `work` while this node, whose id is `id`, has the claim.
+async fn claimed<T>(
+    place: &Place,
+    id: &str,
+    database: &Database,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    check_claim(place, id, wall_us(database)).await?;
+    put_claim(place, id, wall_us(database)).await?;
+    let done = tokio::select! {
+        done = work => done,
+        never = repeat_claim(place, id, database) => match never {},
+    };
+    if let Err(error) = place.delete(CLAIM).await {
+        tracing::warn!(%error, "other nodes wait some minutes for their next backup");
+    }
+    done
 }
 
 /// Tells other nodes that this one makes a backup.

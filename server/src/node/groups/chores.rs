@@ -167,6 +167,7 @@ async fn arrange(groups: &Groups) {
             let round = groups.blocking(move |hub| {
                 passing("recover", hub.finish_recoveries());
                 let survey = hub.survey()?;
+                passing("restore", hub.assign_restores(&survey));
                 if shares_out {
                     passing("share", hub.share_with_empty_nodes(&survey));
                 }

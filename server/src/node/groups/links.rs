@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
 use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
+use blockdb::database::backup::direct::Bucket;
 use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
 use blockdb::limits::MESSAGE_BYTES_MAX;
 use blockdb::shard::replica::member::Identity;
@@ -15,6 +16,8 @@ use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;
 use blockdb_proto::cluster::{CallRequest, CallResponse};
+use blockdb_storage::PlaceOptions;
+use blockdb_storage::backup::BlockingBucket;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
@@ -232,5 +235,9 @@ impl Links for Network {
         };
         let region = groups.config.load().cluster.region.clone();
         NodeFacts { region, is_drained: self.root.is_drained(), problems: groups.own_problems() }
+    }
+
+    fn open_bucket(&self, address: &str) -> Result<Box<dyn Bucket>> {
+        Ok(Box::new(BlockingBucket::open(address, &PlaceOptions::default())?))
     }
 }

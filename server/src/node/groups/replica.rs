@@ -13,7 +13,7 @@ use blockdb::cluster::peer::Wanted;
 use blockdb::database::Database;
 use blockdb::groups::placement::replicas::{Folder, Needed};
 use blockdb::shard::placement::directory::ReplicaId;
-use blockdb::{Code, Db, Error, Result};
+use blockdb::{Code, Db, Error, RestoreReport, RestoredCollection, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;
 
@@ -80,6 +80,7 @@ impl Life {
         let (groups, group, id) = (&self.groups, self.group, self.id);
         let prepare = groups.blocking(move |hub| {
             let folder = hub.folder(group)?;
+            hub.restore_replica(&folder, id, &|report| log_restore(group, report))?;
             Ok((hub.prepare_replica(&folder, id)?, folder))
         });
         let (needed, folder) = prepare.await?;
@@ -200,6 +201,19 @@ impl Life {
         });
         removed.await?;
         ended.unwrap_or(Ok(None))
+    }
+}
+
+/// Logs what the command prints for group 0.
+fn log_restore(group: u32, report: &RestoreReport) {
+    for RestoredCollection { name, records, root, .. } in &report.collections {
+        tracing::info!(group, collection = %name, records, %root, "a collection was restored");
+    }
+    if let Some(applied) = &report.erasures {
+        tracing::info!(group, records = applied.records, "records were erased again");
+        for sentence in &applied.not_applied {
+            tracing::warn!(group, "{sentence}");
+        }
     }
 }
 

@@ -230,6 +230,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
     /// Sends a request to the leader of a group of which this node has no running replica.
     async fn to_leader(&self, group: u32, held: &mut Held) -> Result<Response<Body>> {
         let Groups { hub, root, .. } = self.groups;
+        hub.check_restored(group)?;
         let refusal = |detail: &str| {
             let detail = format!(
                 "group {group} of the cluster does not answer: more than half of its replicas must run ({detail})"

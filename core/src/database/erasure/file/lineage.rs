@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::collection::Descriptor;
+use crate::database::backup::spread::restored_at;
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::Slot;
@@ -26,7 +27,7 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    /// Reads the revisions of the descriptor in the system collections of `shards`.
+    /// Reads the revisions of the descriptor in the system collections of `shards`. The first one is group 0.
     pub fn of(view: &View, shards: [&Arc<Shard>; 2]) -> Result<Lineage> {
         let set_us = |it: &Descriptor| it.holds.iter().map(|hold| hold.set_us).collect::<Vec<_>>();
         let mut holds_us = BTreeSet::from_iter(set_us(&view.descriptor));
@@ -44,9 +45,14 @@ impl Lineage {
         let mut incarnations = Vec::from_iter(incarnations);
         incarnations.dedup_by_key(|(incarnation, _)| *incarnation);
         let (mut ends, mut from_seq) = (Vec::new(), 0);
-        for ((incarnation, _), (_, next_us)) in incarnations.iter().zip(incarnations.iter().skip(1))
+        for ((incarnation, _), (next, next_us)) in
+            incarnations.iter().zip(incarnations.iter().skip(1))
         {
-            if let Some(end_seq) = incarnation_at(view, *next_us, from_seq)? {
+            let found = match restored_at(shards[0], view, *next)? {
+                None => incarnation_at(view, *next_us, from_seq)?,
+                found => found,
+            };
+            if let Some(end_seq) = found {
                 ends.push((*incarnation, end_seq));
                 from_seq = end_seq + 1;
             }

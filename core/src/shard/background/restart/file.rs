@@ -15,6 +15,7 @@
 //! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
 //! - feature 512, a light replica of group 0: no content;
 //! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64, withheld_us i64, uptime_us u64`;
+//! - feature 2048, a partial backup: the three lists of [`Partial`], each after its `count u32`;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
@@ -59,6 +60,21 @@ const FEATURE_DESCRIBED: u32 = 256;
 const FEATURE_LIGHT: u32 = 512;
 /// The file contains the mark of the clock.
 const FEATURE_CLOCK: u32 = 1024;
+/// The state of a backup lacks some groups.
+const FEATURE_PARTIAL: u32 = 2048;
+
+/// What a state of a backup lacks, because groups were left out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Partial {
+    /// The numbers of these groups.
+    pub groups: Vec<u32>,
+    /// The names of their collections.
+    pub names: Vec<String>,
+    /// The collections that a backup folder has only for its earlier states.
+    pub earlier: Vec<CollectionId>,
+}
+
+fields!(Partial { groups, names, earlier });
 
 /// The place of a folder with one group of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +172,8 @@ pub struct RestartPoint {
     pub is_light: bool,
     /// When the database last ran, and its doubt about the clock. `None` if it has no doubt and ran until its last commit.
     pub clock: Option<ClockMark>,
+    /// In a backup: what its state lacks. `None` if it is complete.
+    pub partial: Option<Partial>,
 }
 
 impl RestartPoint {
@@ -200,6 +218,7 @@ impl RestartPoint {
             )
             | if self.is_light { FEATURE_LIGHT } else { 0 }
             | put(FEATURE_CLOCK, self.clock.as_ref(), &mut body)
+            | put(FEATURE_PARTIAL, self.partial.as_ref(), &mut body)
             | put(FEATURE_TWO_PHASE, two_phase, &mut body);
         let header =
             FileHeader { kind: FileKind::RestartPoint, owner: database_id.0, number: shard };
@@ -221,6 +240,7 @@ impl RestartPoint {
             | FEATURE_PART
             | FEATURE_DESCRIBED
             | FEATURE_CLOCK
+            | FEATURE_PARTIAL
             | FEATURE_LIGHT;
         let features = identity.check_with(known, header, path)?;
         let mut rest = body_of(bytes, path)?;
@@ -303,6 +323,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
     point.described = take(has(FEATURE_DESCRIBED), rest)?.unwrap_or_default();
     point.is_light = has(FEATURE_LIGHT);
     point.clock = take(has(FEATURE_CLOCK), rest)?;
+    point.partial = take(has(FEATURE_PARTIAL), rest)?;
     point.two_phase = take(has(FEATURE_TWO_PHASE), rest)?.unwrap_or_default();
     let is_possible = point.collections.values().all(LedgerPosition::is_possible);
     is_possible.then_some(point)

@@ -83,7 +83,7 @@ fn trust_of(app: &App, name: &str) -> Result<Trust> {
         failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
     };
     let backups = app.backups.state();
-    let backups = backups.map(|state| Job { last: state.last_us, failure: shown(state.failure) });
+    let backups = backups.map(|state| Job { last: state.last_us, failure: shown(state.problem()) });
     let mut jobs = Jobs { backups, ..Jobs::default() };
     if let Some(attesting) = app.attesting() {
         let (witnesses, published) = (attesting.witnesses.load(), &attesting.published);

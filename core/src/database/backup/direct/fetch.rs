@@ -1,0 +1,250 @@
+//! Restores a direct backup. The pieces of the needed logs become a backup folder, which hashes each block again. The ordinary
+//! restore continues from there.
+//!
+//! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest catalog. Logs only
+//! grow, so it keeps its state and all blocks that it has.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::Bucket;
+use super::catalog::{Catalog, Piece, SentState};
+use super::objects::{Unpacker, digest};
+use crate::collection::CollectionId;
+use crate::database::Options;
+use crate::database::backup::mirror::Mirror;
+use crate::database::backup::original::{Original, Originals};
+use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup};
+use crate::database::backup::states::none_until;
+use crate::disk::fields::Field;
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::ledger::LedgerPosition;
+use crate::shard::background::restart::RestartPoint;
+use crate::shard::placement::carried::CarriedLeaf;
+use crate::shard::placement::directory::Awaited;
+
+/// A fetch fails if it has received nothing for this time.
+const PATIENCE_US: u64 = 120 * 1_000_000;
+/// Pause before the next attempt. Requests have longer ones of their own.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Pieces that are received at the same time. Each is in memory.
+const PIECES_AT_ONCE: usize = 4;
+
+/// A backup folder that is being filled.
+struct Fetch<'a> {
+    options: &'a Options,
+    bucket: &'a dyn Bucket,
+    folder: &'a Path,
+    /// Only this group is restored. The system collection is always fetched.
+    group: Option<u32>,
+    /// Returns the time of the state to restore.
+    choose: &'a dyn Fn(&Catalog) -> Result<i64>,
+    /// Accepts or refuses this state.
+    check: &'a dyn Fn(&Catalog, &Originals) -> Result<()>,
+    /// Ends the fetch with an error.
+    proceed: &'a dyn Fn() -> Result<()>,
+}
+
+/// What a fetch has received so far.
+#[derive(Default)]
+struct Received {
+    begun: Option<(SentState, Mirror)>,
+    /// When the last piece or the first head was received, in monotonic microseconds.
+    last_us: Option<u64>,
+}
+
+impl Options {
+    /// [`Options::restore_given`] for the direct backup in `bucket`. It is fetched into the new folder `folder`, which the caller
+    /// removes.
+    #[doc(hidden)]
+    pub fn restore_direct(
+        &self,
+        bucket: &dyn Bucket,
+        folder: &Path,
+        dir: &Path,
+        blocks: &[(&str, u64)],
+        time: Option<Timestamp>,
+    ) -> Result<RestoreReport> {
+        self.check_restore(dir, blocks, time)?;
+        let address = bucket.address();
+        let choose = |catalog: &Catalog| {
+            let at = time.unwrap_or(Timestamp::from_micros(i64::MAX));
+            let chosen = catalog.states.range(..=at.micros()).next_back();
+            chosen.map(|(time_us, _)| *time_us).ok_or_else(|| match catalog.states.keys().next() {
+                Some(first_us) => none_until(Path::new(address), at, *first_us),
+                None => Error::corrupt(Path::new(address), 0, "the catalog has no state"),
+            })
+        };
+        let check = |catalog: &Catalog, state: &Originals| {
+            let complete_us = catalog.complete_until(state.time_us);
+            self.check_partial(state.partial.as_ref(), state.time_us, complete_us)?;
+            match self.restored_nodes.is_some() && state.described().is_empty() {
+                true => Err(Error::invalid(format!(
+                    "the backup in {address} has no collections in further groups; restore it without --nodes"
+                ))),
+                false => Ok(()),
+            }
+        };
+        let (group, proceed) = (self.restored_nodes.map(|_| 0), || Ok(()));
+        let (choose, check, proceed) = (&choose, &check, &proceed);
+        let fetch = Fetch { options: self, bucket, folder, group, choose, check, proceed };
+        let (source, state) = fetch.complete()?;
+        let scope = self.restored_nodes.map_or(Scope::Whole, |nodes| {
+            Scope::Root(Awaited {
+                backup: address.to_owned(),
+                group: 0,
+                time_us: state.time_us,
+                sha256: digest_of(&state),
+                nodes,
+                has_erasures: self.erasures.is_some(),
+            })
+        });
+        self.restore_source(source, dir, blocks, &scope)
+    }
+
+    /// Restores the further group of these options into `dir`, as the incarnation `incarnation`. The backup is fetched into the new
+    /// folder `folder`, which the caller removes.
+    #[cfg(all(feature = "cluster", feature = "client"))]
+    pub(crate) fn restore_group(
+        &self,
+        bucket: &dyn Bucket,
+        (folder, dir): (&Path, &Path),
+        awaited: &Awaited,
+        incarnation: u64,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<RestoreReport> {
+        let replaced = || {
+            let detail = format!(
+                "the backup in {} no longer has the state of {}, from which group 0 was restored; restore the cluster again",
+                awaited.backup,
+                Timestamp::from_micros(awaited.time_us)
+            );
+            Error::new(Code::NotFound, detail)
+        };
+        let choose = |catalog: &Catalog| {
+            let is_kept = catalog.states.contains_key(&awaited.time_us);
+            is_kept.then_some(awaited.time_us).ok_or_else(replaced)
+        };
+        let check = |_: &Catalog, state: &Originals| {
+            (digest_of(state) == awaited.sha256).then_some(()).ok_or_else(replaced)
+        };
+        let (group, choose, check) = (Some(awaited.group), &choose, &check);
+        let fetch = Fetch { options: self, bucket, folder, group, choose, check, proceed };
+        let (source, _) = fetch.complete()?;
+        self.restore_source(source, dir, &[], &Scope::Group { incarnation })
+    }
+}
+
+/// Identifies a state. It covers the last hash of each log.
+fn digest_of(state: &Originals) -> String {
+    let mut bytes = Vec::new();
+    for (group, Original { descriptor, end_seq, head, .. }) in &state.collections {
+        (*group, descriptor.id, *end_seq, *head).put(&mut bytes);
+    }
+    digest(&bytes)
+}
+
+impl<'a> Fetch<'a> {
+    /// Fills the folder. Returns what to restore from it, and the whole state.
+    fn complete(&self) -> Result<(Source<'a>, Originals)> {
+        let (mut received, clock) = (Received::default(), &self.options.host.clock);
+        let catalog = loop {
+            let error = match self.update(&mut received) {
+                Ok(catalog) => break catalog,
+                Err(error) => error,
+            };
+            // Before the first head, the address or the network may be wrong.
+            let is_recent = |last_us: u64| clock.monotonic_us() < last_us + PATIENCE_US;
+            if error.code() != Code::Unavailable || !received.last_us.is_some_and(is_recent) {
+                return Err(error);
+            }
+            (self.proceed)()?;
+            self.bucket.pause(PAUSE);
+        };
+        let (state, mirror) = received.begun.expect("a successful update has chosen the state");
+        let (SentState { originals, clock }, database_id) = (state, catalog.database_id);
+
+        // The folder gets the newest ends and descriptors. They decide which documents are erased.
+        let needed: Vec<&(u32, Original)> = self.needed(&originals, database_id).collect();
+        let newest = needed.iter().map(|(_, it)| &catalog.logs[&it.descriptor.id].original);
+        let others = catalog.logs.iter().filter(|(id, _)| **id != database_id);
+        let described = others.map(|(_, log)| log.original.descriptor.clone()).collect();
+        mirror.finish_copy(newest, described)?;
+        let (_, whole) = load_backup(&*self.options.host.vfs, self.folder)?;
+
+        let mut promised = RestartPoint {
+            last_time_us: originals.time_us,
+            clock,
+            partial: originals.partial.clone(),
+            ..RestartPoint::default()
+        };
+        for (group, Original { descriptor, end_seq, last_note, .. }) in needed {
+            let end = LedgerPosition { end_seq: *end_seq, ..LedgerPosition::default() };
+            promised.collections.insert(descriptor.id, end);
+            promised.signed.extend(last_note.as_ref().map(|(signed, _)| (descriptor.id, *signed)));
+            promised.described.extend((*group != 0).then(|| descriptor.clone()));
+        }
+        let all = originals.collections.iter().map(|(_, original)| original);
+        let elsewhere = all.filter(|it| !promised.collections.contains_key(&it.descriptor.id));
+        let elsewhere = elsewhere.cloned().collect();
+        Ok((Source { dir: self.folder, database_id, whole, promised, elsewhere }, originals))
+    }
+
+    /// The collections of `state` that this fetch needs.
+    fn needed<'s>(
+        &self,
+        state: &'s Originals,
+        database_id: CollectionId,
+    ) -> impl Iterator<Item = &'s (u32, Original)> + use<'s> {
+        let wanted = self.group;
+        state.collections.iter().filter(move |(group, original)| {
+            wanted.is_none_or(|wanted| wanted == *group) || original.descriptor.id == database_id
+        })
+    }
+
+    /// Receives what the folder lacks of the newest catalog. Returns this catalog.
+    fn update(&self, received: &mut Received) -> Result<Catalog> {
+        let (host, head) = (&self.options.host, self.bucket.head()?);
+        received.last_us.get_or_insert_with(|| host.clock.monotonic_us());
+        let unpacker = Unpacker::new(host, self.bucket, &head, true)?;
+        let catalog: Catalog = unpacker.read(&head.catalog)?;
+        let (state, mirror) = match &mut received.begun {
+            Some(begun) => begun,
+            empty => {
+                let listed = &catalog.states[&(self.choose)(&catalog)?];
+                let state: SentState = unpacker.read(&listed.object)?;
+                (self.check)(&catalog, &state.originals)?;
+                empty.insert((state, Mirror::open(self.options, self.folder, catalog.database_id)?))
+            }
+        };
+
+        let mut due: Vec<&Piece> = Vec::new();
+        for (_, Original { descriptor, .. }) in self.needed(&state.originals, catalog.database_id) {
+            let log = catalog.logs.get(&descriptor.id).filter(|log| log.gaps().is_empty());
+            let log = log.ok_or_else(|| {
+                let what = format!("the catalog lacks blocks of collection {:?}", descriptor.name);
+                Error::corrupt(&unpacker.path(&head.catalog), 0, what)
+            })?;
+            let size = mirror.size(descriptor.id);
+            due.extend(log.pieces.values().filter(|piece| piece.end_seq > size));
+        }
+        for pieces in due.chunks(PIECES_AT_ONCE) {
+            (self.proceed)()?;
+            let names: Vec<&str> = pieces.iter().map(|piece| piece.object.name.as_str()).collect();
+            for (Piece { object, .. }, content) in pieces.iter().zip(self.bucket.get(&names)?) {
+                let leaves: Vec<CarriedLeaf> = unpacker.unpack(object, content)?;
+                let mut leaves = leaves.into_iter();
+                let added = leaves.try_for_each(|it| mirror.put(&it.decode()?, it.opening));
+                added.map_err(|error| match error.code() {
+                    Code::IntegrityViolation => {
+                        Error::corrupt(&unpacker.path(object), 0, error.detail())
+                    }
+                    _ => error,
+                })?;
+                received.last_us = Some(host.clock.monotonic_us());
+            }
+        }
+        Ok(catalog)
+    }
+}

@@ -1,0 +1,88 @@
+//! The calls of a direct backup (`database/backup/direct`). Blocks go from the leader of each group to the bucket. Only the names of
+//! their objects return to the node that makes the backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::database::backup::direct::Bucket;
+use crate::database::backup::direct::objects::Packer;
+use crate::database::backup::direct::part::{self, Delivery, ErasedRuns, Gap, Growth};
+use crate::database::backup::direct::run::Leaders;
+use crate::database::backup::original::Originals;
+use crate::error::{Code, Error, Result};
+use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::hub::{Hub, LEADER_WITHIN, is_unknown};
+
+messages! {
+    /// Compares logs with their states in the last backup.
+    struct CompareLogs { growths: Vec<Growth>, }
+    /// Stores pieces for the first gaps in the bucket at `address`. Also returns why the bucket did not answer. As an error, this
+    /// would look like a lost leader.
+    struct SendPieces { address: String, packer: Packer, gaps: Vec<Gap>, }
+}
+
+impl Call for CompareLogs {
+    type Reply = Vec<ErasedRuns>;
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        self.growths.iter().map(|growth| part::examine(at.shard(), growth)).collect()
+    }
+}
+
+impl Call for SendPieces {
+    type Reply = (Delivery, Option<String>);
+    /// Each request to the bucket has its own limit, and is repeated.
+    const WITHIN: Duration = Duration::from_secs(600);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        let (delivery, objects) = part::pack(at.shard(), &self.packer, &self.gaps)?;
+        let stored = at.hub.links.open_bucket(&self.address).and_then(|it| it.put(objects));
+        match stored.map_err(|error| error.note(format!("on node {}", at.hub.node))) {
+            Ok(()) => Ok((delivery, None)),
+            Err(error) if is_unknown(&error) => {
+                Ok((Delivery::default(), Some(error.detail().to_owned())))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Adds advice to the error of a leader that does not know these calls.
+fn explain(group: u32, error: Error) -> Error {
+    match error.code() {
+        Code::Unsupported => error.note(format!(
+            "set backup.copy until all nodes of group {group} run a version that sends backups without a local copy"
+        )),
+        _ => error,
+    }
+}
+
+impl Leaders for Arc<Hub> {
+    fn cut(&self, without: &[u32]) -> Result<Originals> {
+        self.end_blocks(without)
+    }
+
+    fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<ErasedRuns>> {
+        self.call(group, &CompareLogs { growths }).map_err(|error| explain(group, error))
+    }
+
+    fn send(
+        &self,
+        bucket: &dyn Bucket,
+        packer: &Packer,
+        gaps: Vec<(u32, Vec<Gap>)>,
+    ) -> Vec<Result<Delivery>> {
+        let groups: Vec<u32> = gaps.iter().map(|(group, _)| *group).collect();
+        let calls = gaps.into_iter().map(|(group, gaps)| {
+            let address = bucket.address().to_owned();
+            (group, SendPieces { address, packer: packer.clone(), gaps })
+        });
+        let answers = self.call_each(calls.collect(), LEADER_WITHIN).into_iter().zip(groups);
+        let delivery = |(answer, group): (Result<(Delivery, Option<String>)>, u32)| match answer {
+            Ok((delivery, None)) => Ok(delivery),
+            Ok((_, Some(outage))) => Err(Error::new(Code::Unavailable, outage)),
+            Err(error) => Err(explain(group, error)),
+        };
+        answers.map(delivery).collect()
+    }
+}

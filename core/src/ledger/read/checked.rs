@@ -1,0 +1,54 @@
+//! Reads whole blocks and hashes them again, so that damage does not reach a copy on another machine.
+
+use std::ops::Range;
+
+use crate::error::{Error, Result};
+use crate::ledger::Ledger;
+use crate::ledger::format::leaf::{Slot, StoredLeaf};
+use crate::ledger::tree::hashing::hash_leaves;
+use crate::proof::Hash;
+
+/// About the size of a leaf without its body.
+const LEAF_BYTES: u64 = 128;
+
+impl Ledger {
+    /// Whether a block with the hash `head` ends with `end_seq`. The hash covers all leaves before it.
+    pub fn has_block(&self, end_seq: u64, head: &Hash) -> Result<bool> {
+        let Some(last) = end_seq.checked_sub(1) else { return Ok(true) };
+        let found = self.header_of_seq(last)?;
+        Ok(found.is_some_and(|(it, hash)| it.first_seq + it.count == last && hash == *head))
+    }
+
+    /// Returns the leaves of the first blocks in `seqs` with their bodies, until they have `bytes_min`. `seqs` must consist of
+    /// whole blocks. Returns `corrupt` if the leaves of a block differ from its header.
+    pub fn checked_blocks(&self, seqs: Range<u64>, bytes_min: u64) -> Result<Vec<StoredLeaf>> {
+        let damaged = |seq: u64| {
+            let what = format!("the block with leaf {seq} differs from its header");
+            Error::corrupt(self.store.dir(), 0, what)
+        };
+        let mut frontier = self.store.frontier(seqs.start)?;
+        let (mut leaves, mut checked, mut bytes) = (Vec::new(), 0, 0);
+        for leaf in self.iter(seqs.start, true).for_hashing() {
+            let leaf = leaf?;
+            let seq = leaf.seq;
+            let root = if let Slot::Header(it) = &leaf.slot { Some(it.merkle_root) } else { None };
+            bytes += LEAF_BYTES + leaf.body_len;
+            leaves.push(leaf);
+            let Some(root) = root else { continue };
+
+            let hashes = hash_leaves(self.collection(), &leaves[checked..])?;
+            let (head, before) = hashes.split_last().expect("the block has its header");
+            frontier.extend(before);
+            if frontier.root() != root {
+                return Err(damaged(seq));
+            }
+            // The root in the next header covers this one. The last one is compared with its stored hash.
+            if seq + 1 >= seqs.end || bytes >= bytes_min {
+                return if self.has_block(seq + 1, head)? { Ok(leaves) } else { Err(damaged(seq)) };
+            }
+            frontier.extend(&[*head]);
+            checked = leaves.len();
+        }
+        Err(damaged(seqs.start + checked as u64))
+    }
+}

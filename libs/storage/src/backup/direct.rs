@@ -1,0 +1,196 @@
+//! A direct backup in a bucket. The engine makes its objects (`blockdb::database::backup::direct`). This file gives it the bucket,
+//! and completes each backup with a list, by the same rules as a backup of files.
+//!
+//! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use blockdb::database::Database;
+use blockdb::database::backup::direct::{Attempt, Bucket, Head, Sent};
+use blockdb::{BackupReport, Code, Error, Keep, Result};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
+
+use super::{
+    FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of, random_id, send,
+    to_json,
+};
+use crate::runtime::{new_runtime, on_own_thread};
+use crate::{Place, PlaceOptions};
+
+/// The object with the progress of an interrupted run.
+const BEGUN: &str = "begun";
+
+/// A place for callers that block. It has a runtime of its own.
+#[derive(Debug)]
+pub struct BlockingBucket {
+    place: Place,
+    address: String,
+    /// `None` while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+/// The progress of an interrupted run.
+#[derive(Debug, Serialize, Deserialize)]
+struct Begun {
+    /// The number of the backup that it would have stored.
+    number: u64,
+    /// The incarnation of its database.
+    incarnation: u64,
+    /// The groups that it has left out.
+    lacks: Vec<u32>,
+    direct: Head,
+}
+
+impl BlockingBucket {
+    /// Opens the place at `address`. See [`Place::open`].
+    pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
+        let place = Place::open(address, options)?;
+        Ok(BlockingBucket { address: place.to_string(), place, runtime: Some(new_runtime()?) })
+    }
+
+    /// Runs the future that `begin` returns, and waits for its result.
+    fn wait<T: Send, F: Future<Output = Result<T>>>(
+        &self,
+        begin: impl FnOnce() -> F + Send,
+    ) -> Result<T> {
+        let runtime = self.runtime.as_ref().expect("only `drop` takes the runtime");
+        on_own_thread(|| runtime.block_on(begin()))
+    }
+
+    /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
+    /// 1970. The errors are those of [`Database::send_backup`].
+    pub fn store(
+        &self,
+        database: &Database,
+        keep: &Keep,
+        without: &[u32],
+    ) -> Result<(BackupReport, i64)> {
+        let (place, id) = (&self.place, database.shard.env.database_id.to_string());
+        let last = self.wait(|| newest_of(place, &id))?;
+        last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
+        let (number, incarnation) =
+            (last.as_ref().map_or(1, |it| it.0 + 1), database.incarnation());
+        let is_taken_over =
+            last.as_ref().and_then(|(_, list)| list.incarnation).is_some_and(|it| it < incarnation);
+
+        // An unreadable object is replaced, because it only saves work.
+        let begun = self.wait(|| place.get(BEGUN))?;
+        let begun = begun.and_then(|text| serde_json::from_slice::<Begun>(&text).ok());
+        let begun = begun.filter(|it| {
+            (it.number, it.incarnation) == (number, incarnation) && it.lacks == without
+        });
+        let is_continued = begun.is_some();
+        let base = begun.map(|it| it.direct).or(last.and_then(|(_, list)| list.direct));
+        let note_progress = |direct| {
+            let text = to_json(&Begun { number, incarnation, lacks: without.to_vec(), direct })?;
+            self.wait(|| place.put(BEGUN, text))
+        };
+        let prefix = format!("parts/{number:012}-{}", random_id()?);
+        let sent = database.send_backup(&Attempt {
+            bucket: self,
+            prefix: &prefix,
+            held: &self.wait(|| held_parts(place))?,
+            base: base.as_ref(),
+            keep,
+            without,
+            note_progress: &note_progress,
+        });
+        let Sent { head, objects, time_us, report } = match sent {
+            Ok(sent) => sent,
+            Err(error) => return Err(self.give_up(error, is_continued, is_taken_over)),
+        };
+
+        let held: HashMap<String, u64> = self.wait(|| held_parts(place))?;
+        let mut new = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
+        if let Some((name, _)) = new.find(|(name, bytes)| held.get(*name) != Some(*bytes)) {
+            let detail = format!(
+                "{place} lacks {name}, which was just sent: another node has stored a backup at the same time, or the nodes \
+                 reach different services"
+            );
+            return Err(Error::new(Code::Unavailable, detail));
+        }
+        let list = List {
+            format: FORMAT_DIRECT,
+            time_us,
+            copy: String::new(),
+            database: id,
+            incarnation: Some(incarnation),
+            lacks: without.to_vec(),
+            files: Vec::new(),
+            direct: Some(head),
+        };
+        let used = objects.keys().map(String::as_str).collect();
+        self.wait(|| async {
+            complete(place, number, &list, &used).await?;
+            place.delete(BEGUN).await.map_err(|error| error.note("the new backup is stored"))
+        })?;
+        Ok((report, time_us))
+    }
+
+    /// Explains the error of a run. Forgets the progress that it has continued, if this can be the cause.
+    fn give_up(&self, error: Error, is_continued: bool, is_taken_over: bool) -> Error {
+        let (place, code) = (&self.place, error.code());
+        let error = match code {
+            Code::IntegrityViolation if is_taken_over => Error::new(
+                Code::PreconditionFailed,
+                format!(
+                    "this database was restored, and the backup in {place} has later records of its original; use a new place"
+                ),
+            ),
+            _ => error,
+        };
+        if !is_continued || matches!(code, Code::Unavailable | Code::Closed) {
+            return error;
+        }
+        match self.wait(|| place.delete(BEGUN)) {
+            Ok(()) => error,
+            Err(left) => error.note(left.detail()),
+        }
+    }
+}
+
+impl Bucket for BlockingBucket {
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    fn head(&self) -> Result<Head> {
+        let head = self.wait(|| newest(&self.place))?.and_then(|(_, list)| list.direct);
+        head.ok_or_else(|| {
+            Error::new(Code::NotFound, format!("there is no backup in {}", self.address))
+        })
+    }
+
+    fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
+        self.wait(|| {
+            let receiving = names.iter().map(|name| self.place.get(name));
+            stream::iter(receiving).buffered(PARTS_AT_ONCE).try_collect()
+        })
+    }
+
+    fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
+        self.wait(|| {
+            let sending =
+                objects.into_iter().map(|(name, bytes)| send(&self.place, None, name, bytes));
+            stream::iter(sending).buffer_unordered(PARTS_AT_ONCE).map_ok(drop).try_collect()
+        })
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "this is the real clock of a bucket")]
+    fn pause(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}
+
+impl Drop for BlockingBucket {
+    fn drop(&mut self) {
+        // The caller's thread may belong to another runtime, and must not wait for this one.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

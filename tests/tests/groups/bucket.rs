@@ -1,0 +1,94 @@
+//! A bucket in memory. It completes each backup like `blockdb_storage::backup`, in one step.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use blockdb::database::Database;
+use blockdb::database::backup::direct::{Attempt, Bucket, Head, Sent};
+use blockdb::{Code, Error, Keep, Result};
+use bytes::Bytes;
+
+use crate::tasks::locked;
+
+/// Clones share their content.
+#[derive(Clone, Debug, Default)]
+pub struct SimBucket(Arc<Mutex<Content>>);
+
+#[derive(Clone, Debug, Default)]
+pub struct Content {
+    pub objects: BTreeMap<String, Bytes>,
+    /// The number of calls of `put` before one fails, after it has stored its objects.
+    pub puts_until_failure: Option<u64>,
+    head: Option<Head>,
+    /// The progress of an interrupted attempt, and the groups that it has left out.
+    begun: Option<(Head, Vec<u32>)>,
+    attempts: u64,
+}
+
+impl SimBucket {
+    pub fn content(&self) -> MutexGuard<'_, Content> {
+        locked(&self.0)
+    }
+
+    /// Another bucket with the same content.
+    pub fn copy(&self) -> SimBucket {
+        SimBucket(Arc::new(Mutex::new(self.content().clone())))
+    }
+
+    /// Whether an object contains `text`.
+    pub fn has(&self, text: &str) -> bool {
+        let has = |bytes: &Bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+        self.content().objects.values().any(has)
+    }
+
+    /// Makes the next backup, and deletes the objects that it does not use.
+    pub fn back_up(&self, database: &Database, keep: &Keep, without: &[u32]) -> Result<Sent> {
+        self.content().attempts += 1;
+        let Content { objects, head, begun, attempts, .. } = self.content().clone();
+        let base = begun.filter(|(_, lacks)| lacks == without).map(|(head, _)| head).or(head);
+        let sent = database.send_backup(&Attempt {
+            bucket: self,
+            prefix: &format!("parts/{attempts:06}"),
+            held: &objects.into_iter().map(|(name, bytes)| (name, bytes.len() as u64)).collect(),
+            base: base.as_ref(),
+            keep,
+            without,
+            note_progress: &|head| {
+                self.content().begun = Some((head, without.to_vec()));
+                Ok(())
+            },
+        })?;
+        let mut content = self.content();
+        (content.head, content.begun) = (Some(sent.head.clone()), None);
+        content.objects.retain(|name, _| sent.objects.contains_key(name));
+        Ok(sent)
+    }
+}
+
+impl Bucket for SimBucket {
+    fn address(&self) -> &str {
+        "s3://simulated"
+    }
+
+    fn head(&self) -> Result<Head> {
+        self.content().head.clone().ok_or_else(|| Error::new(Code::NotFound, "there is no backup"))
+    }
+
+    fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
+        Ok(names.iter().map(|name| self.content().objects.get(*name).cloned()).collect())
+    }
+
+    fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
+        let mut content = self.content();
+        content.objects.extend(objects);
+        let left = content.puts_until_failure;
+        content.puts_until_failure = left.and_then(|left| left.checked_sub(1));
+        match left {
+            Some(0) => Err(Error::new(Code::Unavailable, "the bucket does not answer")),
+            _ => Ok(()),
+        }
+    }
+
+    fn pause(&self, _: Duration) {}
+}
