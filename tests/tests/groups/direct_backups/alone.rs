@@ -61,7 +61,9 @@ fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
     let first = back_up(&bucket, &db).unwrap();
     assert!(first.report.bytes > 13 << 20, "{first:?}");
     assert!(first.objects.values().all(|bytes| *bytes < 13 << 20), "{first:?}");
-    assert_eq!(back_up(&bucket, &db).unwrap().report.bytes, 0);
+    // Without a change, it adds no state that would displace an earlier one.
+    let same = back_up(&bucket, &db).unwrap();
+    assert_eq!((same.report.bytes, same.objects.len()), (0, first.objects.len()));
 
     add_noise(&db, "b", 300 << 10);
     let next = back_up(&bucket, &db).unwrap().report;

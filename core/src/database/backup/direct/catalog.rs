@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::objects::StoredObject;
+use super::objects::{StoredObject, digest};
 use crate::collection::CollectionId;
 use crate::database::backup::keep::Keep;
 use crate::database::backup::original::{Original, Originals};
-use crate::disk::fields::fields;
+use crate::disk::fields::{Field, fields};
 use crate::host::trusted::ClockMark;
 use crate::proof::Positions;
 
@@ -49,6 +49,8 @@ pub struct Piece {
 #[derive(Clone, Debug)]
 pub struct ListedState {
     pub is_partial: bool,
+    /// See [`digest_of`].
+    pub sha256: String,
     pub object: StoredObject,
 }
 
@@ -63,8 +65,17 @@ fields! {
     Catalog { database_id, logs, states }
     SentLog { original, pieces }
     Piece { end_seq, records, object }
-    ListedState { is_partial, object }
+    ListedState { is_partial, sha256, object }
     SentState { originals, clock }
+}
+
+/// Identifies a state. It covers the last hash of each log.
+pub fn digest_of(state: &Originals) -> String {
+    let mut bytes = Vec::new();
+    for (group, Original { descriptor, end_seq, head, .. }) in &state.collections {
+        (*group, descriptor.id, *end_seq, *head).put(&mut bytes);
+    }
+    digest(&bytes)
 }
 
 impl SentLog {
@@ -92,6 +103,14 @@ impl SentLog {
 }
 
 impl Catalog {
+    /// The time under which `cut` is listed. It replaces the newest state if nothing has changed, and is later than it otherwise.
+    /// The time of a cut alone does not ensure this, because the groups have different clocks.
+    pub fn time_of(&self, cut: &Originals) -> i64 {
+        let Some((last_us, last)) = self.states.last_key_value() else { return cut.time_us };
+        let is_same = last.sha256 == digest_of(cut) && last.is_partial == cut.partial.is_some();
+        cut.time_us.max(last_us + i64::from(!is_same))
+    }
+
     /// Removes the states that `keep` does not include.
     pub fn thin_out(&mut self, keep: &Keep) {
         let times = |is_partial: bool| -> BTreeSet<i64> {

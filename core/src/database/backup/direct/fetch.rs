@@ -8,15 +8,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Bucket;
-use super::catalog::{Catalog, Piece, SentState};
-use super::objects::{Unpacker, digest};
+use super::catalog::{Catalog, Piece, SentState, digest_of};
+use super::objects::Unpacker;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::backup::mirror::Mirror;
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup};
 use crate::database::backup::states::none_until;
-use crate::disk::fields::Field;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::ledger::LedgerPosition;
@@ -134,15 +133,6 @@ impl Options {
         let (source, _) = fetch.complete()?;
         self.restore_source(source, dir, &[], &Scope::Group { incarnation })
     }
-}
-
-/// Identifies a state. It covers the last hash of each log.
-fn digest_of(state: &Originals) -> String {
-    let mut bytes = Vec::new();
-    for (group, Original { descriptor, end_seq, head, .. }) in &state.collections {
-        (*group, descriptor.id, *end_seq, *head).put(&mut bytes);
-    }
-    digest(&bytes)
 }
 
 impl<'a> Fetch<'a> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::catalog::{Catalog, ListedState, SentLog, SentState};
+use super::catalog::{Catalog, ListedState, SentLog, SentState, digest_of};
 use super::objects::{Packer, StoredObject, Unpacker};
 use super::part::{self, Delivery, ErasedRuns, Gap, Growth, LogEnd};
 use super::{Attempt, Bucket, Head, Sent};
@@ -310,13 +310,11 @@ impl<'a> Run<'a> {
             let pieces = self.log(original.descriptor.id).pieces.values();
             report.records += pieces.map(|piece| piece.records).sum::<u64>();
         }
-        // The time names the state, also if nothing was written since the last one.
-        let after_last = self.catalog.states.keys().next_back().map(|last_us| last_us + 1);
-        cut.time_us = cut.time_us.max(after_last.unwrap_or(i64::MIN));
-        let (time_us, is_partial) = (cut.time_us, cut.partial.is_some());
+        cut.time_us = self.catalog.time_of(&cut);
+        let (time_us, is_partial, sha256) = (cut.time_us, cut.partial.is_some(), digest_of(&cut));
         let object =
             self.store(&SentState { originals: cut, clock: self.env.clock_mark(time_us) })?;
-        self.catalog.states.insert(time_us, ListedState { is_partial, object });
+        self.catalog.states.insert(time_us, ListedState { is_partial, sha256, object });
         self.catalog.thin_out(self.attempt.keep);
 
         let head = self.store_catalog()?;
