@@ -47,7 +47,7 @@ pub enum Needed {
 
 impl Folder {
     /// The id of the replica whose data is in the folder, or was before an interrupted copy.
-    fn replica(&self) -> Result<Option<ReplicaId>> {
+    pub(in crate::groups) fn replica(&self) -> Result<Option<ReplicaId>> {
         match founding::is_member(&self.options, &self.dir)? {
             true => Ok(Some(founding::others(&self.options, &self.dir)?.0.node)),
             false => Ok(None),
@@ -160,7 +160,12 @@ impl Hub {
     }
 
     /// Creates the first replica of a group. It has an `incarnation` if it replaces a group that was given up.
-    fn found(&self, folder: &Folder, identity: Identity, incarnation: Option<u64>) -> Result<()> {
+    pub(in crate::groups) fn found(
+        &self,
+        folder: &Folder,
+        identity: Identity,
+        incarnation: Option<u64>,
+    ) -> Result<()> {
         let Folder { dir, options, .. } = folder;
         let created = Database::open(dir, &options.clone().create(true))?;
         incarnation.map_or(Ok(()), |incarnation| begin_empty(&created.shard, incarnation))?;

@@ -10,6 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, BRIEF, Call, messages};
 use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::{Change, Members, NodeFacts};
+use crate::groups::whole::restoring::waiting;
 use crate::shard::placement::directory::{Directory, Group, ReplicaId, node_of};
 
 messages! {
@@ -191,6 +192,8 @@ impl Survey {
                     "group {number} waits for its recovery, so its collections cannot be used: let all remaining nodes rejoin, then run \
                      `blockdb --db URL cluster recover`"
                 ));
+            } else if let Some(problem) = waiting(*number, group) {
+                problems.push(problem);
             } else if group.is_recovering() && silent.is_empty() {
                 problems.push(format!("group {number} is being recovered"));
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
