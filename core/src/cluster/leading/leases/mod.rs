@@ -12,7 +12,7 @@
 //!
 //! **Why the rule holds.**
 //! - **In the term of the lease**, a commit needs the answer of another node, and `piggyback.rs` passes each answer through
-//!   [`Leases::release`]. The leader counts a lease from a later moment than its holder does.
+//!   `Leases::release`. The leader counts a lease from a later moment than its holder does.
 //! - **A later leader** was elected after t, because the lead was confirmed after t (`rounds.rs`). It does not know the
 //!   leases, so it releases no answer for the length of one. Voters need not remember anything, so they may restart at any
 //!   time.
