@@ -243,6 +243,7 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
         old.ok(&url, &format!("cluster move {name} --to {group}"));
     }
     old.ok(&url, "index create c by_key key");
+    let earlier = db.collection("b").checkpoint().unwrap();
     db.drop_collection("dropped", false).unwrap();
     old.back_up();
 
@@ -330,6 +331,8 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
         assert!(replaced.contains("Restored"), "{replaced}");
     }
     new.ok(&url, "verify");
+    new.shell.write("earlier.checkpoint", earlier);
+    new.ok(&url, "verify --against earlier.checkpoint");
 
     // The new cluster continues the backups if a setting names it.
     let refusal = db.backup("").unwrap_err();

@@ -71,7 +71,10 @@ pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outco
     if !output.is_json() {
         output.line(match (confirmed, lost.is_empty()) {
             (true, _) => "All groups take writes again, and get new replicas.",
-            (false, true) => "If all remaining nodes have rejoined, run this again with --yes.",
+            (false, true) => {
+                "Each group deletes the collections that it has, but that are not listed for it here: to keep them, stop each node \
+                 and copy its folder first. If all remaining nodes have rejoined, run this again with --yes."
+            }
             (false, false) => {
                 "If all remaining nodes have rejoined, give up each group without a replica with --group N --give-up --yes. Then \
                  run this again with --yes."

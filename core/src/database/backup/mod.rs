@@ -267,7 +267,10 @@ pub(super) fn check_own(
 }
 
 pub(super) fn newer(dir: &Path, what: String) -> Error {
-    let detail = format!("the backup in {} does not match this database: {what}", dir.display());
+    let detail = format!(
+        "the backup in {} does not match this database: {what}. If a recovery has lost these records, back up to a new place",
+        dir.display()
+    );
     Error::new(Code::IntegrityViolation, detail)
 }
 

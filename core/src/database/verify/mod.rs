@@ -159,8 +159,10 @@ impl Database {
             return;
         }
         let state = self.shard.snapshot();
-        let is_kept =
-            |file: &Path| file.starts_with(&env.dir) && !state.is_discarded(&env.dir, file);
+        // The whole folder stands for a log that a caller misses. No file is damaged then, and nothing could end the alert.
+        let is_kept = |file: &Path| {
+            file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
+        };
         for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
             env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
@@ -225,9 +227,9 @@ impl Database {
                     Some(false) => {}
                 }
             }
-            // After a move, this group does not know the origins from before a recovery.
+            // A further group does not know the origins from before a restore, and no group those from before a recovery elsewhere.
             let has_replaced = |view: &&View| {
-                view.descriptor.recovered_seq.is_some()
+                (state.is_part || view.descriptor.recovered_seq.is_some())
                     && view.descriptor.status == Status::Live
                     && run.keys.origin(view).is_some_and(|own| is_other_log(&own, origin))
             };

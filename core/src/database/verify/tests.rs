@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{Fault, VerifyReport};
+use super::{Fault, VerifyOptions, VerifyReport};
 use crate::disk::simulated::SimDisk;
 use crate::error::Error;
 use crate::host::Host;
@@ -43,4 +43,25 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
     delete_departed(shard).unwrap();
     assert!(has_no_trace_of(shard, order.id));
     check();
+}
+
+#[test]
+fn a_checkpoint_of_a_lost_collection_is_a_fault_but_no_damage() {
+    let disk = SimDisk::new();
+    let open = |disk: &SimDisk, seed| {
+        let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(0), seed);
+        Options::new().host(host).open("/db").unwrap()
+    };
+    let first = open(&disk, 1);
+    first.verifier_key().unwrap();
+    first.close().unwrap();
+    let (older, newer) = (open(&disk.process_crash_image(), 2), open(&disk, 3));
+    let lost = newer.create_collection("lost", Default::default()).unwrap();
+    let options = VerifyOptions { against: Some(lost.checkpoint().unwrap()), ..Default::default() };
+    let report = older.database().verify(&options, &|_, _| {}).unwrap();
+    assert!(
+        report.faults.iter().any(|fault| fault.what.contains("which is missing")),
+        "{report:?}"
+    );
+    assert_eq!(older.database().shard.env.pool.damages().list(), []);
 }
