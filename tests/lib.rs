@@ -28,6 +28,7 @@
 //! | `indexes` | Indexes and schemas are created and removed atomically, even if a crash interrupts the operation. |
 //! | `places` | A position in one log is rejected by every other log, also after a restore. Reading continues after the record it names. |
 //! | `backup` | A backup holds one consistent state of a database in use. A restored database has the same records and proofs, even if a crash interrupts the backup or the restore. |
+//! | `archive` | A collection with archived segments answers as a local one does, after a crash at any step and an outage from any request on. A changed, swapped or missing object is named. Erasures reach all objects, and a restored database shares none with its original. |
 //! | `transactions` | A transaction sees its own writes, is applied completely or not at all, and leaves no lock. |
 //! | `isolation` | Each anomaly known by name is attempted in a hand-written schedule, and prevented. |
 //! | `histories` | One serial order that respects real time explains what concurrent transactions observed. |

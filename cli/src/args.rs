@@ -322,6 +322,9 @@ To keep this database, name a new folder with --db.")]
     Backup(backup::Backup),
     /// Create a database from a backup in a folder or bucket
     Restore(restore::Restore),
+    /// Move old segments to a bucket or a folder, or bring them back
+    #[cfg(feature = "server")]
+    Archive(crate::commands::tools::archive::Archive),
     /// Show statistics of the database or of a collection
     Stats(stats::Stats),
     /// Show live statistics of the database in the terminal

@@ -27,6 +27,14 @@ const START_SECONDS: u32 = 2;
 const SHARES_AFTER: Duration = Duration::from_millis(250);
 const NOT_SHARED: &str = "other processes cannot use the folder until this command ends";
 
+/// The default options of a database. With the feature `server`, they can open its archive.
+pub fn options() -> Options {
+    #[cfg(feature = "server")]
+    return blockdb_storage::options();
+    #[cfg(not(feature = "server"))]
+    Options::new()
+}
+
 impl Cli {
     /// The URL of the server, if `--db` is a URL.
     pub fn url(&self) -> Option<&str> {
@@ -84,7 +92,7 @@ impl Cli {
     /// Like [`Cli::open_to_read`], but reads the files of a shared folder too. So the result does not depend on another process,
     /// and has [`Db::database`] unless `--db` is a URL.
     pub fn open_files(&self) -> Result<Db> {
-        let db = self.open(Options::new().create(false).read_only(true))?;
+        let db = self.open(options().create(false).read_only(true))?;
         for warning in db.recovery().into_iter().flat_map(|found| &found.warnings) {
             note(self.output, warning);
         }
@@ -152,6 +160,10 @@ impl Cli {
         let (server, encryption) = (&config.server, &config.encryption);
         let options = self.writing()?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
+        let options = match config.archive.for_engine() {
+            Some(archive) => options.archive(archive),
+            None => options,
+        };
         Ok(match (&*encryption.master_key, &*encryption.master_key_command) {
             ("", "") => options,
             ("", command) => options.master_key(blockdb::MasterKey::command(command)?),
@@ -207,7 +219,7 @@ impl Cli {
             self.cose_key.as_deref(),
             self.signing_command.as_deref(),
         )?;
-        let options = Options::new().participant(Participant::Command);
+        let options = options().participant(Participant::Command);
         Ok(options.keys(keys.unwrap_or_default()).wait_ms(self.wait_ms()))
     }
 

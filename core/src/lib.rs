@@ -86,6 +86,7 @@ pub use api::{ConnectOptions, Reads, aio};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
 pub use collection::query::{Aggregate, Aggregation, Period};
+pub use database::archive::ArchiveInfo;
 pub use database::backup::BackupReport;
 pub use database::backup::keep::Keep;
 pub use database::backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
@@ -107,6 +108,7 @@ pub use database::verify::{
     ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyOptions, VerifyReport,
 };
 pub use database::{Options, RecoveryReport};
+pub use disk::archive::ArchiveSettings;
 pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
 pub use error::{Code, Error, Result, Violation};

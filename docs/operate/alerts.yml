@@ -84,6 +84,10 @@ groups:
       - alert: BlockDBBackup
         expr: max by (job) (blockdb_alert{alert="backup"}) == 1
         annotations: { summary: "the next backup is late; /health/ready says why" }
+      - alert: BlockDBArchive
+        expr: blockdb_alert{alert="archive"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} cannot use its archive; /health/ready says why" }
       - alert: BlockDBSource
         expr: blockdb_alert{alert="source"} == 1
         labels: { severity: warning }

@@ -39,7 +39,7 @@ pub struct NativeOptions {
 
 impl NativeOptions {
     fn read(&self) -> Result<Options> {
-        let mut options = Options::new()
+        let mut options = default_options()
             .create(self.create)
             .read_only(self.read_only)
             .durability(Durability::parse(&self.durability)?)
@@ -56,6 +56,14 @@ impl NativeOptions {
         }
         Ok(if self.shared { shared(options)? } else { options })
     }
+}
+
+/// Packages for phones cannot open archives.
+fn default_options() -> Options {
+    #[cfg(feature = "published")]
+    return blockdb_storage::options();
+    #[cfg(not(feature = "published"))]
+    Options::new()
 }
 
 #[cfg(feature = "shared")]
@@ -187,7 +195,7 @@ pub fn restore_database(
 /// Rebuilds everything that is derived from the ledgers. The database in `path` must be closed.
 #[uniffi::export]
 pub fn repair_database(path: &str, collection: Option<String>) -> Result<String> {
-    json(&Options::new().repair(path, collection.as_deref())?)
+    json(&default_options().repair(path, collection.as_deref())?)
 }
 
 #[uniffi::export]

@@ -112,7 +112,7 @@ pub fn open(
     state.0.as_deref().map(check_output).transpose().or_raise(py)?;
     let state = state.0.map(absolute);
     let options = move || {
-        let mut options = Options::new().create(create.0).read_only(read_only.0);
+        let mut options = blockdb_storage::options().create(create.0).read_only(read_only.0);
         options = options.durability(durability).memory_mb(memory_mb.0).wait_ms(wait_ms.0);
         if let Some(key) = &verifier_key {
             options = options.verifier_key(key);
@@ -213,7 +213,8 @@ pub fn repair(
     collection: Arg<Option<String>>,
     awaited: Arg<bool>,
 ) -> Given {
-    let repair = move || told(&Options::new().repair(&path.0, collection.0.as_deref())?);
+    let repair =
+        move || told(&blockdb_storage::options().repair(&path.0, collection.0.as_deref())?);
     Style::of(awaited.0).call(py, None, repair)
 }
 

@@ -69,6 +69,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Certs(args) => args.run(cli, output),
         Command::ExportTlog(args) => args.run(cli, output),
         Command::Verify(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Archive(args) => args.run(cli, output),
         Command::Repair(args) => args.run(cli, output),
         Command::Backup(args) => args.run(cli, output),
         Command::Restore(args) => args.run(cli, output),

@@ -35,7 +35,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ),
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
     ("Servers", "serve ui health cluster dev"),
-    ("Tools", "backup restore repair stats top bench demo completions man"),
+    ("Tools", "backup restore archive repair stats top bench demo completions man"),
 ];
 
 /// Columns for the name of a command in the overview.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
+use crate::database::archive::ArchiveInfo;
 use crate::database::model::{IndexProgress, progress_of};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
@@ -52,6 +53,9 @@ pub struct CollectionInfo {
     pub schema: Option<SchemaInfo>,
     /// Its secondary indexes.
     pub indexes: Vec<IndexInfo>,
+    /// Its oldest part, if that is in an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveInfo>,
 }
 
 /// A version of a collection's schema.
@@ -187,6 +191,7 @@ impl CollectionInfo {
             blocks: position.blocks,
             head: (position.blocks > 0).then(|| hex(&position.head)),
             holds: descriptor.holds.len() as u64,
+            archive: ArchiveInfo::of(view).unwrap_or_default(),
             settings: SettingsInfo {
                 block_records: settings.block_records,
                 seal_interval_ms: settings.seal_interval_ms,

@@ -103,6 +103,8 @@ pub struct Descriptor {
     /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/replica/renewal.rs`). It stays
     /// known when the collection moves.
     pub recovered_seq: Option<u64>,
+    /// The incarnation before the recoveries since the collection was created or restored.
+    pub recovered_from: Option<u64>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -226,6 +228,9 @@ impl Descriptor {
         if let Some(seq) = self.recovered_seq {
             object.insert("recovered", Value::Int(seq as i64));
         }
+        if let Some(incarnation) = self.recovered_from {
+            object.insert("recovered_from", Value::Int(incarnation as i64));
+        }
         if let Some(tombstone) = &self.tombstone {
             let dropped = Timestamp::from_micros(tombstone.dropped_us);
             object.insert("dropped_at", Value::Timestamp(dropped));
@@ -281,6 +286,7 @@ impl Descriptor {
             holds,
             postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
             recovered_seq: Some(number(&object, "recovered")?).filter(|seq| *seq > 0),
+            recovered_from: Some(number(&object, "recovered_from")?).filter(|it| *it > 0),
         })
     }
 
@@ -304,6 +310,11 @@ impl Descriptor {
     /// The number of this log among all logs with the same name, starting at 1.
     pub fn incarnation(&self) -> u64 {
         self.predecessors.saturating_add(1)
+    }
+
+    /// The incarnation with which the collection was created or restored. A recovery does not change it.
+    pub fn lineage(&self) -> u64 {
+        self.recovered_from.unwrap_or(self.incarnation())
     }
 
     /// The last part of the log's origin: the name, followed by `~` and the incarnation if earlier

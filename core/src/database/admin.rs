@@ -71,6 +71,7 @@ impl Database {
             holds: Vec::new(),
             postponed_seq: None,
             recovered_seq: None,
+            recovered_from: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
@@ -138,7 +139,7 @@ impl Database {
         }
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let _gate = view.core.gate.write();
+        let gate = view.core.gate.write();
         self.shard.readers().refuse_prepared(view.core.id, name)?;
         // Records may have been written before the gate was closed.
         Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
@@ -161,7 +162,9 @@ impl Database {
         }
         let purged = self.shard.purges.purge(&self.shard, view.core.id);
         let erased = self.shard.erasure.erase_log(&self.shard)?;
-        purged.map(|()| Tombstone { erased, ..tombstone })
+        drop((gate, act));
+        let archived = self.shard.finish_archived_purge(view.core.id);
+        purged.and(archived).map(|()| Tombstone { erased, ..tombstone })
     }
 
     /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None` if
@@ -198,6 +201,10 @@ impl Database {
             purged = purged.and(self.shard.purges.purge(&self.shard, descriptor.id));
         }
         let erased = self.shard.erasure.erase_log(&self.shard)?;
+        drop(act);
+        for descriptor in &dropped {
+            purged = purged.and(self.shard.finish_archived_purge(descriptor.id));
+        }
         purged.map(|()| Some(Tombstone { erased, ..tombstone }))
     }
 

@@ -15,9 +15,9 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::thread::JoinHandle;
 use crate::host::threads::not_started;
-use crate::shard::Shard;
 use crate::shard::environment::Durability;
 use crate::shard::placement::departed::delete_departed;
+use crate::shard::{Shard, archive};
 
 pub(crate) use crew::Crew;
 use crew::Membership;
@@ -33,6 +33,13 @@ const RETRY: Duration = Duration::from_millis(500);
 const ENCRYPTION_RETRY: Duration = Duration::from_secs(10);
 /// Interval at which the encryption checks whether the logs have deleted their outdated segments.
 const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
+
+/// Interval at which due segments are looked for. A command ends before the first look.
+const ARCHIVE_LOOK: Duration = Duration::from_secs(1);
+/// Delay before the next look while a segment waits for a flush or for another replica.
+const ARCHIVE_WAIT: Duration = Duration::from_millis(250);
+/// Delay after a failure.
+const ARCHIVE_RETRY: Duration = Duration::from_secs(3);
 
 /// Running threads.
 #[derive(Debug, Default)]
@@ -127,6 +134,11 @@ impl Workers {
         started.inspect_err(|_| self.is_encrypting.store(false, Ordering::Release))
     }
 
+    /// Starts the thread that moves segments to the archive. It is never shared, because it waits for the network.
+    pub(super) fn archive(&mut self) -> Result<()> {
+        self.start_one("blockdb-archive", archiver)
+    }
+
     fn start_one(
         &mut self,
         name: &'static str,
@@ -153,6 +165,7 @@ impl Workers {
         if let Some(shard) = self.shard.take() {
             shard.env.work.notify();
             shard.env.progress.notify();
+            shard.archiving.wake.notify();
         }
         for thread in self.threads.drain(..) {
             // A worker that panicked has already disabled writes in its `drop`.
@@ -223,7 +236,7 @@ impl Worker {
         ended.unwrap_or(false)
     }
 
-    /// Runs one step. Returns `None` if the step must be repeated: after a full disk, or in a
+    /// Runs one step. Returns `None` if the step must be repeated: after a full disk, while the archive is away, or in a
     /// replica while the group cannot be reached. Any other failure disables writes.
     fn step<T>(&self, act: impl FnOnce(&Shard) -> Result<T>) -> Option<T> {
         let env = &self.shard.env;
@@ -236,6 +249,7 @@ impl Worker {
                     env.workers.failed(self.number, env.host.clock.monotonic_us(), error);
                 }
                 Code::Closed => {}
+                _ if env.archive.has_caused(error) => {}
                 Code::NotLeader | Code::Unavailable | Code::Timeout if self.shard.is_replica() => {}
                 _ => env.poison(error),
             })
@@ -288,7 +302,7 @@ fn work_on_tables(worker: &Worker) -> Option<u64> {
             worker.shard.env.workers.advance();
             Some(AT_ONCE)
         }
-        Some(false) => None,
+        Some(false) => worker.shard.env.archive.rests_until_us(),
         None => Some(worker.retry_us()),
     }
 }
@@ -300,7 +314,11 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     }
     let seal_us = shard.sealer.seal_due(shard)?;
     shard.write_blocks()?;
-    let sign_us = shard.signing.sign_due(shard)?;
+    let sign_us = match shard.signing.sign_due(shard) {
+        // The last checkpoint is so old that its leaves are archived. The other work must not wait for them.
+        Err(error) if shard.env.archive.has_caused(&error) => shard.env.archive.rests_until_us(),
+        sign_us => sign_us?,
+    };
     let rotate_us = shard.tables.rotate_due(shard)?;
     shard.purges.purge_agreed(shard)?;
     let delete_us = delete_departed(shard)?;
@@ -312,6 +330,30 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let expire_us = shard.sessions.expire_due(&shard.env);
     let due_us = [seal_us, sign_us, rotate_us, remove_us, erase_us, render_us, purge_us, expire_us];
     Ok(due_us.into_iter().chain([delete_us, shard.env.columns.end_rest()]).flatten().min())
+}
+
+/// Moves due segments. A failure changes no file, so it does not disable writes. The shard keeps it for health checks.
+fn archiver(worker: &Worker) {
+    let (shard, mut pause) = (&*worker.shard, ARCHIVE_LOOK);
+    let proceed = || match worker.is_stopped() {
+        true => Err(Error::new(Code::Closed, "the database is being closed")),
+        false => Ok(()),
+    };
+    loop {
+        let seen = shard.archiving.wake.seen();
+        if !worker.is_stopped() && !pause.is_zero() {
+            shard.archiving.wake.wait(seen, Some(pause));
+        }
+        if worker.is_stopped() {
+            return;
+        }
+        pause = match shard.archive_round(&proceed) {
+            Ok(archive::Round::Moved) => Duration::ZERO,
+            Ok(archive::Round::Waiting) => ARCHIVE_WAIT,
+            Ok(archive::Round::Idle) => ARCHIVE_LOOK,
+            Err(_) => ARCHIVE_RETRY,
+        };
+    }
 }
 
 /// For durability `interval`: syncs the log at most `interval` after a write, and sleeps while

@@ -145,7 +145,7 @@ impl Database {
     ///
     /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
-        self.encryption_layer()?;
+        self.check_may_encrypt()?;
         self.check_master_key()?;
         self.prepare_groups()?;
         let encrypted = encrypt(&self.shard, progress);
@@ -156,7 +156,7 @@ impl Database {
     /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the background.
     /// If the database is closed before that, the next opening continues.
     pub fn begin_encryption(&self) -> Result<EncryptionStatus> {
-        self.encryption_layer()?;
+        self.check_may_encrypt()?;
         self.check_master_key()?;
         let env = &self.shard.env;
         self.prepare_groups()?;

@@ -15,6 +15,7 @@ use crate::database::recovery::SHARD;
 use crate::database::verify::claims::Claims;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
+use crate::disk::archive::Archive;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -89,6 +90,11 @@ impl Parent {
             }
             None => Ok(0),
         }
+    }
+
+    /// The archive of the database.
+    pub fn archive(&self) -> &Arc<Archive> {
+        &self.shard.env.archive
     }
 
     /// The signing keys of the database.

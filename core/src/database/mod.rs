@@ -11,6 +11,7 @@
 //! are deleted. Opening read-only changes no files.
 
 pub mod admin;
+pub mod archive;
 pub mod background;
 pub mod backup;
 mod confirmation;
@@ -141,6 +142,7 @@ impl Database {
         if let Some(parent) = &options.parent {
             parent.note_shard(&database.shard);
         }
+        database.note_lineage();
         if !options.read_only && !options.member {
             database.begin_work(options)?;
         }
@@ -229,6 +231,7 @@ impl Database {
     /// Starts normal operation after the log has been replayed.
     fn begin_work(&self, options: &Options) -> Result<()> {
         begin_incarnation(&self.shard)?;
+        self.note_lineage();
         self.shard.rendering.render_at_opening(self.shard.context())?;
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);
@@ -248,7 +251,7 @@ impl Database {
         }
         if options.host.background == Background::Threads {
             if options.encrypts {
-                self.encryption_layer()?;
+                self.check_may_encrypt()?;
             }
             if options.is_in_memory && options.crew.is_none() {
                 Workers::start_later(&self.workers, &self.shard, options.durability);
@@ -260,6 +263,9 @@ impl Database {
             // If this fails, the database is closed, which stops the other threads.
             if encrypts {
                 workers.encrypt()?;
+            }
+            if self.uses_archive() {
+                workers.archive()?;
             }
         }
         Ok(())

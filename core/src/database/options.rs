@@ -10,6 +10,7 @@ use crate::database::groups::Parent;
 use crate::database::guests::{GuestServer, Participant};
 use crate::database::memory::is_in_memory;
 use crate::database::proofs::keyring::KeySource;
+use crate::disk::archive::{ArchiveSettings, Stores};
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -45,6 +46,10 @@ pub struct Options {
     pub(crate) accepts_partial: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
     pub(crate) restored_nodes: Option<u32>,
+    /// The settings of the archive. `None` for those in the folder.
+    pub(crate) archive: Option<ArchiveSettings>,
+    /// Opens the places of archives.
+    pub(crate) stores: Option<Arc<dyn Stores>>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
     /// The kind of this process, which decides how it shares a folder.
@@ -79,6 +84,8 @@ impl Default for Options {
             erasures: None,
             accepts_partial: false,
             restored_nodes: None,
+            archive: None,
+            stores: None,
             guest_server: None,
             participant: Participant::Program,
             is_in_memory: false,

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor, Settings, Status};
-use crate::database::Options;
 use crate::database::background::Crew;
 use crate::database::backup::restore;
 use crate::database::folder_lock::{is_locked, missing, sync_name};
 use crate::database::groups::{check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
 use crate::database::opening::clock_doubt;
+use crate::database::{Options, archive};
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Storage};
@@ -109,6 +109,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         options.read_only,
         crew.as_ref().map(|crew| crew.resources().clone()),
     );
+    env.set_archive(options.archive_of(dir)?);
+    report.warnings.extend(archive::unreachable(&env.archive).filter(|_| !options.read_only));
     env.repair = repair.clone();
     env.seals_each_write = options.seals_each_write;
     env.is_in_memory = options.is_in_memory;
@@ -351,6 +353,7 @@ fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descrip
         holds: Vec::new(),
         postponed_seq: None,
         recovered_seq: None,
+        recovered_from: None,
     }
 }
 

@@ -68,7 +68,7 @@ impl GrowthStats {
     fn at(view: &View, now_us: i64) -> Result<GrowthStats> {
         let since = |hours: i64| {
             let from_us = now_us.saturating_sub(hours * 3_600_000_000);
-            view.seq_at(from_us).map(|seq| view.end_seq - seq)
+            view.seq_about(from_us).map(|seq| view.end_seq - seq)
         };
         Ok(GrowthStats {
             leaves_last_hour: since(1)?,

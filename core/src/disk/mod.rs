@@ -6,6 +6,7 @@
 //! - A new or renamed directory entry survives only after `sync_dir` of its folder.
 //! - After a failed sync, the state of all bytes written before it is unknown.
 
+pub mod archive;
 pub mod compression;
 mod content;
 pub mod damage;
@@ -136,6 +137,11 @@ pub trait VfsFile: Send + Sync + Debug {
     /// Announces that each of the next writes is synced at once. The system can then write small ones without its cache,
     /// which is faster. This changes no data, and a system may ignore it.
     fn expect_syncs(&self) {}
+    /// For a file whose content is in an archive: the end of the piece with the byte at `offset`. Reading further costs another
+    /// request. `None` for all offsets of other files.
+    fn request_end(&self, _offset: u64) -> Option<u64> {
+        None
+    }
 
     /// Reads exactly `buf.len()` bytes at `offset`. Fails with `UnexpectedEof` if the file is
     /// shorter.

@@ -16,8 +16,9 @@ use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use super::archive::Archive;
 use super::damage::Damages;
 use super::{Access, Vfs, VfsFile};
 use crate::error::{Error, Result, Storage};
@@ -38,6 +39,8 @@ pub struct FilePool {
     opened: Condvar,
     /// Damage that was found in the files.
     damages: Damages,
+    /// Has the content of the files that are only stubs.
+    archive: OnceLock<Arc<Archive>>,
 }
 
 #[derive(Debug, Default)]
@@ -64,12 +67,22 @@ impl FilePool {
     pub fn new(vfs: Arc<dyn Vfs>, capacity: usize) -> Self {
         let capacity = capacity.max(1);
         let (state, opened, damages) = (Mutex::default(), Condvar::new(), Damages::default());
-        FilePool { vfs, capacity, shared: None, state, opened, damages }
+        FilePool { vfs, capacity, shared: None, state, opened, damages, archive: OnceLock::new() }
     }
 
     /// Returns the file at `path`, open at least for `access`. Fails with `storage_failed` if it is
     /// missing.
     pub fn get(&self, path: &Path, access: Access) -> Result<Arc<dyn VfsFile>> {
+        self.get_with(path, access, Ok)
+    }
+
+    /// Like [`FilePool::get`]. If the file has to be opened, the pool keeps the handle that `wrap` makes of it.
+    pub fn get_with(
+        &self,
+        path: &Path,
+        access: Access,
+        wrap: impl Fn(Arc<dyn VfsFile>) -> Result<Arc<dyn VfsFile>>,
+    ) -> Result<Arc<dyn VfsFile>> {
         let mut state = self.state.lock();
         loop {
             if let Some(file) = state.find(path, access) {
@@ -85,7 +98,8 @@ impl FilePool {
         }
         state.opening.insert(path.into());
         drop(state);
-        self.finish(path, access, || self.vfs.open(path, access)).during("open", path)
+        let open = || wrap(self.vfs.open(path, access)?).map_err(io::Error::other);
+        self.finish(path, access, open).during("open", path)
     }
 
     /// Creates the file `path`, opens it for reading and writing, and keeps its handle.
@@ -127,6 +141,16 @@ impl FilePool {
     /// The file system on which the pool opens files.
     pub fn vfs(&self) -> &Arc<dyn Vfs> {
         &self.vfs
+    }
+
+    /// Sets the archive. Later calls have no effect.
+    pub fn set_archive(&self, archive: &Arc<Archive>) {
+        self.archive.get_or_init(|| archive.clone());
+    }
+
+    /// The archive, if it was set.
+    pub fn archive(&self) -> Option<&Arc<Archive>> {
+        self.archive.get()
     }
 
     /// Damaged files that were found by readers.

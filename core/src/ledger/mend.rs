@@ -52,7 +52,13 @@ impl Store {
         let window = Window::new(self.existing(path)?, path.to_owned(), STREAM_BYTES)?;
         let mut mending = Mending { store: self, number, window, corrected };
         mending.header()?;
-        mending.blocks()?;
+        if mending.is_stub()? {
+            // A correction has opened the stub itself.
+            self.pool().forget(path);
+            mending.corrected.extend(self.mend_stub(number)?);
+        } else {
+            mending.blocks()?;
+        }
         if let Some(offset) = mending.corrected.first() {
             let what = "a wrong byte was corrected; check the memory and the disk of this machine";
             self.pool().damages().note(&Error::corrupt(path, *offset, what));
@@ -87,6 +93,12 @@ impl Mending<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the file is the stub of an archived segment.
+    fn is_stub(&mut self) -> Result<bool> {
+        let header = self.window.readable(0, HEADER_BYTES)?.and_then(|it| it.try_into().ok());
+        Ok(header.is_some_and(|header| self.store.is_stub_header(self.number, header)))
     }
 
     /// Corrects block heads, frames and the footer.

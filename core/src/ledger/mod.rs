@@ -18,6 +18,7 @@
 //! Invariants:
 //! - Only whole blocks are visible, and they never change. There are two exceptions, which rewrite
 //!   body frames but keep every leaf: [`Ledger::erase`] and [`Ledger::purge_bodies`].
+//! - The file of a finished segment can be a stub, whose blocks are in an archive (`archive/`).
 //! - Data that can be recomputed is not stored: sequence numbers follow from the block, header leaves
 //!   from the head, leaf hashes from leaves and documents. Exceptions make proofs fast: the hashes
 //!   above the leaves, and the commitments to long documents.
@@ -31,6 +32,7 @@
 //! Sealing, appending and reading run concurrently. Sealing only computes. Appending publishes a
 //! new immutable view. Readers never block.
 
+mod archive;
 mod erasure;
 mod format;
 mod inspect;
@@ -58,6 +60,7 @@ use crate::limits::LEDGER_SEGMENT_BYTES;
 use crate::proof::{BlockHeader, Hash, Positions};
 use crate::table::cache::{BlockCache, CacheKey};
 
+pub use archive::{ArchivedPart, Destination, Followed, OldestLocal, Reference, Sending};
 pub use format::leaf::{BorrowedBody, BorrowedLeaf, PendingLeaf, Slot, StoredLeaf};
 pub use position::LedgerPosition;
 pub use read::iter::LedgerIter;
@@ -133,6 +136,12 @@ impl Ledger {
         let store = Store::new(pool, cache, dir, collection, options, position);
         let (sealer, early_sync_failed) = (Mutex::new(None), Mutex::new(false));
         Ledger { store: Arc::new(store), sealer, early_sync_failed }
+    }
+
+    /// Another handle for reading the same files, with everything that this one knows of them.
+    pub fn for_reading(&self) -> Ledger {
+        let (sealer, early_sync_failed) = (Mutex::new(None), Mutex::new(false));
+        Ledger { store: self.store.clone(), sealer, early_sync_failed }
     }
 
     /// The id of the collection, which is part of every leaf.
@@ -328,13 +337,13 @@ impl Ledger {
         LedgerTiles { store: self.store.clone(), size: self.position().end_seq }
     }
 
-    /// Length of all segments and tiles. Unreadable files count as empty.
+    /// Length of all segments, stubs and tiles. Unreadable files count as empty.
     pub fn bytes_on_disk(&self) -> u64 {
         let view = self.store.loaded().unwrap_or_else(|_| self.store.current());
         let tail = if view.tail.is_some() { view.end.offset } else { 0 };
         let finished: u64 = (0..view.finished.len())
             .filter_map(|place| self.store.segment(&view, place).ok())
-            .map(|segment| segment.trailer.footer_offset + segment.trailer.footer_bytes())
+            .map(|segment| segment.file_bytes())
             .sum();
         let levels = 0..tree::tiles::LEVELS_MAX;
         let tile_bytes = |level| self.store.tile_bytes(level, view.end.end_seq).ok().flatten();

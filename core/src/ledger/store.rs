@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use super::LedgerOptions;
+use super::archive::Stubs;
 use super::erasure::hidden::Hidden;
 use super::format::block::BlockHead;
 use super::format::footer::Wanted;
@@ -73,6 +74,7 @@ pub(super) struct Store {
     /// Locked by a purge, and by an erasure for each segment, because both write the same new file. Lock it before
     /// the appender.
     pub rewriting: Mutex<()>,
+    pub stubs: Stubs,
 }
 
 impl Store {
@@ -108,6 +110,7 @@ impl Store {
             appender,
             replacing: Mutex::default(),
             rewriting: Mutex::default(),
+            stubs: Stubs::default(),
         }
     }
 
@@ -201,9 +204,10 @@ impl Store {
         self.dir.join(format!("blockchain_{number:06}.dat"))
     }
 
-    /// Opens a file for reading. A missing file is `corrupt`.
+    /// Opens a file for reading. A missing file is `corrupt`. A stub is read as the segment that it replaces.
     pub fn existing(&self, path: &Path) -> Result<Arc<dyn VfsFile>> {
-        self.pool.get(path, Access::Read).map_err(|error| match error.is_not_found() {
+        let file = self.pool.get_with(path, Access::Read, |file| self.through_stub(path, file));
+        file.map_err(|error| match error.is_not_found() {
             true => Error::corrupt(path, 0, "the file is missing"),
             false => error,
         })
@@ -307,16 +311,18 @@ impl Store {
                 continue;
             }
             match read(&view) {
-                Err(error)
-                    if error.code() == Code::Corrupt && self.is_replaced_since(view.epoch) => {}
+                Err(error) if self.is_outdated(&error, view.epoch) => {}
                 result => return result.inspect_err(|error| self.pool.damages().note(error)),
             }
         }
     }
 
-    /// Whether a purge or an erasure has replaced files since the view with this epoch. If one is replacing a file at
-    /// the moment, this waits for the new view.
-    pub fn is_replaced_since(&self, epoch: u64) -> bool {
+    /// Whether a read with the view of this epoch may have failed only because files or objects were replaced since. If a file is
+    /// being replaced at the moment, this waits for the new view.
+    pub fn is_outdated(&self, error: &Error, epoch: u64) -> bool {
+        if !matches!(error.code(), Code::Corrupt | Code::Unavailable) || quick::has_failed() {
+            return false;
+        }
         drop(self.replacing.lock());
         self.current().epoch != epoch
     }

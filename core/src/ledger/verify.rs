@@ -161,6 +161,7 @@ fn run_alone(
 /// Reads and hashes the block of a job.
 fn run(job: &Job, collection: [u8; 16]) -> Result<Inspection> {
     let mut window = Window::new(job.file.clone(), job.path.clone(), STREAM_BYTES)?;
+    walk::missing_is_none(window.fetch_block(job.offset, &job.head))?;
     Ok(inspect(&mut window, job.offset, &job.head, collection))
 }
 

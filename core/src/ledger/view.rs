@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::archive::Summary;
 use super::format::footer::{IndexEntry, SparseIndex, Trailer};
 use super::format::leaf::Tally;
 use super::position::LedgerPosition;
@@ -21,12 +22,20 @@ pub(super) struct Segment {
     /// The page where a search begins: the root page, or the only index page if there is no root. It
     /// needs at most 3 KiB and saves one cache lookup per read.
     pub first_page: OnceLock<Bytes>,
+    /// `None` if its blocks are in the local file.
+    pub archived: Option<Summary>,
 }
 
 impl Segment {
     /// A segment whose index is not loaded yet.
     pub fn new(number: u32, file_id: u64, trailer: Trailer) -> Segment {
-        Segment { number, file_id, trailer, first_page: OnceLock::new() }
+        Segment { number, file_id, trailer, first_page: OnceLock::new(), archived: None }
+    }
+
+    /// The length of the local file.
+    pub fn file_bytes(&self) -> u64 {
+        let whole = self.trailer.footer_offset + self.trailer.footer_bytes();
+        self.archived.map_or(whole, |summary| summary.stub_bytes)
     }
 }
 
@@ -91,6 +100,15 @@ impl View {
         self.tail = None;
     }
 
+    /// Adds a whole segment with these leaves after the finished ones.
+    pub fn add_finished(&mut self, segment: Segment, tally: &Tally) {
+        let Trailer { footer_offset, first_block, blocks, end_seq, head, .. } = segment.trailer;
+        (self.end.segment, self.end.offset, self.end.segment_raw_bytes) = (segment.number, 0, 0);
+        self.advance(end_seq, head, footer_offset, tally);
+        self.end.blocks = first_block + blocks;
+        self.finish(segment);
+    }
+
     /// Discards the loaded indexes of the segments. File ids are kept, so that cached pieces remain
     /// usable.
     pub fn forget_indexes(&mut self) {
@@ -99,7 +117,7 @@ impl View {
         }
         let forget = |cell: &OnceLock<Arc<Segment>>| match cell.get() {
             None => OnceLock::new(),
-            Some(old) => Arc::new(Segment::new(old.number, old.file_id, old.trailer)).into(),
+            Some(old) => Arc::new(Segment { first_page: OnceLock::new(), ..**old }).into(),
         };
         self.finished = Arc::new(self.finished.iter().map(forget).collect());
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::collection::CollectionId;
+use crate::disk::archive::Archive;
 use crate::disk::found::read_found;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
@@ -123,6 +124,8 @@ pub struct Environment {
     pub root_id: CollectionId,
     /// Pool of open files.
     pub pool: Arc<FilePool>,
+    /// Where closed segments move.
+    pub archive: Arc<Archive>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
     /// The collections whose columns have to be made or deleted.
@@ -209,6 +212,13 @@ impl Environment {
         let env = Environment {
             columns: Arc::new(ColumnWork::new(files, host.clock.clone(), &tuning, signal)),
             pool,
+            archive: Arc::new(Archive::new(
+                &host,
+                dir,
+                tuning.memory_bytes,
+                Default::default(),
+                None,
+            )),
             cache,
             times: SteadyClock::new(host.clock.clone()),
             trusted: TrustedClock::new(host.clock.clone()),
@@ -247,6 +257,12 @@ impl Environment {
         let work = env.work.clone();
         env.pool.damages().listen(Arc::new(move || work.notify()));
         env
+    }
+
+    /// Replaces the archive, which has no settings at first.
+    pub fn set_archive(&mut self, archive: Arc<Archive>) {
+        self.pool.set_archive(&archive);
+        self.archive = archive;
     }
 
     /// Lends the memory that memtables do not need to the block cache. Called after their size has changed.

@@ -220,6 +220,7 @@ pub(in crate::shard) fn record_incarnations(
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.predecessors = incarnation - 1;
         descriptor.recovered_seq = (cause == Cause::Recovery).then_some(view.end_seq);
+        descriptor.recovered_from = (cause == Cause::Recovery).then(|| view.descriptor.lineage());
         act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
     for view in views.iter().filter(|view| view.core.id != system) {

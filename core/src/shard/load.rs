@@ -21,7 +21,7 @@ use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::opening::Opening;
 use crate::shard::pending;
-use crate::shard::repair::rebuild::{RepairedCollection, has_lost_tables, is_derived};
+use crate::shard::repair::rebuild::{RepairScope, RepairedCollection, has_lost_tables, is_derived};
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Number of entries that a rebuilt memtable gets at once. Large batches are faster than single entries.
@@ -53,7 +53,7 @@ impl Opening {
     /// The system collection lists the others, so its damage is returned as an error.
     pub(super) fn load(&self, shard: &Shard, core: &Core, descriptor: &Descriptor) -> Result<()> {
         let repairs = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
-        if repairs && core.ledger.position().end_seq > 0 {
+        if repairs && core.ledger.position().end_seq > 0 && !has_copied_tables(&shard.env, core)? {
             // If documents of a copied database are damaged, their keys are recovered below.
             match self.rebuild(shard, core, descriptor) {
                 Err(error) if error.code() == Code::Corrupt => {
@@ -233,6 +233,14 @@ impl Opening {
         index.built_seq.store(stored.built_seq, Ordering::Release);
         Ok(index)
     }
+}
+
+/// Whether a collection was copied with its tables, because new ones would need all of its archive.
+fn has_copied_tables(env: &Environment, core: &Core) -> Result<bool> {
+    let is_copied = env.repair == Some(RepairScope::Restored);
+    Ok(is_copied
+        && core.ledger.archived_end()? > 0
+        && Manifest::load(&env.pool, &core.dir, core.id.0).is_ok_and(|found| found.is_some()))
 }
 
 /// Moves entries (key, rank, sequence number) to a memtable.

@@ -46,6 +46,7 @@
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
 //! begun (`two_phase`). It never waits for a key lock.
 
+pub mod archive;
 pub mod background;
 mod clock;
 pub mod collections;
@@ -122,6 +123,8 @@ pub struct Shard {
     pub(crate) removals: Removals,
     heals: Heals,
     pub(crate) departed: placement::departed::Departed,
+    /// The moves of segments to the archive.
+    pub archiving: archive::Archiving,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
@@ -178,6 +181,7 @@ impl Shard {
             removals: Removals::default(),
             heals: Heals::default(),
             departed: placement::departed::Departed::default(),
+            archiving: archive::Archiving::default(),
             rendering: Rendering::default(),
             opening,
             admin: Mutex::new(()),

@@ -118,6 +118,14 @@ impl Manifest {
 
     /// Replaces the manifest in `dir`. The table files that it names must be durable.
     pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, owner: [u8; 16]) -> Result<()> {
+        let synced = if bug!("skip_dir_sync") { Synced::Content } else { Synced::All };
+        Replacement::of(&dir.join(MANIFEST_NAME))
+            .synced(synced)
+            .write(&**vfs, &self.to_bytes(owner))
+    }
+
+    /// The content of the file.
+    pub fn to_bytes(&self, owner: [u8; 16]) -> Vec<u8> {
         let features = if self.indexes.is_empty() { 0 } else { FEATURE_INDEXES }
             | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES }
             | if self.ids_with_all_values().is_empty() {
@@ -128,8 +136,7 @@ impl Manifest {
         let header = header(owner).encode_with(features);
         let mut bytes = header.to_vec();
         self.encode(header_seed(&header), &mut bytes);
-        let synced = if bug!("skip_dir_sync") { Synced::Content } else { Synced::All };
-        Replacement::of(&dir.join(MANIFEST_NAME)).synced(synced).write(&**vfs, &bytes)
+        bytes
     }
 
     fn ids_with_all_values(&self) -> Vec<u32> {

@@ -6,12 +6,13 @@
 
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
-use blockdb::{Error, Result};
+use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
@@ -33,6 +34,18 @@ impl fmt::Display for Folder {
 impl Folder {
     pub fn new(root: PathBuf) -> Self {
         Folder { root }
+    }
+
+    /// Creates the folder of the place.
+    pub fn create(&self) -> Result<()> {
+        create_folder(&self.root)
+    }
+
+    /// Returns `unavailable` if the folder of the place is missing.
+    pub fn check_exists(&self) -> Result<()> {
+        let missing =
+            || Error::new(Code::Unavailable, "the folder does not exist, or cannot be entered");
+        self.root.is_dir().then_some(()).ok_or_else(missing)
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
@@ -69,6 +82,22 @@ impl Folder {
         let path = self.root.join(name);
         blocking(move || match fs::read(&path) {
             Ok(bytes) => Ok(Some(bytes.into())),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(Error::storage("reading", &path, error)),
+        })
+        .await
+    }
+
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
+        let path = self.root.join(name);
+        let read = move |mut file: File| {
+            let (length, mut bytes) = (file.metadata()?.len(), Vec::new());
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(range.end - range.start).read_to_end(&mut bytes)?;
+            Ok((Bytes::from(bytes), length))
+        };
+        blocking(move || match File::open(&path).and_then(read) {
+            Ok(found) => Ok(Some(found)),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(Error::storage("reading", &path, error)),
         })

@@ -1,4 +1,4 @@
-//! Places outside of a database that keep its checkpoints and backups: a folder, or a bucket of an S3-compatible service.
+//! Places outside of a database that keep its checkpoints, backups and archived segments: a folder, or a bucket of an S3-compatible service.
 //!
 //! [`verify_published`] compares a database with the checkpoints in a place, and [`restore()`] creates one from a backup there.
 //! [`https`] is the client with which all crates of BlockDB reach outsiders.
@@ -20,6 +20,7 @@
 //! ```
 
 mod address;
+mod archive;
 mod audit;
 pub mod backup;
 mod folder;
@@ -38,6 +39,7 @@ mod versions;
 mod web;
 
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -46,6 +48,7 @@ use bytes::Bytes;
 
 pub use address::folder_of;
 use address::{Address, check_name};
+pub use archive::{check_archive, options, reach_archive};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
 pub use options::PlaceOptions;
@@ -79,6 +82,11 @@ impl Place {
     /// Opens the place at `address`: the path of a folder, `file:///path` or `s3://bucket/prefix`. This only checks the
     /// address and the options. The first call of another method connects to the storage, or creates the folder.
     pub fn open(address: &str, options: &PlaceOptions) -> Result<Place> {
+        Place::with_retries(address, options, s3::RETRIES)
+    }
+
+    /// [`Place::open`] with this limit for the repetitions of a request.
+    fn with_retries(address: &str, options: &PlaceOptions, retries: usize) -> Result<Place> {
         let kind = match Address::parse(address)? {
             Address::Folder(_) if options.retain_days.is_some() => {
                 let why = "a folder cannot retain objects; use an S3 bucket with object lock, or omit the retention";
@@ -86,7 +94,7 @@ impl Place {
             }
             Address::Folder(root) => Kind::Folder(Folder::new(root)),
             Address::Bucket { bucket, prefix } => {
-                Kind::Bucket(Bucket::open(&bucket, &prefix, options)?)
+                Kind::Bucket(Bucket::open(&bucket, &prefix, options, retries)?)
             }
         };
         Ok(Place(kind))
@@ -129,6 +137,16 @@ impl Place {
         }
     }
 
+    /// The part `range` of an object, and the length of all of it; `None` if it does not exist. The part is shorter if the object
+    /// ends before it. If it is empty, the length can be too small.
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
+        check_name(name)?;
+        match &self.0 {
+            Kind::Folder(folder) => folder.get_range(name, range).await,
+            Kind::Bucket(bucket) => bucket.get_range(name, range).await,
+        }
+    }
+
     /// Writes the content of an object to the file `to`, and replaces this file once the content is complete. Returns
     /// false if the object does not exist.
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
@@ -167,6 +185,15 @@ impl Place {
         match &self.0 {
             Kind::Folder(folder) => folder.delete(name).await,
             Kind::Bucket(bucket) => bucket.delete(name).await,
+        }
+    }
+
+    /// Like [`Place::delete`], but a bucket with versions does not keep the content either.
+    pub async fn delete_versions(&self, name: &str) -> Result<()> {
+        check_name(name)?;
+        match &self.0 {
+            Kind::Folder(folder) => folder.delete(name).await,
+            Kind::Bucket(bucket) => bucket.delete_versions(name).await,
         }
     }
 }

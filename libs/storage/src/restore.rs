@@ -10,6 +10,7 @@ use std::path::Path;
 
 use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 
+use crate::archive::with_archives;
 use crate::backup::{BlockingBucket, fetch, newest};
 use crate::runtime::block_on;
 use crate::{Place, PlaceOptions, folder_of};
@@ -49,6 +50,7 @@ pub fn restore(
     options: &RestoreOptions<'_>,
 ) -> Result<RestoreReport> {
     let (backup, dir) = (backup.as_ref(), dir.as_ref());
+    let database = &with_archives(database.clone(), &options.place);
     let restore = |from: &Path| database.restore_given(from, dir, options.blocks, options.at);
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
         return restore(backup).map_err(|error| match error.code() {

@@ -29,8 +29,36 @@ pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
     })
 }
 
+/// A runtime for a value whose callers block. It keeps connections between their calls.
+#[derive(Debug)]
+pub(crate) struct OwnRuntime(Option<Runtime>);
+
+impl OwnRuntime {
+    pub fn new() -> Result<OwnRuntime> {
+        new_runtime().map(|runtime| OwnRuntime(Some(runtime)))
+    }
+
+    /// Runs the future that `begin` returns, and waits for its result.
+    pub fn wait<T: Send, F: Future<Output = Result<T>>>(
+        &self,
+        begin: impl FnOnce() -> F + Send,
+    ) -> Result<T> {
+        let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
+        on_own_thread(|| runtime.block_on(begin()))
+    }
+}
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        // The caller's thread may belong to another runtime, and must not wait for this one.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
 /// A runtime without threads of its own.
-pub(crate) fn new_runtime() -> Result<Runtime> {
+fn new_runtime() -> Result<Runtime> {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| not_started("runtime", &error))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Wait for an answer, unless the options say otherwise.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Repetitions after an error of the connection or of the service.
-const RETRIES: usize = 4;
+pub const RETRIES: usize = 4;
 /// No repetition begins after this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
@@ -57,7 +58,12 @@ impl fmt::Display for Bucket {
 }
 
 impl Bucket {
-    pub fn open(bucket: &str, prefix: &str, options: &PlaceOptions) -> Result<Self> {
+    pub fn open(
+        bucket: &str,
+        prefix: &str,
+        options: &PlaceOptions,
+        retries: usize,
+    ) -> Result<Self> {
         let address = match prefix {
             "" => format!("s3://{bucket}"),
             prefix => format!("s3://{bucket}/{prefix}"),
@@ -91,7 +97,7 @@ impl Bucket {
                     max_backoff: Duration::from_secs(5),
                     base: 2.0,
                 },
-                max_retries: RETRIES,
+                max_retries: retries,
                 retry_timeout: RETRY_TIME,
             });
         if let Some(endpoint) = options.endpoint() {
@@ -219,6 +225,23 @@ impl Bucket {
         found.map(Some).map_err(|error| self.failure("reading an object", &error))
     }
 
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
+        let options = GetOptions::new().with_range(Some(range));
+        let found = match self.store.get_opts(&self.key(name)?, options).await {
+            Ok(found) => {
+                let length = found.meta.size;
+                found.bytes().await.map(|bytes| (bytes, length))
+            }
+            Err(error) if is_absent(&error) => return Ok(None),
+            // The object ends before the range begins.
+            Err(error) if cause(&error).contains("416 Range Not Satisfiable") => {
+                Ok((Bytes::new(), 0))
+            }
+            Err(error) => Err(error),
+        };
+        found.map(Some).map_err(|error| self.failure("reading an object", &error))
+    }
+
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
         let failed = |error| self.failure("reading an object", &error);
         let found = match self.store.get(&self.key(name)?).await {
@@ -295,6 +318,27 @@ impl Bucket {
         self.lister.list(&prefix, ending).await.map_err(|error| {
             Error::new(error.code(), format!("{self}: listing versions failed: {}", error.detail()))
         })
+    }
+
+    pub async fn delete_versions(&self, name: &str) -> Result<()> {
+        let key = self.key(name)?;
+        let failed = |error: Error| {
+            Error::new(
+                error.code(),
+                format!("{self}: deleting the versions of {name} failed: {}", error.detail()),
+            )
+        };
+        let listed = self.lister.list(key.as_ref(), "").await.map_err(failed)?;
+        // Longer names begin with this one too.
+        let versions = listed.and_then(|mut all| all.remove("")).unwrap_or_default().versions;
+        // A bucket that never had versions lists its objects with this id.
+        if versions.iter().all(|id| id.is_empty() || id == "null") {
+            return self.delete(name).await;
+        }
+        for version in versions {
+            self.lister.delete(key.as_ref(), &version).await.map_err(failed)?;
+        }
+        Ok(())
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {

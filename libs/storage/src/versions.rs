@@ -1,7 +1,7 @@
 //! The versions of the objects in a bucket. Object lock protects one version. It prevents neither a newer version nor a
 //! delete marker, and both hide the locked version from ordinary requests.
 //!
-//! object_store cannot list versions, so this sends the request itself:
+//! object_store cannot list or delete versions, so this sends the requests itself:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectVersions.html>.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
-use hyper::{Request, StatusCode};
+use bytes::Bytes;
+use hyper::{Method, Request, StatusCode};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpClient, HttpRequestBody};
 use serde::Deserialize;
@@ -115,21 +116,42 @@ impl Lister {
         self.request(&url).await
     }
 
-    async fn request(&self, url: &Url) -> Result<Option<Page>> {
-        let request = Request::get(url.as_str()).body(HttpRequestBody::empty());
-        let mut request = request.map_err(|error| failed(&error))?;
+    /// Deletes one version of the object `key` for good.
+    pub async fn delete(&self, key: &str, version: &str) -> Result<()> {
+        let mut url = self.url.clone();
+        url.path_segments_mut().map_err(|()| failed(&"invalid endpoint"))?.extend(key.split('/'));
+        url.query_pairs_mut().append_pair("versionId", version);
+        let advice =
+            "allow s3:DeleteObjectVersion, and do not use object lock, which prevents erasures";
+        let (status, body) = self.send(Method::DELETE, &url, advice).await?;
+        if status.is_success() || status == StatusCode::NOT_FOUND {
+            return Ok(());
+        }
+        let why = String::from_utf8_lossy(&body);
+        Err(failed(&format!("the answer has the status {status}: {why}")))
+    }
+
+    /// Sends a request without content. `advice` is added if it is denied.
+    async fn send(&self, method: Method, url: &Url, advice: &str) -> Result<(StatusCode, Bytes)> {
+        let request = Request::builder().method(method).uri(url.as_str());
+        let mut request = request.body(HttpRequestBody::empty()).map_err(|error| failed(&error))?;
         let authorizer = AwsAuthorizer::new(&self.credentials, "s3", &self.region);
         authorizer.try_authorize(&mut request, None).map_err(|error| failed(&error))?;
         let response = self.client.execute(request).await;
         let response = response.map_err(|error| {
             let error = Error::new(service::code_of(&error), service::cause(&error));
             match error.detail().contains("AccessDenied") {
-                true => error.note("allow s3:ListBucketVersions and s3:GetObjectVersion"),
+                true => error.note(advice),
                 false => error,
             }
         })?;
         let (status, body) = (response.status(), response.into_body().bytes().await);
-        let body = body.map_err(|error| failed(&service::cause(&error)))?;
+        Ok((status, body.map_err(|error| failed(&service::cause(&error)))?))
+    }
+
+    async fn request(&self, url: &Url) -> Result<Option<Page>> {
+        let advice = "allow s3:ListBucketVersions and s3:GetObjectVersion";
+        let (status, body) = self.send(Method::GET, url, advice).await?;
         let code = match status {
             StatusCode::OK => {
                 let page = quick_xml::de::from_reader(&body[..]);

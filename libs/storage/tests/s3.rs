@@ -250,3 +250,27 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
     names.sort();
     assert_eq!(names, ["new", "old"]);
 }
+
+#[test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+fn a_range_is_read_and_no_version_of_an_archived_object_stays() {
+    let (mut moto, runtime) = (Moto::start(), Runtime::new().unwrap());
+    // A bucket with object lock has versions.
+    for address in ["s3://plain/old", "s3://locked/old"] {
+        let place = Place::open(address, &moto.options).unwrap();
+        runtime.block_on(async {
+            place.put("a/1.1", "an earlier version".into()).await.unwrap();
+            place.put("a/1.1", "0123456789".into()).await.unwrap();
+            place.put("a/1.10", "another object".into()).await.unwrap();
+            assert_eq!(place.get_range("a/1.1", 2..5).await.unwrap(), Some(("234".into(), 10)));
+            assert_eq!(place.get_range("a/1.1", 8..20).await.unwrap(), Some(("89".into(), 10)));
+            assert_eq!(place.get_range("a/1.1", 12..20).await.unwrap().unwrap().0, "");
+            assert_eq!(place.get_range("a/2.1", 0..1).await.unwrap(), None);
+            place.delete_versions("a/1.1").await.unwrap();
+            place.delete_versions("a/1.1").await.unwrap();
+            let left = place.list("a").await.unwrap();
+            assert_eq!(left.iter().map(|it| &it.name).collect::<Vec<_>>(), ["a/1.10"]);
+        });
+    }
+    assert_eq!(moto.versions("locked", "old/a/"), ["old/a/1.10"]);
+}

@@ -10,7 +10,7 @@ use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use blockdb::access::Pattern;
-use blockdb::{Durability, Error, Result};
+use blockdb::{ArchiveSettings, Durability, Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Value;
 use tracing_subscriber::EnvFilter;
@@ -217,6 +217,22 @@ settings! {
         /// For how many months it also keeps the last state of each.
         live keep_monthly: u32 = 12;
     }
+    /// Moves closed segments to a bucket or a folder. See `docs/operate/archive.md`. All nodes need the same values.
+    archive: ArchiveTable {
+        /// The absolute path of a folder, or `s3://bucket/prefix`. Empty for the settings in the file `archive.toml` of the
+        /// database, if it has one.
+        start place: String = String::new();
+        /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
+        start endpoint: String = String::new();
+        /// Region of the bucket. It replaces the one in `AWS_REGION`.
+        start region: String = String::new();
+        /// A segment moves when its newest record has this age, as `90d`. Empty for no such rule.
+        start after: String = String::new();
+        /// The oldest segments move while the ledger of their collection takes more local space, in MiB. 0 for no such rule.
+        start local_mb: u32 = 0;
+        /// Whether archived segments return to the local disk. Then no segment moves to the archive.
+        start bring_back: bool = false;
+    }
     /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/published.md`.
     timestamp: TimestampSettings {
         /// URL of the authority, as `https://tsa.example.com/tsr`. Without it, no time stamps are requested.
@@ -350,6 +366,15 @@ impl Limits {
     }
 }
 
+impl ArchiveTable {
+    /// The settings for the database. `None` if this table sets nothing.
+    pub fn for_engine(&self) -> Option<ArchiveSettings> {
+        let ArchiveTable { place, endpoint, region, after, local_mb, bring_back } = self.clone();
+        let settings = ArchiveSettings { place, endpoint, region, after, local_mb, bring_back };
+        (settings != ArchiveSettings::default()).then_some(settings)
+    }
+}
+
 impl Config {
     /// The value of a setting.
     fn value(&self, setting: &Setting) -> Value {
@@ -378,7 +403,7 @@ impl Config {
                 // 0 means no limit.
                 _ if matches!(
                     setting.name,
-                    "retain_days" | "verified_days_max" | "replace_after_s"
+                    "retain_days" | "verified_days_max" | "replace_after_s" | "local_mb"
                 ) =>
                 {
                     true
@@ -402,6 +427,7 @@ impl Config {
         cosigning::settings::read(&self.witness)?;
         publishing::open(&self.publish)?;
         backups::check(&self.backup)?;
+        self.archive.for_engine().iter().try_for_each(blockdb_storage::check_archive)?;
         timestamping::check(&self.timestamp)?;
         following::check(&self.follow)?;
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;

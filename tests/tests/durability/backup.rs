@@ -443,7 +443,7 @@ fn later_origin(origin: &str, name: &str) -> String {
 }
 
 /// Returns the disk as it was before each operation of `act`.
-fn moments(machine: &Machine, act: impl FnOnce()) -> Vec<SimDisk> {
+pub fn moments(machine: &Machine, act: impl FnOnce()) -> Vec<SimDisk> {
     let gathered: Arc<Mutex<Vec<SimDisk>>> = Arc::default();
     let into = gathered.clone();
     machine.disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
@@ -456,7 +456,7 @@ fn moments(machine: &Machine, act: impl FnOnce()) -> Vec<SimDisk> {
 
 /// Returns the disk images after each moment: two kinds of power loss and a killed process. Debug builds use the first
 /// and the last moment, and one in 17 of the others, selected by the seed.
-fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = (usize, Machine)> {
+pub fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = (usize, Machine)> {
     let stride = if blockdb_tests::is_debug_build() { 17 } else { 1 };
     assert!(moments.len() > 2 * stride, "{} moments", moments.len());
     println!("{} moments", moments.len());

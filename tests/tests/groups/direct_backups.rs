@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "several tests share their steps")]
 
 mod alone;
+mod archived;
 
 use std::cell::Cell;
 use std::path::Path;

@@ -31,7 +31,7 @@ pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
         "repair" => {
             let mut ask = ask;
             let (path, collection) = (ask.text()?, ask.optional(Request::text)?);
-            Ok(Items::new().info(&Options::new().repair(path, collection)?).into())
+            Ok(Items::new().info(&blockdb_storage::options().repair(path, collection)?).into())
         }
         "operations" => Ok(Items::new().info(&names()).into()),
         _ => Err(unknown(operation)),
@@ -44,7 +44,7 @@ fn names() -> Vec<String> {
 }
 
 fn open(mut ask: Request<'_>) -> Result<Answer> {
-    let (path, mut options) = (ask.text()?, Options::new());
+    let (path, mut options) = (ask.text()?, blockdb_storage::options());
     if let Some(create) = ask.optional(Request::flag)? {
         options = options.create(create);
     }

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use blockdb::{Code, Db, Error, Options, Result};
+use blockdb::{Code, Db, Error, Result};
 use blockdb_console::pages::HOME;
 use clap::Args;
 use tempfile::TempPath;
@@ -75,7 +75,7 @@ pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
              Can you find out how?"
         ),
     );
-    Ok(serve(Options::new().create(false).read_only(true).open(&dir)?, opens, output)?)
+    Ok(serve(crate::open::options().create(false).read_only(true).open(&dir)?, opens, output)?)
 }
 
 /// Serves the console for `db` until Ctrl-C.

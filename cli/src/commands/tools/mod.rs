@@ -1,5 +1,7 @@
 //! Commands for backups, repairs and statistics, and those that present the program itself.
 
+#[cfg(feature = "server")]
+pub mod archive;
 pub mod backup;
 pub mod bench;
 pub mod demo;

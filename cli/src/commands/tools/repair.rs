@@ -2,7 +2,7 @@
 
 use blockdb::database::guests::Participant;
 use blockdb::shard::repair::rebuild::Lost;
-use blockdb::{Code, Error, Options};
+use blockdb::{Code, Error};
 use clap::Args;
 
 use crate::args::Cli;
@@ -29,7 +29,8 @@ pub struct Repair {
 
 impl Repair {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let options = Options::new().participant(Participant::Command).wait_ms(cli.wait_ms());
+        let options =
+            crate::open::options().participant(Participant::Command).wait_ms(cli.wait_ms());
         let report = options.repair(cli.folder()?, self.name.as_deref())?;
         output.list(&report.collections, &["collection", "records", "indexes"], |each| {
             vec![each.name.clone(), each.records.to_string(), each.indexes.to_string()]

@@ -1,6 +1,7 @@
 //! Tests clusters with several groups.
 
 mod access;
+mod archive;
 mod erasing;
 mod healing;
 mod isolation;

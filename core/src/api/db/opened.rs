@@ -81,6 +81,7 @@ fn check_same(first: &Options, options: &Options, path: &Path) -> Result<()> {
         ("memory_mb", mb(first), mb(options)),
         ("tuning", format!("{:?}", first.tuning), format!("{:?}", options.tuning)),
         ("log_name", format!("{:?}", first.log_name), format!("{:?}", options.log_name)),
+        ("archive", format!("{:?}", first.archive), format!("{:?}", options.archive)),
         ("keys", format!("{:?}", first.keys), format!("{:?}", options.keys)),
     ];
     match compared.into_iter().find(|(_, first, wanted)| first != wanted) {

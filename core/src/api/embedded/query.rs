@@ -8,7 +8,8 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::place::LogBound;
 use crate::api::record::Record;
 use crate::collection::query::{Aggregation, Cursor, Projection, Sort, query_hash};
-use crate::document::{Document, Value};
+use crate::disk::archive::Traffic;
+use crate::document::{Document, Object, Value};
 use crate::error::{Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::shard::operations::Counted;
@@ -125,6 +126,7 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
     let view = view_of(target, query.as_of, query.all_revisions)?;
     let ended = Ended::of_query(&view, query.all_revisions)?;
     let (asked, query) = (query, ended.narrow(&query.query));
+    let before = Traffic::of_thread();
     let (plan, index) = view.plan(&query)?;
     let mut found = view.find_by(&query, &plan, index.clone())?;
     let mut records_found = 0;
@@ -138,6 +140,14 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
     if columns.rows > 0 {
         plan.insert("columns", columns.fields);
         plan.insert("column_rows", Value::try_from(columns.rows)?);
+    }
+    if let Some(archived) = view.core.ledger.archived()? {
+        let (Traffic { requests, bytes }, mut archive) = (before.since(), Object::new());
+        archive.insert("place", archived.place);
+        archive.insert("size", Value::try_from(archived.end_seq)?);
+        archive.insert("requests", Value::try_from(requests)?);
+        archive.insert("bytes_read", Value::try_from(bytes)?);
+        plan.insert("archive", Value::Object(archive));
     }
     let notes = asked.notes(records_found > 0, |newest| {
         let found = view.find(&ended.narrow(&newest.query))?;

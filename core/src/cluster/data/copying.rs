@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb_proto::cluster::CopyPiece;
 
+use super::derived;
 use crate::cluster::consensus::GROUP;
 use crate::cluster::log::encoding::membership_of;
 use crate::cluster::membership::records::{self, Role};
@@ -20,7 +21,7 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::shard::background::restart::Copied;
 
 /// Size of the file pieces that are sent in one message.
-const PIECE_BYTES: usize = 1 << 20;
+pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// Name of the piece that contains the restart point.
 pub(in crate::cluster) const RESTART: &str = "restart";
 
@@ -41,7 +42,9 @@ pub fn send(
         }
         shard.make_restart_point()?;
     }
-    let mut restart = shard.restart_point();
+    // The receiver cuts the last segment of the restart point, so this must not become a stub.
+    let pause = shard.archiving.pause();
+    let (mut restart, derived) = derived::with_restart_point(shard)?;
     let member = restart.member.as_mut();
     let member = member.ok_or_else(|| Error::new(Code::Internal, "not a cluster node"))?;
     let members = membership_of(&member.members.bytes)?;
@@ -82,11 +85,18 @@ pub fn send(
             shard.erasure.note_copying(env.host.clock.monotonic_us());
         }
     }
+    drop(pause);
+    for of_collection in derived.iter().filter(|it| restart.collections.contains_key(&it.id())) {
+        of_collection.send(env, &mut |piece| {
+            shard.erasure.note_copying(env.host.clock.monotonic_us());
+            give(piece)
+        })?;
+    }
     let bytes = restart.encode(env.database_id, SHARD).into();
     give(CopyPiece { path: RESTART.to_owned(), offset: 0, bytes })
 }
 
-/// Whether a file is part of a ledger, a key or a signed checkpoint. All other files are rebuilt.
+/// Whether a file is part of a ledger, a key or a signed checkpoint. Other files are rebuilt, or sent by `derived.rs`.
 fn belongs(folder: &Path, name: &str) -> bool {
     // A purge and an erasure write new segments under temporary names.
     let is_segment = name.starts_with("blockchain_") && name.ends_with(".dat");
@@ -94,7 +104,7 @@ fn belongs(folder: &Path, name: &str) -> bool {
     is_part || folder.ends_with("tiles") || (folder.ends_with("keys") && name.ends_with(".key"))
 }
 
-fn send_file(
+pub(super) fn send_file(
     vfs: &dyn Vfs,
     dir: &Path,
     name: &Path,

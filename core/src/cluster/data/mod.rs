@@ -3,5 +3,6 @@
 
 pub mod comparing;
 pub mod copying;
+mod derived;
 pub(super) mod missing;
 pub mod receiving;

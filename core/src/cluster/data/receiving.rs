@@ -1,5 +1,6 @@
 //! Receives the data of another node in the folder of a new node, or of a node that lacks purged log entries. The node
-//! verifies all hashes, and then applies the group's log from that point. Tables and indexes are rebuilt.
+//! verifies all hashes, and then applies the group's log from that point. Tables and indexes are rebuilt, unless they
+//! were copied (`derived.rs`).
 //!
 //! The restart point is stored last. Without it the folder is not a database, and an interrupted copy starts again. The
 //! file `copying` marks such a folder.
@@ -216,6 +217,7 @@ impl Taking<'_> {
         let ReceivingFolder { options, dir, .. } = self.folder;
         let vfs = &*options.host.vfs;
         let copy = Copy::new(&options.host, dir, options.tuning.ledger_segment_bytes);
+        let copy = copy.with_archive(&options.archive_of(dir)?);
         for (id, end) in restart.collections.iter().filter(|(_, end)| end.end_seq > 0) {
             copy.check(*id, *end)?;
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::database::recovery::{FOLDERS, SHARD, make_folders, refuse_remains, take_lock};
+use crate::disk::archive::{Archive, SETTINGS_FILE};
 use crate::disk::encryption::folder::KEY_FILES;
 use crate::disk::found::{list_found, read_found};
 use crate::disk::pool::FilePool;
@@ -14,7 +15,7 @@ use crate::disk::replace::replace_file;
 use crate::disk::{Vfs, VfsLock};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
-use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
+use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, Sending};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::Positions;
 use crate::shard::background::restart::{self, RestartPoint};
@@ -34,6 +35,17 @@ pub(crate) struct Copy {
     segment_bytes: u64,
 }
 
+/// What a copy gets of the archived segments of its source.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Archived<'a> {
+    /// Their stubs.
+    Referred,
+    /// Their blocks, which it moves to an archive of its own as they arrive.
+    Sent(&'a Destination),
+    /// Their blocks.
+    Copied,
+}
+
 /// The result of copying one ledger.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Copied {
@@ -50,6 +62,12 @@ impl Copy {
         let (vfs, dir) = (host.vfs.clone(), dir.to_owned());
         let pool = Arc::new(FilePool::new(vfs.clone(), FILE_HANDLES_MAX));
         Copy { dir, vfs, pool, cache: Arc::new(BlockCache::new(CACHE_BYTES)), segment_bytes }
+    }
+
+    /// Lets its ledgers read archived segments.
+    pub fn with_archive(self, archive: &Arc<Archive>) -> Self {
+        self.pool.set_archive(archive);
+        self
     }
 
     /// The folder of a collection.
@@ -81,6 +99,7 @@ impl Copy {
         start: LedgerPosition,
         source: &Ledger,
         end_seq: u64,
+        archived: Archived<'_>,
     ) -> Result<Copied> {
         let ledger = self.ledger(id, start);
         if start.end_seq >= end_seq {
@@ -91,12 +110,17 @@ impl Copy {
         self.vfs.create_dir(&folder).during("create folder", &folder)?;
         // Remove blocks that an interrupted copy left after the end in the restart point.
         ledger.cut()?;
-        let bytes = ledger.copy_blocks(source, end_seq)?;
+        let (first_bytes, checked_seq) = match archived {
+            Archived::Referred => refer(&ledger, source, end_seq)?,
+            Archived::Sent(to) => pass_on(&ledger, source, end_seq, to)?,
+            Archived::Copied => (0, 0),
+        };
+        let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
         let end = ledger.sync()?;
         // The last header contains the root of all leaves before it, so equal headers and equal
         // roots mean equal ledgers.
         let is_same = end.head == source.chained_head(end_seq)?
-            && ledger.root_read_back(start.end_seq)? == ledger.root()?;
+            && ledger.root_read_back(start.end_seq.max(checked_seq))? == ledger.root()?;
         if !is_same {
             return Err(Error::corrupt(
                 &folder,
@@ -107,14 +131,14 @@ impl Copy {
         Ok(Copied { end, blocks: end.blocks - start.blocks, bytes })
     }
 
-    /// Reads and hashes a whole ledger that ends at `end`, and compares its head and root with the
+    /// Reads and hashes the local segments of a ledger that ends at `end`, and compares its head and root with the
     /// stored ones.
     #[cfg(feature = "cluster")]
     pub fn check(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
         let ledger = self.ledger(id, end);
         ledger.cut()?;
         let is_same = ledger.chained_head(end.end_seq)? == end.head
-            && ledger.root_read_back(0)? == ledger.root()?;
+            && ledger.root_read_back(ledger.archived_end()?)? == ledger.root()?;
         match is_same {
             true => Ok(()),
             false => Err(Error::corrupt(&self.folder(id), 0, "the copy differs from its source")),
@@ -179,6 +203,42 @@ impl Copy {
     }
 }
 
+/// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks that it had
+/// to copy, and the end of the last reference.
+fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
+    let (mut bytes, mut referred_seq) = (0, 0);
+    let next_seq = || ledger.position().end_seq;
+    while let Some(reference) = source.reference_at(next_seq())?
+        && reference.end_seq() < end_seq
+        && ledger.takes_references()?
+    {
+        if reference.first_seq() < next_seq() {
+            // The last backup has ended within this segment.
+            bytes += ledger.copy_blocks(source, reference.end_seq())?;
+        } else {
+            ledger.append_reference(&reference)?;
+            referred_seq = reference.end_seq();
+        }
+    }
+    Ok((bytes, referred_seq))
+}
+
+/// Copies the archived blocks of `source` before `end_seq`, and moves each full segment to `to`. So the disk needs space for only
+/// a few. Returns the length of the blocks, and the end of those that were moved.
+fn pass_on(ledger: &Ledger, source: &Ledger, end_seq: u64, to: &Destination) -> Result<(u64, u64)> {
+    let sending = Sending { to, creates: true, awaits_erasures: false, proceed: &|| Ok(()) };
+    let (mut bytes, last_seq) = (0, source.archived_end()?.min(end_seq));
+    while ledger.position().end_seq < last_seq {
+        // This ends after one block.
+        bytes += ledger.copy_blocks(source, ledger.position().end_seq + 1)?;
+        if let Some(oldest) = ledger.oldest_local()? {
+            ledger.sync()?;
+            ledger.send_segment(oldest.number, &sending)?;
+        }
+    }
+    Ok((bytes, ledger.archived_end()?))
+}
+
 /// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:
 /// first without changing the folder, then under the folder's lock. A folder without a restart
 /// point must contain no foreign files.
@@ -210,8 +270,11 @@ pub(in crate::database) fn check_folder<T>(
 /// Refuses a folder that contains anything except what an interrupted creation leaves.
 fn refuse_others(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_found(vfs, dir)?;
-    let own =
-        |name: &str| name == "LOCK" || FOLDERS.contains(&name) || name.starts_with(KEY_FILES[0]);
+    let own = |name: &str| {
+        ["LOCK", SETTINGS_FILE].contains(&name)
+            || FOLDERS.contains(&name)
+            || name.starts_with(KEY_FILES[0])
+    };
     match entries.iter().find(|entry| !own(&entry.name)) {
         Some(other) => Err(Error::invalid(format!(
             "{} is not empty: it contains {}; name a new folder",

@@ -11,6 +11,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -20,13 +21,14 @@ use crate::database::backup::keep::Keep;
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::restore::{descriptors, erasures_from};
 use crate::database::backup::states;
-use crate::database::backup::{BackupReport, check_own, newer};
+use crate::database::backup::{BackupReport, check_own, needs_objects, newer};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
+use crate::disk::archive::Archive;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::ledger::{Ledger, LedgerOptions, LedgerPosition, Slot, StoredLeaf};
+use crate::ledger::{Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
 use crate::shard::background::restart::{Copied, Partial, RestartPoint};
 
@@ -42,6 +44,14 @@ pub struct Mirror {
     /// The system collections of further groups that were copied.
     of_groups: BTreeSet<CollectionId>,
     _lock: Box<dyn VfsLock>,
+}
+
+/// The archived part of a log that a backup copies.
+pub struct ArchivedSource<'a> {
+    /// See [`Ledger::referable_end`].
+    pub end_seq: u64,
+    /// See [`Ledger::reference_at`].
+    pub reference_at: Box<dyn Fn(u64) -> Result<Option<Reference>> + 'a>,
 }
 
 /// The copy of one log.
@@ -62,7 +72,13 @@ impl Mirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
     /// `options` have the master key. Errors are those of [`Database::backup`](crate::database::Database::backup).
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
-        let mirror = Mirror::take(options.host.clone(), dir, database_id)?;
+        let mirror = Mirror::take(
+            options.host.clone(),
+            &options.archive_of(dir)?,
+            options.tuning.ledger_segment_bytes,
+            dir,
+            database_id,
+        )?;
         if let Some(encryption) = mirror.host.vfs.encryption() {
             // An earlier call may have begun the folder without a master key.
             encryption.begin(dir, true)?;
@@ -76,16 +92,28 @@ impl Mirror {
         let env = &database.shard.env;
         let encryption = env.host.vfs.encryption();
         encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
-        let mirror = Mirror::take(env.host.clone(), dir, env.database_id)?;
+        let mirror = Mirror::take(
+            env.host.clone(),
+            &env.archive,
+            env.tuning.ledger_segment_bytes,
+            dir,
+            env.database_id,
+        )?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
         mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
         Ok(mirror)
     }
 
-    fn take(host: Host, dir: &Path, database_id: CollectionId) -> Result<Self> {
+    fn take(
+        host: Host,
+        archive: &Arc<Archive>,
+        segment_bytes: u64,
+        dir: &Path,
+        database_id: CollectionId,
+    ) -> Result<Self> {
         let check = |found| check_own(found, database_id, dir);
         let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
-        let copy = Copy::new(&host, dir, LedgerOptions::default().segment_bytes);
+        let copy = Copy::new(&host, dir, segment_bytes).with_archive(archive);
         let (dir, growing) = (dir.to_owned(), BTreeMap::new());
         Ok(Mirror {
             database_id,
@@ -129,22 +157,7 @@ impl Mirror {
         if leaf.seq < self.size(id) {
             return Ok(());
         }
-        let growing = match self.growing.entry(id) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let start = self.restart.collections.get(&id).copied().unwrap_or_default();
-                let ledger = self.copy.begin(id, start)?;
-                let (next_seq, leaves) = (start.end_seq, Vec::new());
-                new.insert(Growing {
-                    ledger,
-                    next_seq,
-                    leaves,
-                    first_erasure: None,
-                    unexplained: Positions::default(),
-                    bytes: 0,
-                })
-            }
-        };
+        let growing = self.growing(id)?;
         if leaf.seq != growing.next_seq {
             let detail = format!("leaf {} of collection {id} is missing", growing.next_seq);
             return Err(Error::new(Code::IntegrityViolation, detail));
@@ -175,6 +188,44 @@ impl Mirror {
         Ok(())
     }
 
+    /// Adds an archived segment of the log `id`, unless the folder has a part of it or cannot use references. Returns whether it was
+    /// added. Leaves must follow.
+    pub(crate) fn put_reference(
+        &mut self,
+        id: CollectionId,
+        reference: &Reference,
+    ) -> Result<bool> {
+        let growing = self.growing(id)?;
+        if reference.first_seq() != growing.next_seq || !growing.ledger.takes_references()? {
+            return Ok(false);
+        }
+        growing.ledger.append_reference(reference)?;
+        // It may have erasure leaves.
+        growing.first_erasure.get_or_insert(growing.next_seq);
+        growing.next_seq = reference.end_seq();
+        Ok(true)
+    }
+
+    /// The copy of the log `id`, ready to grow.
+    fn growing(&mut self, id: CollectionId) -> Result<&mut Growing> {
+        Ok(match self.growing.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let start = self.restart.collections.get(&id).copied().unwrap_or_default();
+                let ledger = self.copy.begin(id, start)?;
+                let (next_seq, leaves) = (start.end_seq, Vec::new());
+                new.insert(Growing {
+                    ledger,
+                    next_seq,
+                    leaves,
+                    first_erasure: None,
+                    unexplained: Positions::default(),
+                    bytes: 0,
+                })
+            }
+        })
+    }
+
     /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish`].
     pub fn note_group(&mut self, id: CollectionId) {
         self.of_groups.insert(id);
@@ -186,7 +237,7 @@ impl Mirror {
         self.growing.retain(|_, growing| growing.unexplained.is_empty());
         let report = self.sync()?;
         self.describe_groups()?;
-        self.store()?;
+        self.store(&BTreeMap::new())?;
         self.finish_encryption()?;
         Ok(report)
     }
@@ -225,8 +276,13 @@ impl Mirror {
         Ok(descriptors)
     }
 
-    /// Like [`Mirror::finish`], for a backup of `state`. Keeps the earlier states that `keep` includes.
-    pub fn finish_backup(mut self, state: &Originals, keep: &Keep) -> Result<BackupReport> {
+    /// Like [`Mirror::finish`], for a backup of `state`. Keeps the earlier states that `keep` includes. `sources` are the logs of `state`.
+    pub fn finish_backup(
+        mut self,
+        state: &Originals,
+        keep: &Keep,
+        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+    ) -> Result<BackupReport> {
         let (vfs, before) = (self.host.vfs.clone(), self.restart.clone());
         let mut report = self.sync()?;
         let others = self.compare(state.collections.iter().map(|(_, original)| original))?;
@@ -249,7 +305,7 @@ impl Mirror {
             // The groups that were left out may have had the latest time.
             self.restart.last_time_us = state.time_us.max(before.last_time_us + 1);
         }
-        self.store()?;
+        self.store(sources)?;
         states::add(&*vfs, &self.dir, self.database_id, &self.restart, keep)?;
         self.finish_encryption()?;
         Ok(report)
@@ -264,7 +320,7 @@ impl Mirror {
         self.sync()?;
         self.compare(originals)?;
         self.restart.described = described;
-        self.store()?;
+        self.store(&BTreeMap::new())?;
         self.finish_encryption()
     }
 
@@ -324,9 +380,22 @@ impl Mirror {
         Ok(report)
     }
 
-    /// Stores the restart point, and removes the documents that were erased or purged.
-    fn store(&mut self) -> Result<()> {
+    /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased or purged.
+    fn store(&mut self, sources: &BTreeMap<CollectionId, ArchivedSource<'_>>) -> Result<()> {
+        let ledgers = sources.iter().filter_map(|(id, source)| {
+            Some((*id, self.copy.ledger(*id, *self.restart.collections.get(id)?), source))
+        });
+        let ledgers: Vec<_> = ledgers.collect();
+        for (id, ledger, source) in &ledgers {
+            if ledger.archived_end()? > source.end_seq {
+                // The blocks that come back may have documents that were erased since.
+                self.restart.removed.insert(*id, 0);
+            }
+        }
         self.copy.store(&self.restart, self.database_id)?;
+        for (_, ledger, source) in ledgers {
+            ledger.align_archive(source.end_seq, &*source.reference_at).map_err(needs_objects)?;
+        }
         self.erase()?;
         self.purge()
     }
@@ -358,7 +427,9 @@ impl Mirror {
             if *removed_seq >= end.end_seq {
                 continue;
             }
-            let due = erasures_from(&self.copy.ledger(*id, *end), *removed_seq)?;
+            // Erasure leaves in archived segments name only records in such segments.
+            let ledger = self.copy.ledger(*id, *end);
+            let due = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
             if !due.is_empty() {
                 *end = self.copy.erase(*id, *end, &due)?;
             }

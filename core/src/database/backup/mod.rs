@@ -10,7 +10,7 @@
 //! Only the ledgers are copied, because everything else can be rebuilt from them. Tables, indexes,
 //! the log and the secret signing keys are left out. The restart point is replaced last, so an
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
-//! `states.rs` keeps earlier states.
+//! `states.rs` keeps earlier states. Of an archived segment, a backup has only the stub.
 //!
 //! This folder also has the restore (`restore.rs`, `spread.rs`), the earlier states in a backup (`states.rs`, `keep.rs`,
 //! `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go to a bucket without a
@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Status};
 use crate::database::Database;
-use crate::database::backup::copy::{Copy, take_folder};
+use crate::database::backup::copy::{Archived, Copy, take_folder};
 use crate::database::backup::keep::Keep;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -109,7 +109,8 @@ impl Database {
         if let Some(encryption) = encryption {
             encryption.inherit_keys(&env.dir, dir)?;
         }
-        let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        let copy =
+            Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes).with_archive(&env.archive);
         copy.begin_backup(&before, env.database_id)?;
         let mut report = BackupReport::default();
         let (cut, collections) = self.copy_one_state(dir, &copy, &before, &mut report)?;
@@ -140,6 +141,17 @@ impl Database {
             }
         }
         copy.store(&next, env.database_id)?;
+        for (id, end) in next.collections.clone() {
+            let source = &cut.state.collections[&id].core.ledger;
+            let (ledger, archived_end) = (copy.ledger(id, end), source.referable_end()?);
+            if ledger.archived_end()? > archived_end && next.removed.contains_key(&id) {
+                // The blocks that come back may have documents that were erased since.
+                next.removed.insert(id, 0);
+                copy.store(&next, env.database_id)?;
+            }
+            let aligned = ledger.align_archive(archived_end, &|seq| source.reference_at(seq));
+            aligned.map_err(needs_objects)?;
+        }
         self.erase_in_copy(&cut, &copy, &mut next)?;
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
@@ -179,7 +191,7 @@ impl Database {
             for (id, end_seq) in &cut.ends {
                 let view = &cut.state.collections[id];
                 let start = ends.get(id).copied().unwrap_or_default();
-                let copied = copy.grow(*id, start, &view.core.ledger, *end_seq);
+                let copied = copy.grow(*id, start, &view.core.ledger, *end_seq, Archived::Referred);
                 let copied = copied.map_err(|error| match error.code() {
                     Code::IntegrityViolation => {
                         newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
@@ -272,6 +284,15 @@ pub(super) fn newer(dir: &Path, what: String) -> Error {
         dir.display()
     );
     Error::new(Code::IntegrityViolation, detail)
+}
+
+/// Explains why a backup cannot take over the segments that the database has brought back.
+pub(super) fn needs_objects(error: Error) -> Error {
+    let is_of_archive = |(path, _): (&Path, _)| path.extension().is_some_and(|it| it != "dat");
+    match error.code() == Code::Corrupt && error.place().is_some_and(is_of_archive) {
+        true => error.note("this backup refers to it; if it was deleted, back up to a new place"),
+        false => error,
+    }
 }
 
 /// The error of a backup that lacked documents after each of its cuts.

@@ -14,7 +14,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
-use crate::database::backup::copy::{Copy, check_folder, take_folder};
+use crate::database::backup::copy::{Archived, Copy, check_folder, take_folder};
 use crate::database::backup::original::Original;
 use crate::database::backup::{partial, spread, states};
 use crate::database::erasure::file::{AppliedErasures, ErasureFile};
@@ -25,7 +25,7 @@ use crate::disk::Vfs;
 use crate::disk::encryption::folder::id_in;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{Ledger, Slot, StoredLeaf};
+use crate::ledger::{Destination, Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::background::restart::{Copied, RestartPoint};
 use crate::shard::commit::acts::Act;
@@ -261,9 +261,22 @@ impl Options {
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
         let file = file.transpose()?;
         let segment_bytes = self.tuning.ledger_segment_bytes;
-        let source = Copy::new(&self.host, backup, segment_bytes);
-        let ledger = |id: &CollectionId| {
+        let archive = self.archive_of(dir)?;
+        let source = Copy::new(&self.host, backup, segment_bytes).with_archive(&archive);
+        let stored = |id: &CollectionId| {
             source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
+        };
+        // The ledgers that can have archived segments, and what the archive lacks of them by now.
+        let mut followed = BTreeMap::new();
+        for id in promised.collections.keys() {
+            let ledger = stored(id);
+            if ledger.position().segment > 1 {
+                let lacking = ledger.follow_archive()?;
+                followed.insert(*id, (ledger, lacking));
+            }
+        }
+        let ledger = |id: &CollectionId| {
+            followed.get(id).map_or_else(|| stored(id), |(ledger, _)| ledger.for_reading())
         };
         let system_end = |point: &RestartPoint| {
             point.collections.get(&database_id).map_or(0, |system| system.end_seq)
@@ -303,7 +316,10 @@ impl Options {
                 (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
             }
         };
-        let target = Copy::new(&self.host, dir, segment_bytes);
+        if self.parent.is_none() {
+            archive.set_lineage(incarnation);
+        }
+        let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
         target.store(&next, system_id)?;
 
         let time = Timestamp::from_micros(promised.last_time_us).to_string();
@@ -316,8 +332,10 @@ impl Options {
             let is_dropped = descriptors.get(id).is_some_and(|each| each.status == Status::Dropped);
             let is_purged_by_file =
                 is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
+            let lacking = followed.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
             let is_purged_since =
-                (is_purged(&newest, id) || is_purged_by_file) && !is_purged(&descriptors, id);
+                (is_purged(&newest, id) || is_purged_by_file || lacking.is_purged)
+                    && !is_purged(&descriptors, id);
             let end_seq = match is_purged_since {
                 true => from.position().end_seq,
                 false => ends.get(id).copied().unwrap_or(promised.end_seq),
@@ -336,7 +354,12 @@ impl Options {
                     from.hide(&listed);
                 }
             }
-            let copied = target.grow(*id, Default::default(), &from, end_seq)?;
+            let place = archive.own_place().filter(|_| archive.settings().moves_segments());
+            let to =
+                place.map(|place| Destination { place, folder: archive.folder(database_id, id) });
+            let archived = to.as_ref().map_or(Archived::Copied, Archived::Sent);
+            let copied = target.grow(*id, Default::default(), &from, end_seq, archived)?;
+            from.release();
             let status = match is_purged_since {
                 true => Some(Status::Purged),
                 false => descriptor.map(|each| each.status),
@@ -357,6 +380,11 @@ impl Options {
                 if !lost.is_empty() {
                     next.lost_erasures.insert(*id, lost);
                 }
+            }
+            if from.archived_end()? > 0 && status != Some(Status::Purged) {
+                // The objects may have documents that the log has erased, and lack some that it has not.
+                next.removed.insert(*id, 0);
+                listed.add(&lacking.missing.within(0, end_seq));
             }
             if !listed.is_empty() {
                 next.removed.entry(*id).or_insert(0);

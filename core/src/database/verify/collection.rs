@@ -125,6 +125,11 @@ impl Database {
             add_error(name, &core.dir, error, &mut faults)?;
         }
         report.not_checked.extend(unremoved(now));
+        if is_purged && core.ledger.archived().is_ok_and(|it| it.is_some_and(|it| !it.is_purged)) {
+            report
+                .not_checked
+                .push(format!("{name}: it is purged, but the archive still has documents of it"));
+        }
         if live_tail {
             report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
         }

@@ -127,6 +127,8 @@ impl Database {
             "encryption.copy",
             "keys",
             "admin.token",
+            crate::disk::archive::SETTINGS_FILE,
+            crate::disk::archive::SPARE_FILE,
         ];
         let entries = match self.shard.env.host.vfs.list(dir) {
             Ok(entries) => entries,

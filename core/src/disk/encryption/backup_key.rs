@@ -1,5 +1,5 @@
 //! The key of a backup that has objects instead of files. All nodes encrypt with it, although their folders have different keys.
-//! The backup contains it, encrypted with a master key.
+//! The backup contains it, encrypted with a master key. The objects of an archive have such keys too.
 
 use std::path::Path;
 
@@ -8,8 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::EncryptedVfs;
-use super::key::{Cipher, DataKey, Secret, TAG_BYTES, WRAPPED_BYTES, new_nonce, unwrap, wrap};
-use crate::disk::fields::Field;
+use super::key::{
+    Cipher, DataKey, NONCE_BYTES, Secret, TAG_BYTES, WRAPPED_BYTES, new_nonce, unwrap, wrap,
+};
+use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
 use crate::host::Random;
 
@@ -29,7 +31,12 @@ pub struct WrappedKey {
     wrapped: String,
 }
 
+fields!(WrappedKey { master, wrapped });
+
 impl BackupKey {
+    /// The length of the tag and the nonce.
+    pub const ADDED_BYTES: usize = TAG_BYTES + NONCE_BYTES;
+
     /// Returns the encrypted `text`, followed by its tag and its nonce.
     pub fn encrypt(&self, random: &dyn Random, mut text: Vec<u8>) -> Vec<u8> {
         let nonce = new_nonce(random);

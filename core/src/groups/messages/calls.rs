@@ -161,7 +161,7 @@ impl Hub {
         }
         one_of! {
             administrator { CreateAdministrator }
-            backup { EndBlocks }
+            backup { EndBlocks Refer }
             branch_calls { Write Read Search Count More Check Prepare Confirm Commit End Keep }
             cut { Hold Snap Release }
             feed { LastTime Events CheckCursor }

@@ -3,6 +3,7 @@
 //! All groups end their blocks in one cut. The node that writes the backup then fetches the leaves that its folder lacks, and hashes
 //! them again (`database/backup/mirror.rs`). A direct backup uses the same cut (`sending.rs`).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -12,7 +13,7 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::database::backup::direct::run::send_with;
 use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
-use crate::database::backup::mirror::Mirror;
+use crate::database::backup::mirror::{ArchivedSource, Mirror};
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::partial::not_further;
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
@@ -23,6 +24,7 @@ use crate::groups::messages::calls::{At, Call, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::placement::mover::Leaves;
 use crate::host::supervision;
+use crate::ledger::Reference;
 use crate::proof::LeafKind;
 use crate::shard::background::restart::Partial;
 use crate::shard::commit::entry::Actor;
@@ -32,6 +34,17 @@ use crate::shard::two_phase::TxnId;
 messages! {
     /// Takes step 2 of a cut: ends all blocks. Returns the time, and the collections that belong into a backup.
     struct EndBlocks { cut: TxnId, }
+    /// Returns the number of the archived leaves of a collection, and the reference to the segment with leaf `seq`.
+    struct Refer { id: CollectionId, seq: u64, }
+}
+
+impl Call for Refer {
+    type Reply = (u64, Option<Reference>);
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        let ledger = &at.shard().core(self.id)?.ledger;
+        Ok((ledger.referable_end()?, ledger.reference_at(self.seq)?))
+    }
 }
 
 impl Call for EndBlocks {
@@ -79,10 +92,38 @@ impl Hub {
             }
             // They may have been erased after the cut. The next cut contains the leaves that say so.
             if !lacks_documents {
-                return mirror.finish_backup(&state, keep);
+                let mut sources = BTreeMap::new();
+                for (group, original) in &state.collections {
+                    let refer = |seq| self.refer(*group, &original.descriptor, seq);
+                    let (end_seq, reference_at) =
+                        (refer(u64::MAX)?.0, Box::new(move |seq| Ok(refer(seq)?.1)));
+                    sources
+                        .insert(original.descriptor.id, ArchivedSource { end_seq, reference_at });
+                }
+                return mirror.finish_backup(&state, keep, &sources);
             }
         }
         Err(erased_too_fast())
+    }
+
+    /// Calls [`Refer`], if this node has an archive. Nodes of earlier versions do not know the call, and have no archived segments.
+    fn refer(
+        self: &Arc<Self>,
+        group: u32,
+        of: &Descriptor,
+        seq: u64,
+    ) -> Result<(u64, Option<Reference>)> {
+        if !self.root.shard.env.archive.settings().moves_segments() {
+            return Ok((0, None));
+        }
+        let call = Refer { id: of.id, seq };
+        match self.call(group, &call) {
+            Err(error) if error.code() == Code::CollectionNotFound => {
+                self.in_group_of(&of.name, |group| self.call(group, &call))
+            }
+            Err(error) if error.code() == Code::Unsupported => Ok((0, None)),
+            answer => answer,
+        }
     }
 
     /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a document.
@@ -93,10 +134,19 @@ impl Hub {
         original: &Original,
     ) -> Result<bool> {
         let Descriptor { id, name, .. } = &original.descriptor;
-        let mut lacks_documents = false;
+        // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
+        let (mut lacks_documents, mut segment_end) = (false, Some(0));
         while mirror.size(*id) < original.end_seq {
             supervision::check_rights()?;
             let call = Leaves { id: *id, first_seq: mirror.size(*id) };
+            if segment_end.is_some_and(|end_seq| end_seq <= call.first_seq) {
+                let (_, reference) = self.refer(group, &original.descriptor, call.first_seq)?;
+                let reference = reference.filter(|it| it.end_seq() < original.end_seq);
+                segment_end = reference.as_ref().map(Reference::end_seq);
+                if reference.map_or(Ok(false), |it| mirror.put_reference(*id, &it))? {
+                    continue;
+                }
+            }
             let leaves = match self.call(group, &call) {
                 // It has moved since the cut. Its leaves are the same in every group.
                 Err(error) if error.code() == Code::CollectionNotFound => {
@@ -109,7 +159,10 @@ impl Hub {
                     format!("the leader of its group lacks leaf {} of {name:?}", call.first_seq);
                 return Err(Error::new(Code::Unavailable, detail));
             }
-            for carried in leaves.into_iter().take((original.end_seq - call.first_seq) as usize) {
+            for carried in leaves
+                .into_iter()
+                .take((segment_end.unwrap_or(original.end_seq) - call.first_seq) as usize)
+            {
                 let leaf = carried.decode()?;
                 lacks_documents |= leaf.kind == LeafKind::Record && carried.opening.is_none();
                 mirror

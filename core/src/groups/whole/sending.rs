@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::database::backup::direct::Bucket;
 use crate::database::backup::direct::objects::Packer;
-use crate::database::backup::direct::part::{self, Delivery, ErasedRuns, Gap, Growth};
+use crate::database::backup::direct::part::{self, Delivery, Examined, Gap, Growth};
 use crate::database::backup::direct::run::Leaders;
 use crate::database::backup::original::Originals;
 use crate::error::{Code, Error, Result};
@@ -22,7 +22,7 @@ messages! {
 }
 
 impl Call for CompareLogs {
-    type Reply = Vec<ErasedRuns>;
+    type Reply = Vec<Examined>;
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         self.growths.iter().map(|growth| part::examine(at.shard(), growth)).collect()
@@ -62,7 +62,7 @@ impl Leaders for Arc<Hub> {
         self.end_blocks(without)
     }
 
-    fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<ErasedRuns>> {
+    fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<Examined>> {
         self.call(group, &CompareLogs { growths }).map_err(|error| explain(group, error))
     }
 

@@ -50,7 +50,8 @@ impl Store {
         let mut view = View::clone(&self.current());
         let mut window = self.window(number, STREAM_BYTES)?;
         let limit = self.blocks_end(&view, number)?;
-        if read_trailer(&mut window)?.is_some_and(|trailer| trailer.purged) {
+        if window.is_archived() || read_trailer(&mut window)?.is_some_and(|trailer| trailer.purged)
+        {
             return Ok(());
         }
         let temporary = self.dir().join(purge_name(number));
@@ -109,7 +110,7 @@ impl Store {
             if start > offset {
                 file.write_all_at(&vec![0; (start - offset) as usize], target)
                     .during("write", temporary)?;
-                index.note_after_damage(entry);
+                index.add(entry);
             } else {
                 index.note(entry);
             }

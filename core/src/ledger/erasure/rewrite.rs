@@ -64,7 +64,7 @@ struct Copy<'a> {
 
 impl Store {
     /// Erases the documents of the records `due`, which must be hidden and below the end. Calls `finished` after each
-    /// segment.
+    /// segment. Archived segments stay as they are (`archive/removal.rs`).
     ///
     /// A segment keeps its documents if `damaged.rs` cannot pass over its damage. Then returns the first damage.
     pub fn erase(&self, due: &Positions, finished: &dyn Fn()) -> Result<()> {
@@ -83,7 +83,7 @@ impl Store {
         let _turn = self.rewriting.lock();
         let view = self.loaded()?;
         let seqs = self.seqs_of(&view, number)?;
-        if !due.meets(seqs.start, seqs.end) {
+        if !due.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
             return Ok(());
         }
         let limit = self.blocks_end(&view, number)?;
@@ -322,7 +322,7 @@ impl Copy<'_> {
             let target = self.to + (offset - unchanged_from);
             let entry = IndexEntry { first_seq, block: head.id(), offset: target };
             match follows_damage {
-                true => self.index.note_after_damage(entry),
+                true => self.index.add(entry),
                 false => self.index.note(entry),
             }
             if is_due {

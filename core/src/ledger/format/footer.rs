@@ -65,8 +65,8 @@ impl SparseIndex {
         }
     }
 
-    /// Adds a block after a damaged one, which cannot be found from the block before.
-    pub fn note_after_damage(&mut self, entry: IndexEntry) {
+    /// Adds a block that must be found without the one before, because that is damaged or in another chunk.
+    pub fn add(&mut self, entry: IndexEntry) {
         self.entries.push_back(entry);
     }
 

@@ -393,4 +393,13 @@ impl Tally {
         }
         self.last_time_us = self.last_time_us.max(time_us);
     }
+
+    /// Counts the leaves of `other`.
+    pub fn add_all(&mut self, other: &Tally) {
+        self.records += other.records;
+        self.keys += other.keys;
+        self.body_bytes += other.body_bytes;
+        self.raw_bytes += other.raw_bytes;
+        self.last_time_us = self.last_time_us.max(other.last_time_us);
+    }
 }

@@ -86,7 +86,8 @@ impl ReadAhead {
         if self.file_id != place.file_id || !is_held {
             self.file_id = 0;
             let ahead = if is_long { AHEAD_BYTES } else { 0 };
-            let ahead = ahead.min(place.limit.saturating_sub(offset)) as usize;
+            let limit = file.request_end(offset).unwrap_or(place.limit);
+            let ahead = ahead.min(limit.saturating_sub(offset)) as usize;
             self.bytes.resize(ahead.max(size), 0);
             if file.read_exact_at(&mut self.bytes, offset).is_err() {
                 // The fault may be in a later frame, which the scan may not need.

@@ -104,10 +104,7 @@ impl LedgerIter {
             };
             match self.read(&view) {
                 // The files were replaced. The leaf is in the new ones.
-                Err(error)
-                    if error.code() == Code::Corrupt
-                        && self.store.is_replaced_since(view.epoch) =>
-                {
+                Err(error) if self.store.is_outdated(&error, view.epoch) => {
                     (self.view, self.block) = (None, None);
                 }
                 result => {

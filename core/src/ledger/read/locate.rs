@@ -63,7 +63,10 @@ impl Store {
             Error::corrupt(window.path(), at, "the finished segment has no valid trailer")
         })?;
         let file_id = self.cache().new_file_id(Kind::Frames);
-        Ok(cell.get_or_init(|| Arc::new(Segment::new(number, file_id, trailer))))
+        let archived = window.is_archived().then(|| self.summary(number)).transpose()?;
+        Ok(cell.get_or_init(|| {
+            Arc::new(Segment { archived, ..Segment::new(number, file_id, trailer) })
+        }))
     }
 
     /// The head and position of the block `wanted`. It must be before the end of the ledger.
@@ -102,7 +105,11 @@ impl Store {
     fn head_after(&self, place: Place) -> Result<Option<(u64, BlockHead)>> {
         let path = self.segment_path(place.number);
         let mut window = Window::new(self.existing(&path)?, path, HOP_BYTES)?;
-        window.find_head(place.offset + 1, place.limit, None)
+        match window.is_archived() {
+            // The search began in the chunk of the wanted block.
+            true => Ok(None),
+            false => window.find_head(place.offset + 1, place.limit, None),
+        }
     }
 
     /// The first leaf after `seq` whose block can be found; `None` if there is no later block.
@@ -118,19 +125,29 @@ impl Store {
                 file => file?,
             };
             let mut window = Window::new(file, path, HOP_BYTES)?;
-            let limit = match number as usize > view.finished.len() {
+            let mut limit = match number as usize > view.finished.len() {
                 true => view.end.offset,
                 false => window.file_bytes(),
             };
+            if window.is_archived() {
+                // The search returns the head of the chunk after this byte.
+                (offset, limit) = (offset - 1, self.blocks_end(view, number)?);
+            }
             while let Some((next, head)) = window.find_head(offset, limit, None)? {
                 if head.first_seq() > seq {
                     return Ok(Some(head.first_seq()));
                 }
-                offset = next + head.block_bytes();
+                offset = next + head.block_bytes() - u64::from(window.is_archived());
             }
             offset = HEADER_BYTES as u64;
         }
         Ok(None)
+    }
+
+    /// The offset of the last indexed block at or before block `id`, if that is in segment `number`.
+    pub fn indexed_offset(&self, number: u32, id: u64) -> Result<Option<u64>> {
+        let place = self.retrying(|view| self.locate(view, Wanted::Block(id)))?;
+        Ok((place.number == number).then_some(place.offset))
     }
 
     /// The last indexed block at or before the target.
@@ -278,7 +295,7 @@ fn walk(
                 let next = window.find_head(offset + 1, end.offset, after)?;
                 let Some((next, head)) = next else { return Ok(index) };
                 let (first_seq, block) = (head.first_seq(), head.id());
-                index.note_after_damage(IndexEntry { first_seq, block, offset: next });
+                index.add(IndexEntry { first_seq, block, offset: next });
                 offset = next + head.block_bytes();
                 last = Some(head);
                 continue;

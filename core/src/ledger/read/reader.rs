@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::ahead::ReadAhead;
 use super::locate::Place;
-use crate::error::{Code, Result};
+use crate::error::Result;
 use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::frame::{borrow_body, borrow_leaf};
@@ -140,9 +140,7 @@ impl LedgerReader {
             }
             match self.load(seq, with_body) {
                 // The files were replaced. The leaf is in the new ones.
-                Err(error)
-                    if error.code() == Code::Corrupt && self.store.is_replaced_since(epoch) =>
-                {
+                Err(error) if self.store.is_outdated(&error, epoch) => {
                     let shows_hidden = self.shows_hidden;
                     *self = LedgerReader { shows_hidden, ..LedgerReader::new(self.store.clone()) };
                 }

@@ -66,7 +66,25 @@ impl Window {
     }
 
     fn is_small(&self) -> bool {
-        self.file_bytes <= SMALL_FILE_BYTES.min(self.read_bytes) as u64
+        self.file_bytes <= SMALL_FILE_BYTES.min(self.read_bytes) as u64 && !self.is_archived()
+    }
+
+    /// Whether the blocks of the file are in an archive.
+    pub fn is_archived(&self) -> bool {
+        self.file.request_end(0).is_some()
+    }
+
+    /// The end of the chunk with the byte at `offset`, if the file is archived.
+    pub fn chunk_end(&self, offset: u64) -> Option<u64> {
+        self.file.request_end(offset)
+    }
+
+    /// Reads all of an archived block into the buffer. Otherwise an outage between two frames would look like their damage.
+    pub fn fetch_block(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
+        match self.is_archived() {
+            true => self.get(offset, head.block_bytes() as usize).map(drop),
+            false => Ok(()),
+        }
     }
 
     /// This window and a second one on the same file.
@@ -96,11 +114,12 @@ impl Window {
         if offset < self.start || end > held_end {
             // Small files are read completely, because opening a database reads thousands of them.
             let from = if self.is_small() { 0 } else { offset };
-            let left = usize::try_from(self.file_bytes - from).unwrap_or(usize::MAX);
+            let stop = self.chunk_end(from).map_or(self.file_bytes, |stop| stop.max(end));
+            let left = usize::try_from(stop - from).unwrap_or(usize::MAX);
             self.buffer.resize(size.max(self.read_bytes).min(left), 0);
             self.start = from;
             let mut read = self.file.read_exact_at(&mut self.buffer, from);
-            if read.is_err() && self.buffer.len() > size {
+            if read.is_err() && self.buffer.len() > size && !self.is_archived() {
                 // An encrypted file reports damage that follows the wanted bytes as an error.
                 self.buffer.truncate(size);
                 self.start = offset;
@@ -156,6 +175,16 @@ impl Window {
         limit: u64,
         after: Option<u64>,
     ) -> Result<Option<(u64, BlockHead)>> {
+        // A chunk of an archive is sound or lost as a whole, and the next one begins with a head.
+        while let Some(next) = self.chunk_end(offset) {
+            if next >= limit {
+                return Ok(None);
+            }
+            match self.head(next, limit) {
+                Err(error) if error.code() == Code::Corrupt => offset = next,
+                head => return Ok(Some((next, head?))),
+            }
+        }
         while offset < limit {
             let mut size = (limit - offset).min(STREAM_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {

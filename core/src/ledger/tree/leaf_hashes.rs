@@ -59,21 +59,29 @@ impl Store {
 
     fn hash_range(&self, view: &View, range: Range<u64>) -> Result<Vec<Hash>> {
         let mut leaves = Vec::with_capacity((range.end - range.start) as usize);
-        let mut headers = Vec::new();
+        // The hashes that are stored, each with its place in the result.
+        let mut stored = Vec::new();
         let mut seq = range.start;
         while seq < range.end {
+            if let Some(hashes) = self.stubbed_hashes(view, seq)? {
+                for hash in hashes.into_iter().take((range.end - seq) as usize) {
+                    stored.push((leaves.len() + stored.len(), hash));
+                    seq += 1;
+                }
+                continue;
+            }
             let (head, place) = self.find(view, Wanted::Seq(seq))?;
             let (first_seq, header_seq) = (head.first_seq(), head.end_seq() - 1);
             let end = range.end.min(header_seq);
             self.read_for_hash(&head, place, seq - first_seq..end - first_seq, &mut leaves)?;
             if range.end > header_seq {
-                headers.push((leaves.len() + headers.len(), head.hash()));
+                stored.push((leaves.len() + stored.len(), head.hash()));
             }
             seq = header_seq + 1;
         }
         // All leaves are hashed together, also if they are in many small blocks.
         let mut hashes = hash_leaves(self.collection(), &leaves)?;
-        for (place, hash) in headers {
+        for (place, hash) in stored {
             hashes.insert(place, hash);
         }
         Ok(hashes)

@@ -21,11 +21,13 @@ const FEATURE_NO_LEAF_LEVEL: u32 = 1;
 /// Feature flag of segments that an erasure has written again. A restart point from before it names an offset in the old
 /// file. Versions that do not know this flag refuse the ledger.
 const FEATURE_REWRITTEN: u32 = 2;
+/// Feature flag of a stub: the file does not have the blocks of its segment, but names their objects in an archive.
+const FEATURE_ARCHIVED: u32 = 4;
 /// Feature flag of tile files. With it, the ledger also stores the levels between those of
 /// tlog-tiles; without them, proofs must hash whole tiles.
 const FEATURE_HALF_LEVELS: u32 = 1;
 /// All feature flags of segments.
-const SEGMENT_FEATURES: u32 = FEATURE_NO_LEAF_LEVEL | FEATURE_REWRITTEN;
+const SEGMENT_FEATURES: u32 = FEATURE_NO_LEAF_LEVEL | FEATURE_REWRITTEN | FEATURE_ARCHIVED;
 /// Offset of the features in a file header.
 const FEATURES_OFFSET: u64 = 20;
 
@@ -124,9 +126,21 @@ impl Store {
         Ok(self.segment_header(number).encode_with(features | FEATURE_REWRITTEN))
     }
 
+    /// The file header of a stub.
+    pub fn stub_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
+        let features = if self.has_leaf_level()? { 0 } else { FEATURE_NO_LEAF_LEVEL };
+        Ok(self.segment_header(number).encode_with(features | FEATURE_ARCHIVED))
+    }
+
+    /// Whether `header` is that of a stub of segment `number`.
+    pub fn is_stub_header(&self, number: u32, header: &[u8; HEADER_BYTES]) -> bool {
+        let with = |features| self.segment_header(number).encode_with(features | FEATURE_ARCHIVED);
+        [0, FEATURE_NO_LEAF_LEVEL].map(with).contains(header)
+    }
+
     /// The headers that the file of segment `number` can have.
-    pub fn possible_headers(&self, number: u32) -> [[u8; HEADER_BYTES]; 4] {
-        [0, 1, 2, 3].map(|features| self.segment_header(number).encode_with(features))
+    pub fn possible_headers(&self, number: u32) -> [[u8; HEADER_BYTES]; 6] {
+        [0, 1, 2, 3, 4, 5].map(|features| self.segment_header(number).encode_with(features))
     }
 
     /// Whether an erasure has written segment `number` again.

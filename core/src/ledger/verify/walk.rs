@@ -8,6 +8,7 @@ use super::{Fault, FaultKind, Report};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
+use crate::ledger::archive::STUB_DAMAGED;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{
     IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole,
@@ -60,6 +61,8 @@ struct SegmentWalk {
     last: Option<BlockHead>,
     /// Whether blocks were lost, so that the index cannot be recomputed.
     broken: bool,
+    /// The object that the last fault has named.
+    named: Option<PathBuf>,
 }
 
 struct Footer {
@@ -89,6 +92,13 @@ impl<'a> Walker<'a> {
                 None => {
                     self.number += 1;
                     self.segment = open(self.store, self.number, &self.end, fault)?;
+                    // The heads of the blocks before the first one would cost a request for each chunk.
+                    let segment = self.segment.as_mut().filter(|it| it.window.is_archived());
+                    if let Some(segment) = segment.filter(|_| self.from_block > 0) {
+                        let start = self.store.indexed_offset(self.number, self.from_block);
+                        segment.offset =
+                            missing_is_none(start)?.flatten().unwrap_or(segment.offset);
+                    }
                     if self.segment.is_none() {
                         let path = self.store.segment_path(self.number);
                         self.lost.get_or_insert((path, 0));
@@ -112,10 +122,19 @@ fn open(
     fault: Report<'_>,
 ) -> Result<Option<SegmentWalk>> {
     let path = store.segment_path(number);
+    let file = store.existing(&path);
+    if let Some(error) = file.as_ref().err().filter(|error| error.detail() == STUB_DAMAGED) {
+        report(error, &path, fault)?;
+    }
     // `check_segments` has already reported a missing file.
-    let Some(file) = missing_is_none(store.existing(&path))? else { return Ok(None) };
+    let Some(file) = missing_is_none(file)? else { return Ok(None) };
     let mut window = Window::new(file.clone(), path.clone(), HOP_BYTES)?;
     if let Err(error) = store.check_segment(number, &mut window) {
+        report(&error, &path, fault)?;
+    }
+    if window.is_archived()
+        && let Err(error) = store.check_stub(number)
+    {
         report(&error, &path, fault)?;
     }
     let purged = if number == end.segment { purged_trailer(&mut window, end)? } else { None };
@@ -137,6 +156,7 @@ fn open(
         blocks: 0,
         last: None,
         broken: false,
+        named: None,
     }))
 }
 
@@ -147,6 +167,10 @@ impl SegmentWalk {
             let head = match self.window.head(self.offset, stop) {
                 Ok(head) => head,
                 Err(_) if self.footer_begins() => break,
+                Err(error) if self.window.is_archived() => {
+                    self.skip_chunk(&error, lost, fault)?;
+                    continue;
+                }
                 Err(error) => {
                     let block = self.last.as_ref().map(|last| last.id() + 1);
                     let path = self.window.path().to_owned();
@@ -174,6 +198,25 @@ impl SegmentWalk {
         Ok(None)
     }
 
+    /// Continues after a chunk that cannot be read. Names its object, unless the chunk before has done so.
+    fn skip_chunk(
+        &mut self,
+        error: &Error,
+        lost: &mut Option<Lost>,
+        fault: Report<'_>,
+    ) -> Result<()> {
+        let offset = place_of(error, 0)?;
+        let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
+        lost.get_or_insert((path.clone(), offset));
+        if self.named.replace(path.clone()).as_ref() != Some(&path) {
+            let (block, what) =
+                (self.last.as_ref().map(|last| last.id() + 1), error.detail().to_owned());
+            fault(Fault { kind: FaultKind::Damaged, path, offset, block, seq: None, what });
+        }
+        self.offset = self.window.chunk_end(self.offset).unwrap_or(u64::MAX);
+        Ok(())
+    }
+
     fn take(&mut self, head: BlockHead, lost: Option<Lost>) -> Job {
         let (first_seq, block, offset) = (head.first_seq(), head.id(), self.offset);
         self.index.note(IndexEntry { first_seq, block, offset });
@@ -195,7 +238,10 @@ impl SegmentWalk {
 
     /// Compares the data after the blocks with the expected footer.
     fn finish(&mut self, fault: Report<'_>) -> Result<()> {
-        let Some(footer) = &self.footer else { return Ok(()) };
+        // The footer of an archived segment is not stored.
+        let Some(footer) = self.footer.as_ref().filter(|_| !self.window.is_archived()) else {
+            return Ok(());
+        };
         let path = self.window.path().to_owned();
         let mut damaged = |offset, what: &str| {
             let (kind, path, what) = (FaultKind::Damaged, path.clone(), what.to_owned());

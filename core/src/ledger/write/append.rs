@@ -84,7 +84,7 @@ impl Store {
         appender.dirty.segments.insert(view.end.segment);
         self.write(view.end.segment, view.end.offset, &block.bytes)?;
         for (level, hashes) in block.tiles.iter().enumerate().rev() {
-            self.write_tiles(level as u8, block, hashes, appender)?;
+            self.write_tiles(level as u8, (block.header.id, block.first_seq), hashes, appender)?;
         }
         appender.unsynced_bytes += block.bytes.len() as u64;
         view.advance(block.end_seq(), block.hash, block.bytes.len() as u64, &block.tally);
@@ -101,7 +101,7 @@ impl Store {
     }
 
     /// Writes the footer of the unfinished segment.
-    fn finish_tail(&self, view: &mut View, appender: &mut Appender) -> Result<()> {
+    pub fn finish_tail(&self, view: &mut View, appender: &mut Appender) -> Result<()> {
         let (segment, footer) = finished(view)?;
         appender.dirty.segments.insert(segment.number);
         self.write(segment.number, segment.trailer.footer_offset, &footer)?;
@@ -132,20 +132,20 @@ impl Store {
         file.write_all_at(bytes, offset).during("write", &path)
     }
 
-    /// Writes the hashes of `level` that `block` completes, if the ledger stores this level. Higher
+    /// Writes the hashes of `level` that the blocks from this one on complete, if the ledger stores this level. Higher
     /// levels are written first, so that a reader that finds the hashes of the lowest level also finds
     /// all levels above them.
-    fn write_tiles(
+    pub fn write_tiles(
         &self,
         level: u8,
-        block: &SealedBlock,
+        (block, first_seq): (u64, u64),
         hashes: &[Hash],
         appender: &mut Appender,
     ) -> Result<()> {
         if hashes.is_empty() || !self.has_level(level)? {
             return Ok(());
         }
-        let first = hashes_at(level, block.first_seq);
+        let first = hashes_at(level, first_seq);
         let path = self.tile_path(level);
         let file = match self.pool().get(&path, Access::ReadWrite) {
             Err(error) if error.is_not_found() && first == 0 => {
@@ -160,7 +160,7 @@ impl Store {
         if first == 0 {
             bytes.extend_from_slice(&self.new_tile_header(level, self.has_half_levels()?));
         }
-        let left_out = usize::from(bug!("skip_tile") && block.header.id % 2 == 1);
+        let left_out = usize::from(bug!("skip_tile") && block % 2 == 1);
         bytes.extend_from_slice(hashes[..hashes.len() - left_out].as_flattened());
         let offset = if first == 0 { 0 } else { hash_offset(first) };
         file.write_all_at(&bytes, offset).during("write", &path)

@@ -30,8 +30,8 @@ use crate::proof::{Frontier, Hash};
 type Held = Option<(u64, Window)>;
 
 impl Ledger {
-    /// Appends the blocks of `source` that follow this ledger's end, up to `end_seq`, which must be
-    /// the end of an existing block of `source`. Does not sync. Returns the length of the copied
+    /// Appends the blocks of `source` that follow this ledger's end, up to the one with the leaf before `end_seq`,
+    /// which must exist. Does not sync. Returns the length of the copied
     /// blocks.
     ///
     /// Errors: `integrity_violation` if `source` does not contain the blocks that are already here;
@@ -100,6 +100,9 @@ impl Ledger {
 /// Returns `integrity_violation` if the source does not contain the blocks that end at `end`.
 fn check_follows(source: &Store, end: &LedgerPosition) -> Result<()> {
     let Some(last) = end.blocks.checked_sub(1) else { return Ok(()) };
+    if source.archived_head(end.end_seq)? == Some(end.head) {
+        return Ok(());
+    }
     let found = source.block(Wanted::Block(last))?;
     if found.is_some_and(|head| head.hash() == end.head) {
         return Ok(());
@@ -129,9 +132,7 @@ impl Store {
         loop {
             let view = self.loaded()?;
             match self.read_block(&view, id, has_leaf_level, edge, held) {
-                Err(error)
-                    if error.code() == Code::Corrupt && self.is_replaced_since(view.epoch) =>
-                {
+                Err(error) if self.is_outdated(&error, view.epoch) => {
                     *held = None;
                 }
                 result => return result,
@@ -153,6 +154,7 @@ impl Store {
             *held = Some((place.file_id, self.window(place.number, STREAM_BYTES)?));
         }
         let (_, window) = held.as_mut().expect("filled above");
+        window.fetch_block(offset, &head)?;
         let found = inspect(window, offset, &head, self.collection());
         if let Some(fault) = found.faults.first() {
             return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));

@@ -74,6 +74,9 @@ impl Store {
     /// Truncates the last segment, unless a purge has finished it with the same last block.
     fn cut_segment(&self, number: u32, end: &mut LedgerPosition) -> Result<u64> {
         let mut window = self.window(number, STREAM_BYTES)?;
+        if window.is_archived() {
+            return Ok(0);
+        }
         if let Some(trailer) = purged_trailer(&mut window, end)? {
             if end.offset != trailer.footer_offset {
                 // A killed process has renamed the file, perhaps without a sync. The next restart

@@ -195,6 +195,11 @@ pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> R
     let Some(before) = end.end_seq.checked_sub(1) else {
         return Ok(Frontier::new());
     };
+    let view = store.current();
+    if view.tail.is_none() && store.is_archived(&view, end.segment)? {
+        // Only a copy ends like this. The root in its next block confirms the tiles.
+        return store.frontier(end.end_seq);
+    }
     let mut frontier = store.frontier(before)?;
     let view = store.loaded()?;
     let (head, place) = store.find(&view, Wanted::Seq(before))?;

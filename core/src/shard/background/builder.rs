@@ -95,6 +95,9 @@ impl TableWorkers {
     fn next_build(&self, shard: &Shard) -> Option<(CollectionId, u32)> {
         let mut builds = self.builds.lock();
         let (id, _) = builds.waiting.front()?;
+        if shard.env.archive.rests_until_us().is_some() {
+            return None;
+        }
         let state = shard.current();
         let is_ahead = state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.core));
         if is_ahead {

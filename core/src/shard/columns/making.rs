@@ -111,6 +111,7 @@ impl View {
         match self.make_next_stripe(env, is_closing, cancel) {
             // The next query that misses the columns asks for them again.
             Err(error) if matches!(error.code(), Code::StorageFull | Code::Closed) => Ok(false),
+            Err(error) if env.archive.has_caused(&error) => Ok(false),
             made => made,
         }
     }

@@ -78,6 +78,8 @@ impl Expiring {
                 Err(error) if error.code() == Code::Corrupt => {
                     act.shard.env.pool.damages().note(&error);
                 }
+                // The next round tries again.
+                Err(error) if act.shard.env.archive.has_caused(&error) => {}
                 erased => erased?,
             }
         }
@@ -87,6 +89,7 @@ impl Expiring {
                 act.shard.env.pool.damages().note(&error);
                 None
             }
+            Err(error) if act.shard.env.archive.has_caused(&error) => None,
             next_seq => next_seq?,
         };
         *self.last.lock() = Some((id, next_seq));

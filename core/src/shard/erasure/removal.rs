@@ -2,7 +2,7 @@
 //! of its collection. Every node then removes the documents on its own.
 //!
 //! ```text
-//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns ──▶ ledger ──▶ log (`log.rs`)
+//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns ──▶ ledger ──▶ archive ──▶ log (`log.rs`)
 //! ```
 //!
 //! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document until
@@ -33,9 +33,9 @@ use crate::shard::Shard;
 use crate::shard::background::flusher::compact;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::shard::index::{Index, record_keys};
+use crate::shard::index::{ARRAY_MARK, Index, record_keys};
 use crate::shard::state::{ShardState, View};
-use crate::table::Job;
+use crate::table::{Job, Table};
 
 /// Time between an erasure and the removal of the documents from the files.
 const GATHER_US: u64 = 5_000_000;
@@ -123,6 +123,10 @@ impl Removals {
         match remove_documents(shard, id, cancel) {
             Ok(Removed::Nothing | Removed::All) => {}
             Ok(Removed::Later) => again(),
+            Ok(Removed::From(at_us)) => self.add(id, at_us),
+            Err(error) if shard.env.archive.has_caused(&error) => {
+                self.add(id, shard.env.host.clock.monotonic_us() + GATHER_US);
+            }
             // The damaged file keeps its documents. The next opening tries again.
             Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().note(&error),
             Err(error) => {
@@ -252,6 +256,8 @@ pub(in crate::shard) enum Removed {
     All,
     /// Other work on the collection has to end first.
     Later,
+    /// Only older objects in the archive have them. They are deleted at this time, in monotonic microseconds.
+    From(u64),
 }
 
 /// The index of a table, its level, and its number. Tables without an index map personal keys.
@@ -266,7 +272,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     let look = || match remove_documents(shard, id, &cancel) {
         Ok(Removed::Later) => Ok(None),
         Ok(_) => Ok(Some(Ok(()))),
-        Err(error) if error.code() == Code::Corrupt => Ok(Some(Err(error))),
+        Err(error) if is_obstacle(shard, &error) => Ok(Some(Err(error))),
         Err(error) => Err(error),
     };
     let removed = shard
@@ -278,10 +284,19 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
         false => shard.erasure.erase_log(shard)?,
     };
     removed.map(|()| is_erased).map_err(|error| {
-        error.note(
-            "the records are erased, but a damaged file still contains some of their documents",
-        )
+        let code = error.code();
+        error.note(match code {
+            Code::Corrupt => {
+                "the records are erased, but a damaged file still contains some of their documents"
+            }
+            _ => "the records are erased, and their documents leave the files when the archive is back",
+        })
     })
+}
+
+/// Whether `error` says that a damaged file or the archive keeps documents.
+fn is_obstacle(shard: &Shard, error: &Error) -> bool {
+    error.code() == Code::Corrupt || shard.env.archive.has_caused(error)
 }
 
 /// Removes erased documents from tables and ledger, and notes that the log is next.
@@ -291,8 +306,8 @@ pub(in crate::shard) fn remove_documents(
     cancel: &AtomicBool,
 ) -> Result<Removed> {
     let removed = remove_from_files(shard, id, cancel);
-    // Damaged files keep their documents, but the log must not.
-    if removed.as_ref().is_err_and(|error| error.code() == Code::Corrupt) {
+    // Damaged files and an archive that is away keep their documents, but the log must not.
+    if removed.as_ref().is_err_and(|error| is_obstacle(shard, error)) {
         shard.erasure.note_due();
     }
     removed
@@ -307,32 +322,27 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     };
     let core = &view.core;
     let Some(_turn) = core.removal_turn.try_lock() else { return Ok(Removed::Later) };
-    let waiting = core.removals.lock().clone();
+    let mut waiting = core.removals.lock().clone();
+    let grace = shard.grace_of(id);
+    waiting.truncate(grace.map_or(usize::MAX, |grace| grace.erasures));
     let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
     let Some(last) = due.last() else {
         shard.removals.note_done(&shard.env, core);
         return Ok(Removed::Nothing);
     };
-    // Blocks that end from now on have no documents of erased records.
-    if !core.pending.is_below_floor(last) && shard.leads() {
-        shard.seal(id)?;
-        shard.write_blocks()?;
-    }
-    if !core.pending.is_below_floor(last) || !clean_tables(shard, view, &due, cancel)? {
-        return Ok(Removed::Later);
-    }
-    core.remove_erased_columns()?;
-    // Records after the watermark are in memtables. A new one has no erased keys.
-    if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
-        shard.rotate(id)?;
-    }
-    let erased = core.ledger.erase(&due, &|| shard.env.workers.advance());
-    // The restart point names the end of the ledger in its new file.
-    shard.sealer.note_dirty([id]);
-    forget_requests(shard, id, &due);
+    let local = match grace {
+        Some(grace) if shard.env.host.clock.monotonic_us() < grace.until_us => {
+            return Ok(Removed::From(grace.until_us));
+        }
+        Some(_) => Ok(()),
+        None if clean_derived(shard, view, &due, last, cancel)? => clean_ledger(shard, view, &due),
+        None => return Ok(Removed::Later),
+    };
     // If a damaged file keeps some documents, they stay hidden.
-    erased?;
+    if let Some(until_us) = shard.erase_archived(view, &due, waiting.len(), local)? {
+        return Ok(Removed::From(until_us));
+    }
     core.ledger.show(&due);
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
@@ -342,6 +352,41 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     core.removals.lock().drain(..waiting.len());
     shard.removals.note_done(&shard.env, core);
     Ok(Removed::All)
+}
+
+/// Removes the entries of the records `due`, of which `last` is the last one, from tables and columns. Returns false if this has to
+/// wait for other work.
+fn clean_derived(
+    shard: &Shard,
+    view: &View,
+    due: &Positions,
+    last: u64,
+    cancel: &AtomicBool,
+) -> Result<bool> {
+    let core = &view.core;
+    // Blocks that end from now on have no documents of erased records.
+    if !core.pending.is_below_floor(last) && shard.leads() {
+        shard.seal(core.id)?;
+        shard.write_blocks()?;
+    }
+    if !core.pending.is_below_floor(last) || !clean_tables(shard, view, due, cancel)? {
+        return Ok(false);
+    }
+    core.remove_erased_columns()?;
+    // Records after the watermark are in memtables. A new one has no erased keys.
+    if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
+        shard.rotate(core.id)?;
+    }
+    Ok(true)
+}
+
+/// Removes the documents `due` from the local segments.
+fn clean_ledger(shard: &Shard, view: &View, due: &Positions) -> Result<()> {
+    let erased = view.core.ledger.erase(due, &|| shard.env.workers.advance());
+    // The restart point names the end of the ledger in its new file.
+    shard.sealer.note_dirty([view.core.id]);
+    forget_requests(shard, view.core.id, due);
+    erased
 }
 
 /// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
@@ -420,11 +465,26 @@ fn tables_with(
     sets.push(core.tables.load_full());
     let mut found = BTreeSet::new();
     let mut reader = core.ledger.reader_of_hidden();
+    // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
+    let archived_end = core.ledger.archived_end()?;
+    let mut unknown = Positions::default();
     for seq in due.iter() {
-        if cancel.load(Ordering::Relaxed) {
-            return Err(Error::new(Code::Unavailable, "removing documents was cancelled"));
+        check_not_cancelled(cancel)?;
+        if unknown.contains(seq) {
+            continue;
         }
         let leaf = match reader.read(seq) {
+            Err(error) if seq < archived_end && error.code() != Code::StorageFailed => {
+                // The search is slow, so it is not repeated during an outage.
+                core.ledger.reach_archive(seq)?;
+                unknown.add(&due.within(seq, archived_end));
+                reader = core.ledger.reader_of_hidden();
+                continue;
+            }
+            Ok(Some(StoredLeaf { slot: Slot::Erased(_), .. })) if seq < archived_end => {
+                unknown.push_last(seq);
+                continue;
+            }
             // The entries of a damaged document cannot be found.
             Err(error) if error.code() == Code::Corrupt => continue,
             leaf => leaf?,
@@ -456,8 +516,38 @@ fn tables_with(
             }
         }
     }
+    let searched = sets.len() - usize::from(!core.has_personal_keys);
+    for (at, set) in sets.iter().enumerate().take(if unknown.is_empty() { 0 } else { searched }) {
+        for level in 0..set.level_count() {
+            for table in set.level(level) {
+                if has_any_entry(table, &unknown, cancel)? {
+                    found.insert((at, level as u8, table.meta().number));
+                }
+            }
+        }
+    }
     let found = found.into_iter();
     Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
+}
+
+/// Whether a table has an entry of one of the `records`. This reads all of it.
+fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &AtomicBool) -> Result<bool> {
+    let (meta, mut is_found) = (table.meta(), false);
+    if records.meets(meta.min_seq, meta.max_seq + 1) {
+        check_not_cancelled(cancel)?;
+        table.verify(&mut |entry| {
+            is_found |= records.contains(entry.seq) && entry.key != ARRAY_MARK;
+            Ok(())
+        })?;
+    }
+    Ok(is_found)
+}
+
+fn check_not_cancelled(cancel: &AtomicBool) -> Result<()> {
+    match cancel.load(Ordering::Relaxed) {
+        true => Err(Error::new(Code::Unavailable, "removing documents was cancelled")),
+        false => Ok(()),
+    }
 }
 
 /// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.

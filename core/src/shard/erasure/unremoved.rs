@@ -70,7 +70,7 @@ impl Shard {
 
     /// Completes all waiting removals on the caller's thread. No worker may run.
     ///
-    /// A damaged file or a full disk must not prevent opening and closing. Then the removal keeps waiting, and `verify`
+    /// A damaged file, a full disk or an archive that is away must not prevent opening and closing. Then the removal keeps waiting, and `verify`
     /// names it.
     pub(crate) fn complete_removals(&self) -> Result<()> {
         if bug!("removal_left_waiting") {
@@ -84,6 +84,7 @@ impl Shard {
         for id in self.removals.waiting() {
             self.accept_obstacle(self.remove_now(id))?;
         }
+        self.accept_obstacle(self.finish_archived_purges())?;
         self.accept_obstacle(self.erasure.erase_if_due(self))
     }
 
@@ -103,6 +104,7 @@ impl Shard {
                 Ok(())
             }
             Err(error) if error.code() == Code::StorageFull => self.env.check_healthy(),
+            Err(error) if self.env.archive.has_caused(&error) => Ok(()),
             result => result,
         }
     }

@@ -1,7 +1,9 @@
 //! Times in a collection's log: finding a position by time, and the time of the last change. Commit times never decrease with the sequence number, so a binary
 //! search over the leaves gives the exact result and needs no additional index.
 
-use crate::error::Result;
+use std::ops::Range;
+
+use crate::error::{Code, Result};
 use crate::proof::LeafKind;
 use crate::shard::state::View;
 
@@ -10,7 +12,8 @@ impl View {
     /// the end of the view if there is none. Reads about log2(leaves) leaves.
     pub fn seq_at(&self, time_us: i64) -> Result<u64> {
         let mut reader = self.core.ledger.reader();
-        let (mut low, mut high) = (0, self.end_seq);
+        let around = self.seqs_around(time_us)?;
+        let (mut low, mut high) = (around.start.min(self.end_seq), around.end.min(self.end_seq));
         while low < high {
             let middle = low + (high - low) / 2;
             // The header of a block that is not in the ledger yet cannot be read. Use the leaf before it instead. The
@@ -22,6 +25,22 @@ impl View {
             if leaf.time_us < time_us { low = middle + 1 } else { high = middle }
         }
         Ok(low)
+    }
+
+    /// Like [`View::seq_at`], but without the archive. Among archived leaves, it returns the first one of the chunk.
+    pub fn seq_about(&self, time_us: i64) -> Result<u64> {
+        match self.seqs_around(time_us)? {
+            around if around.end == u64::MAX => self.seq_at(time_us),
+            around => Ok(around.start.min(self.end_seq)),
+        }
+    }
+
+    fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
+        match self.core.ledger.seqs_around(time_us) {
+            // The search may not need the damaged segment.
+            Err(error) if error.code() == Code::Corrupt => Ok(0..u64::MAX),
+            around => around,
+        }
     }
 
     /// Returns the first end at or after `end_seq` that does not divide a transaction or a batch. Their records have

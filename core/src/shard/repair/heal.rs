@@ -65,7 +65,7 @@ impl Heals {
     /// work on the same collection.
     pub fn heal_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
         self.sort_damages(shard);
-        if self.is_idle() {
+        if self.is_idle() || shard.env.archive.rests_until_us().is_some() {
             return Ok(false);
         }
         let Some(_turn) = self.turn.try_lock() else { return Ok(false) };

@@ -12,13 +12,12 @@ use blockdb::{BackupReport, Code, Error, Keep, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Runtime;
 
 use super::{
     FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of, random_id, send,
     to_json,
 };
-use crate::runtime::{new_runtime, on_own_thread};
+use crate::runtime::OwnRuntime;
 use crate::{Place, PlaceOptions};
 
 /// The object with the progress of an interrupted run.
@@ -29,8 +28,7 @@ const BEGUN: &str = "begun";
 pub struct BlockingBucket {
     place: Place,
     address: String,
-    /// `None` while it is dropped.
-    runtime: Option<Runtime>,
+    runtime: OwnRuntime,
 }
 
 /// The progress of an interrupted run.
@@ -49,16 +47,7 @@ impl BlockingBucket {
     /// Opens the place at `address`. See [`Place::open`].
     pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
         let place = Place::open(address, options)?;
-        Ok(BlockingBucket { address: place.to_string(), place, runtime: Some(new_runtime()?) })
-    }
-
-    /// Runs the future that `begin` returns, and waits for its result.
-    fn wait<T: Send, F: Future<Output = Result<T>>>(
-        &self,
-        begin: impl FnOnce() -> F + Send,
-    ) -> Result<T> {
-        let runtime = self.runtime.as_ref().expect("only `drop` takes the runtime");
-        on_own_thread(|| runtime.block_on(begin()))
+        Ok(BlockingBucket { address: place.to_string(), place, runtime: OwnRuntime::new()? })
     }
 
     /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
@@ -70,7 +59,7 @@ impl BlockingBucket {
         without: &[u32],
     ) -> Result<(BackupReport, i64)> {
         let (place, id) = (&self.place, database.shard.env.database_id.to_string());
-        let last = self.wait(|| newest_of(place, &id))?;
+        let last = self.runtime.wait(|| newest_of(place, &id))?;
         last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
         let (number, incarnation) =
             (last.as_ref().map_or(1, |it| it.0 + 1), database.incarnation());
@@ -78,7 +67,7 @@ impl BlockingBucket {
             last.as_ref().and_then(|(_, list)| list.incarnation).is_some_and(|it| it < incarnation);
 
         // An unreadable object is replaced, because it only saves work.
-        let begun = self.wait(|| place.get(BEGUN))?;
+        let begun = self.runtime.wait(|| place.get(BEGUN))?;
         let begun = begun.and_then(|text| serde_json::from_slice::<Begun>(&text).ok());
         let begun = begun.filter(|it| {
             (it.number, it.incarnation) == (number, incarnation) && it.lacks == without
@@ -87,13 +76,13 @@ impl BlockingBucket {
         let base = begun.map(|it| it.direct).or(last.and_then(|(_, list)| list.direct));
         let note_progress = |direct| {
             let text = to_json(&Begun { number, incarnation, lacks: without.to_vec(), direct })?;
-            self.wait(|| place.put(BEGUN, text))
+            self.runtime.wait(|| place.put(BEGUN, text))
         };
         let prefix = format!("parts/{number:012}-{}", random_id()?);
         let sent = database.send_backup(&Attempt {
             bucket: self,
             prefix: &prefix,
-            held: &self.wait(|| held_parts(place))?,
+            held: &self.runtime.wait(|| held_parts(place))?,
             base: base.as_ref(),
             keep,
             without,
@@ -104,7 +93,7 @@ impl BlockingBucket {
             Err(error) => return Err(self.give_up(error, is_continued, is_taken_over)),
         };
 
-        let held: HashMap<String, u64> = self.wait(|| held_parts(place))?;
+        let held: HashMap<String, u64> = self.runtime.wait(|| held_parts(place))?;
         let mut new = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
         if let Some((name, _)) = new.find(|(name, bytes)| held.get(*name) != Some(*bytes)) {
             let detail = format!(
@@ -124,7 +113,7 @@ impl BlockingBucket {
             direct: Some(head),
         };
         let used = objects.keys().map(String::as_str).collect();
-        self.wait(|| async {
+        self.runtime.wait(|| async {
             complete(place, number, &list, &used).await?;
             place.delete(BEGUN).await.map_err(|error| error.note("the new backup is stored"))
         })?;
@@ -146,7 +135,7 @@ impl BlockingBucket {
         if !is_continued || matches!(code, Code::Unavailable | Code::Closed) {
             return error;
         }
-        match self.wait(|| place.delete(BEGUN)) {
+        match self.runtime.wait(|| place.delete(BEGUN)) {
             Ok(()) => error,
             Err(left) => error.note(left.detail()),
         }
@@ -159,21 +148,21 @@ impl Bucket for BlockingBucket {
     }
 
     fn head(&self) -> Result<Head> {
-        let head = self.wait(|| newest(&self.place))?.and_then(|(_, list)| list.direct);
+        let head = self.runtime.wait(|| newest(&self.place))?.and_then(|(_, list)| list.direct);
         head.ok_or_else(|| {
             Error::new(Code::NotFound, format!("there is no backup in {}", self.address))
         })
     }
 
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
-        self.wait(|| {
+        self.runtime.wait(|| {
             let receiving = names.iter().map(|name| self.place.get(name));
             stream::iter(receiving).buffered(PARTS_AT_ONCE).try_collect()
         })
     }
 
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
-        self.wait(|| {
+        self.runtime.wait(|| {
             let sending =
                 objects.into_iter().map(|(name, bytes)| send(&self.place, None, name, bytes));
             stream::iter(sending).buffer_unordered(PARTS_AT_ONCE).map_ok(drop).try_collect()
@@ -183,14 +172,5 @@ impl Bucket for BlockingBucket {
     #[allow(clippy::disallowed_methods, reason = "this is the real clock of a bucket")]
     fn pause(&self, time: Duration) {
         std::thread::sleep(time);
-    }
-}
-
-impl Drop for BlockingBucket {
-    fn drop(&mut self) {
-        // The caller's thread may belong to another runtime, and must not wait for this one.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }

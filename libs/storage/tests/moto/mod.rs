@@ -69,7 +69,18 @@ impl Moto {
 
     /// How an object is retained: the mode and the time.
     pub fn retention(&mut self, bucket: &str, key: &str) -> String {
-        writeln!(self.input.as_mut().unwrap(), "{bucket} {key}").unwrap();
+        self.ask(&format!("retention {bucket} {key}"))
+    }
+
+    /// The key of each version that begins with `prefix`.
+    #[allow(dead_code, reason = "not each test program needs it")]
+    pub fn versions(&mut self, bucket: &str, prefix: &str) -> Vec<String> {
+        let line = self.ask(&format!("versions {bucket} {prefix}"));
+        line.split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn ask(&mut self, question: &str) -> String {
+        writeln!(self.input.as_mut().unwrap(), "{question}").unwrap();
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
         line

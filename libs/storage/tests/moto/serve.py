@@ -1,7 +1,8 @@
 """Runs moto's S3 server on a free loopback port, with two buckets and a user whose signatures it checks.
 
-Prints the URL, the access key and its secret. For each line of standard input, which has a bucket
-and a key, it prints how the object is retained. Ends when standard input is closed.
+Prints the URL, the access key and its secret. Each line of standard input has a question, a bucket
+and a key. `retention` prints how the object is retained, and `versions` the key of each version that
+begins with this one. Ends when standard input is closed.
 """
 
 import json
@@ -36,7 +37,11 @@ def main() -> None:
     writer = boto3.Session(key["AccessKeyId"], key["SecretAccessKey"], region_name="us-east-1")
     s3 = writer.client("s3", endpoint_url=url)
     for line in sys.stdin:
-        bucket, name = line.split()
+        question, bucket, name = line.split()
+        if question == "versions":
+            listed = s3.list_object_versions(Bucket=bucket, Prefix=name).get("Versions", [])
+            print(*(version["Key"] for version in listed), flush=True)
+            continue
         head = s3.head_object(Bucket=bucket, Key=name)
         print(head.get("ObjectLockMode"), head.get("ObjectLockRetainUntilDate"), flush=True)
     server.stop()

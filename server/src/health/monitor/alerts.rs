@@ -79,6 +79,8 @@ pub enum Alert {
     Publish,
     /// The next backup is late.
     Backup,
+    /// Segments cannot move to the archive or back, or it keeps the documents of a purged collection.
+    Archive,
     /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
     Source,
     /// The cluster cannot write.
@@ -124,6 +126,7 @@ impl Alert {
         Alert::OtherHistory,
         Alert::Publish,
         Alert::Backup,
+        Alert::Archive,
         Alert::Source,
         Alert::NoLeader,
         Alert::NodeLost,
@@ -152,6 +155,7 @@ impl Alert {
             Alert::OtherHistory => "other_history",
             Alert::Publish => "publish",
             Alert::Backup => "backup",
+            Alert::Archive => "archive",
             Alert::Source => "source",
             Alert::NoLeader => "no_leader",
             Alert::NodeLost => "node_lost",
@@ -211,6 +215,8 @@ pub struct Figures {
     unpublished: Option<String>,
     /// Why the next backup is late.
     backup: Option<String>,
+    /// Why the work on the archive keeps failing.
+    archive: Option<String>,
     /// What is wrong with the followed database.
     source: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
@@ -264,6 +270,10 @@ impl Figures {
                 .backups
                 .state()
                 .and_then(|state| state.complaint(now_us, backup_minutes_max)),
+            archive: running.databases().iter().find_map(|db| {
+                let (since_ms, error) = db.database().shard.archive_problem()?;
+                (since_ms > SILENT_MS_MAX).then_some(error)
+            }),
             source: running
                 .followed
                 .load_full()
@@ -359,6 +369,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
         }
         Alert::Publish => figures.unpublished.clone(),
         Alert::Backup => figures.backup.clone(),
+        Alert::Archive => figures.archive.clone(),
         Alert::Source => figures.source.clone(),
         Alert::NoLeader => when(
             figures.leaderless > LEADERLESS_MAX,

@@ -314,7 +314,7 @@ fn verify_part(
 }
 
 /// Verifies a collection from a block on, and stops after `records_max` records. Returns `None` if the collection does
-/// not exist any more.
+/// not exist any more, or if its archive is away.
 fn verified(
     db: &Db,
     name: &str,
@@ -336,7 +336,11 @@ fn verified(
     if !exists() {
         return Ok(None);
     }
-    let report = report?;
+    let report = match report {
+        // An outage is not a fault of the data. If it lasts, the verification is late.
+        Err(error) if db.database().shard.env.archive.has_caused(&error) => return Ok(None),
+        report => report?,
+    };
     db.database().note_damages(&report);
     Ok(Some(report))
 }

@@ -42,6 +42,8 @@ pub struct Piece {
     pub end_seq: u64,
     /// The number of its records.
     pub records: u64,
+    /// Whether its object has the reference to an archived segment instead of leaves.
+    pub is_reference: bool,
     pub object: StoredObject,
 }
 
@@ -64,7 +66,7 @@ pub struct SentState {
 fields! {
     Catalog { database_id, logs, states }
     SentLog { original, pieces }
-    Piece { end_seq, records, object }
+    Piece { end_seq, records, is_reference, object }
     ListedState { is_partial, sha256, object }
     SentState { originals, clock }
 }
@@ -88,10 +90,19 @@ impl SentLog {
         if original.end_seq > self.original.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN
+            && !last.get().is_reference
         {
             last.remove();
         }
         self.original = original;
+    }
+
+    /// Removes the copies of the first `archived_end` leaves, which are archived, and the references to later ones.
+    pub fn align(&mut self, archived_end: u64) {
+        self.pieces.retain(|first_seq, piece| match piece.is_reference {
+            true => piece.end_seq <= archived_end,
+            false => *first_seq >= archived_end,
+        });
     }
 
     /// The leaves that are in no piece.

@@ -209,7 +209,7 @@ impl<'a> Fetch<'a> {
             }
         };
 
-        let mut due: Vec<&Piece> = Vec::new();
+        let mut due: Vec<(CollectionId, &Piece)> = Vec::new();
         for (_, Original { descriptor, .. }) in self.needed(&state.originals, catalog.database_id) {
             let log = catalog.logs.get(&descriptor.id).filter(|log| log.gaps().is_empty());
             let log = log.ok_or_else(|| {
@@ -217,15 +217,23 @@ impl<'a> Fetch<'a> {
                 Error::corrupt(&unpacker.path(&head.catalog), 0, what)
             })?;
             let size = mirror.size(descriptor.id);
-            due.extend(log.pieces.values().filter(|piece| piece.end_seq > size));
+            let pieces = log.pieces.values().filter(|piece| piece.end_seq > size);
+            due.extend(pieces.map(|piece| (descriptor.id, piece)));
         }
         for pieces in due.chunks(PIECES_AT_ONCE) {
             (self.proceed)()?;
-            let names: Vec<&str> = pieces.iter().map(|piece| piece.object.name.as_str()).collect();
-            for (Piece { object, .. }, content) in pieces.iter().zip(self.bucket.get(&names)?) {
-                let leaves: Vec<CarriedLeaf> = unpacker.unpack(object, content)?;
-                let mut leaves = leaves.into_iter();
-                let added = leaves.try_for_each(|it| mirror.put(&it.decode()?, it.opening));
+            let names: Vec<&str> =
+                pieces.iter().map(|(_, piece)| piece.object.name.as_str()).collect();
+            for ((id, piece), content) in pieces.iter().zip(self.bucket.get(&names)?) {
+                let object = &piece.object;
+                let added = if piece.is_reference {
+                    let is_added = mirror.put_reference(*id, &unpacker.unpack(object, content)?);
+                    is_added
+                        .and_then(|is_added| is_added.then_some(()).ok_or_else(archived_meanwhile))
+                } else {
+                    let leaves: Vec<CarriedLeaf> = unpacker.unpack(object, content)?;
+                    leaves.into_iter().try_for_each(|it| mirror.put(&it.decode()?, it.opening))
+                };
                 added.map_err(|error| match error.code() {
                     Code::IntegrityViolation => {
                         Error::corrupt(&unpacker.path(object), 0, error.detail())
@@ -237,4 +245,9 @@ impl<'a> Fetch<'a> {
         }
         Ok(catalog)
     }
+}
+
+/// The error of a fetch that has a part of a segment, of which a newer backup has only the reference.
+fn archived_meanwhile() -> Error {
+    Error::new(Code::Conflict, "a segment has moved to the archive during the restore; try again")
 }

@@ -62,8 +62,9 @@ fields! {
     Delivery { pieces, blocks, lacks_documents }
 }
 
-/// The runs of earlier records that a log has erased while it grew. `None` if it does not continue the earlier log.
-pub type ErasedRuns = Option<Vec<(u64, u64)>>;
+/// The runs of earlier records that a log has erased while it grew, and the number of its archived leaves. `None` if it does not
+/// continue the earlier log.
+pub type Examined = Option<(Vec<(u64, u64)>, u64)>;
 
 impl LogEnd {
     pub fn of(original: &Original) -> LogEnd {
@@ -99,7 +100,7 @@ impl LogEnd {
 }
 
 /// Compares a log with its earlier state.
-pub fn examine(shard: &Shard, Growth { before, now }: &Growth) -> Result<ErasedRuns> {
+pub fn examine(shard: &Shard, Growth { before, now }: &Growth) -> Result<Examined> {
     now.read(shard, |core| {
         let is_longer = before.end_seq <= now.end_seq;
         if !is_longer || !core.ledger.has_block(before.end_seq, &before.head)? {
@@ -108,7 +109,7 @@ pub fn examine(shard: &Shard, Growth { before, now }: &Growth) -> Result<ErasedR
         // The leaves of a purged collection have no bodies, and all its pieces are sent again.
         let new = before.end_seq..if now.is_purged { 0 } else { now.end_seq };
         let erased = erased_by(core, |seq| new.contains(&seq), 0, before.end_seq)?;
-        Ok(Some(erased.runs().to_vec()))
+        Ok(Some((erased.runs().to_vec(), core.ledger.referable_end()?)))
     })
 }
 
@@ -138,8 +139,26 @@ pub fn pack(
     for Gap { log, first_seq, end_seq } in gaps {
         let mut first_seq = *first_seq;
         while first_seq < *end_seq && bytes < CALL_BYTES {
+            let archived = log.read(shard, |core| core.ledger.reference_at(first_seq))?;
+            let archived =
+                archived.filter(|it| it.end_seq() <= *end_seq && it.end_seq() < log.end_seq);
+            if let Some(reference) = archived.as_ref().filter(|it| it.first_seq() == first_seq) {
+                let (object, content) = packer.pack(&*shard.env.host.random, reference);
+                bytes += content.len();
+                objects.push((object.name.clone(), content));
+                let (end_seq, records) = (reference.end_seq(), reference.records());
+                delivery.pieces.push((
+                    log.id,
+                    first_seq,
+                    Piece { end_seq, records, is_reference: true, object },
+                ));
+                first_seq = end_seq;
+                continue;
+            }
+            // The next piece can be a reference again.
+            let seqs = first_seq..archived.map_or(*end_seq, |it| it.end_seq());
             let (stored, lacks_documents) = log.read(shard, |core| {
-                let stored = core.ledger.checked_blocks(first_seq..*end_seq, PIECE_BYTES)?;
+                let stored = core.ledger.checked_blocks(seqs, PIECE_BYTES)?;
                 let is_later = |seq: u64| seq >= log.end_seq;
                 let lost = erased_by(core, is_later, first_seq, first_seq + stored.len() as u64)?;
                 Ok((stored, !lost.is_empty()))
@@ -156,7 +175,8 @@ pub fn pack(
             objects.push((object.name.clone(), content));
 
             let end_seq = first_seq + leaves.len() as u64;
-            let piece = Piece { end_seq, records: count(LeafKind::Record), object };
+            let piece =
+                Piece { end_seq, records: count(LeafKind::Record), is_reference: false, object };
             delivery.pieces.push((log.id, first_seq, piece));
             delivery.blocks += count(LeafKind::BlockHeader);
             delivery.lacks_documents |= lacks_documents;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::catalog::{Catalog, ListedState, SentLog, SentState, digest_of};
 use super::objects::{Packer, StoredObject, Unpacker};
-use super::part::{self, Delivery, ErasedRuns, Gap, Growth, LogEnd};
+use super::part::{self, Delivery, Examined, Gap, Growth, LogEnd};
 use super::{Attempt, Bucket, Head, Sent};
 use crate::collection::CollectionId;
 use crate::database::Database;
@@ -31,7 +31,7 @@ pub trait Leaders {
     fn cut(&self, without: &[u32]) -> Result<Originals>;
 
     /// Lets a group [examine](part::examine) logs.
-    fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<ErasedRuns>>;
+    fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<Examined>>;
 
     /// Lets groups [pack](part::pack) and store their first gaps, all at the same time.
     fn send(
@@ -56,7 +56,7 @@ impl Leaders for Database {
         Ok(Originals { time_us: cut.time_us, collections: collections.collect(), partial: None })
     }
 
-    fn examine(&self, _: u32, growths: Vec<Growth>) -> Result<Vec<ErasedRuns>> {
+    fn examine(&self, _: u32, growths: Vec<Growth>) -> Result<Vec<Examined>> {
         growths.iter().map(|growth| part::examine(&self.shard, growth)).collect()
     }
 
@@ -215,7 +215,8 @@ impl<'a> Run<'a> {
             let log = self.catalog.logs.entry(now.id).or_insert_with(new);
             log.pieces.retain(|_, piece| is_held(attempt, &piece.object));
             let before = LogEnd::of(&log.original);
-            match before.head == now.head {
+            // Segments can move to the archive and back while a log stays the same. Sending one piece again would save little.
+            match before.head == now.head && log.pieces.len() < 2 {
                 true => log.advance(original.clone(), &Positions::default()),
                 false => {
                     changed.entry(*group).or_default().push((Growth { before, now }, original))
@@ -229,11 +230,12 @@ impl<'a> Run<'a> {
                     some.iter().zip(self.leaders.examine(*group, growths)?)
                 {
                     let name = &original.descriptor.name;
-                    let erased = erased.ok_or_else(|| {
+                    let (erased, archived_end) = erased.ok_or_else(|| {
                         mismatch(format!("the log of {name} was rolled back or rewritten"))
                     })?;
                     let log = self.log(growth.now.id);
                     log.advance(Original::clone(original), &Positions::from_runs(erased));
+                    log.align(archived_end);
                 }
             }
         }

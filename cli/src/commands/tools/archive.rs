@@ -1,0 +1,185 @@
+//! `archive`: sets where the closed segments of a folder move, moves those that are due, and shows what is where.
+
+use std::path::Path;
+use std::time::Duration;
+
+use blockdb::disk::archive::SETTINGS_FILE;
+use blockdb::disk::real::RealVfs;
+use blockdb::{ArchiveInfo, ArchiveSettings, Db, Error, Options};
+use clap::Args;
+use serde::Serialize;
+
+use crate::args::Cli;
+use crate::exit::Outcome;
+use crate::output::{Output, note};
+use crate::stopwatch::Stopwatch;
+
+const HEADINGS: [&str; 6] =
+    ["collection", "archived leaves", "until", "archived bytes", "local bytes", "place"];
+/// Interval between two messages about the progress.
+const TELL: Duration = Duration::from_secs(5);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb archive --to s3://old/shop --after 90d
+  blockdb archive --to /mnt/slow/shop --local-mb 2000
+  blockdb archive
+  blockdb archive --back
+
+The flags change the file archive.toml in the folder of the database. From then on, each program
+that has the database open moves due segments in the background, and this command moves them at
+once. All records stay readable, and all proofs valid. A server uses the table [archive] of its
+settings instead. The credentials of a bucket are in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+
+A backup only refers to archived segments, so protect the archive like a backup.")]
+pub struct Archive {
+    /// Folder or s3://bucket/prefix for the segments
+    #[arg(long, value_name = "PLACE")]
+    to: Option<String>,
+    /// Move a segment when its newest record has this age, as 90d; "" for no such rule
+    #[arg(long, value_name = "AGE")]
+    after: Option<String>,
+    /// Keep about this many MiB of each collection's ledger local; 0 for no such rule
+    #[arg(long, value_name = "MIB")]
+    local_mb: Option<u32>,
+    /// URL of an S3-compatible service
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Region of the bucket
+    #[arg(long)]
+    region: Option<String>,
+    /// Bring all segments back to the local disk, and move no more
+    #[arg(long, conflicts_with_all = ["after", "local_mb"])]
+    back: bool,
+}
+
+/// A row of the output.
+#[derive(Serialize)]
+struct Archived {
+    collection: String,
+    #[serde(flatten)]
+    archive: ArchiveInfo,
+}
+
+impl Archive {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let has_flags = self.changed(ArchiveSettings::default())? != ArchiveSettings::default()
+            || self.after.is_some()
+            || self.local_mb.is_some();
+        if cli.url().is_some() && has_flags {
+            let detail = "a server has its archive in the table [archive] of its settings; change them, and restart it";
+            return Err(Error::invalid(detail).into());
+        }
+        if has_flags {
+            self.store(cli.folder()?, cli.has_database())?;
+            if !cli.has_database() {
+                let text = "the folder has no database yet; the settings apply to the one that is created or restored there";
+                note(cli.output, text);
+                return Ok(());
+            }
+        }
+        let rows = cli.write(|db| {
+            if db.is_embedded() {
+                move_due(cli, db)?;
+            } else if has_flags {
+                let text = "another process has the database open; the settings apply when it opens it again";
+                note(cli.output, text);
+            }
+            let collections = db.collections()?.into_iter();
+            let row = |it: blockdb::CollectionInfo| Some(Archived { archive: it.archive?, collection: it.name });
+            Ok(collections.filter_map(row).collect::<Vec<_>>())
+        })?;
+        if rows.is_empty() {
+            let text = match self.back {
+                true => {
+                    "all segments are local. Their objects stay in the archive, because earlier backups refer to them: make a \
+                         backup, and then delete them"
+                }
+                false => {
+                    "no segment is archived. A segment closes at 8 MiB or more, and the last one always stays local"
+                }
+            };
+            note(cli.output, text);
+        }
+        Ok(output.list(&rows, &HEADINGS, |Archived { collection, archive }| {
+            let [size, bytes, local] =
+                [archive.size, archive.bytes, archive.local_bytes].map(|it| it.to_string());
+            vec![
+                collection.clone(),
+                size,
+                archive.until.clone(),
+                bytes,
+                local,
+                archive.place.clone(),
+            ]
+        })?)
+    }
+
+    /// `settings` with the values of the flags.
+    fn changed(&self, settings: ArchiveSettings) -> Outcome<ArchiveSettings> {
+        let place = match &self.to {
+            Some(folder) if !folder.contains("://") => absolute(folder)?,
+            given => given.clone().unwrap_or(settings.place),
+        };
+        let is_moving = self.to.is_some() || self.after.is_some() || self.local_mb.is_some();
+        Ok(ArchiveSettings {
+            place,
+            endpoint: self.endpoint.clone().unwrap_or(settings.endpoint),
+            region: self.region.clone().unwrap_or(settings.region),
+            after: self.after.clone().unwrap_or(settings.after),
+            local_mb: self.local_mb.unwrap_or(settings.local_mb),
+            bring_back: self.back || settings.bring_back && !is_moving,
+        })
+    }
+
+    /// Changes the settings in the folder `dir`, if their place answers.
+    fn store(&self, dir: &Path, has_database: bool) -> Outcome {
+        let settings = self.changed(ArchiveSettings::load(&RealVfs, dir)?)?;
+        let in_flags = |error: Error| {
+            let names = [
+                ("archive.place", "--to"),
+                ("archive.after", "--after"),
+                ("archive.local_mb", "--local-mb"),
+            ];
+            let renamed = |text: String, (name, flag)| text.replace::<&str>(name, flag);
+            Error::invalid(names.into_iter().fold(error.detail().to_owned(), renamed))
+        };
+        settings.check().map_err(in_flags)?;
+        if Path::new(&settings.place).starts_with(absolute(&dir.to_string_lossy())?) {
+            return Err(Error::invalid(
+                "the archive must be outside of the folder of the database",
+            )
+            .into());
+        }
+        if !settings.place.is_empty() {
+            blockdb_storage::reach_archive(&settings)?;
+        }
+        if !has_database {
+            Options::new().make_private_folder(dir)?;
+        }
+        Ok(settings.store(&RealVfs, dir)?)
+    }
+}
+
+fn absolute(path: &str) -> Outcome<String> {
+    let absolute = std::path::absolute(path);
+    let absolute =
+        absolute.map_err(|error| Error::invalid(format!("invalid path {path:?}: {error}")))?;
+    Ok(absolute.to_string_lossy().into_owned())
+}
+
+fn move_due(cli: &Cli, db: &Db) -> Outcome {
+    let database = db.database();
+    if *database.shard.env.archive.settings() == ArchiveSettings::default() {
+        note(cli.output, &format!("the folder has no {SETTINGS_FILE}; name a place with --to"));
+    }
+    let (mut told, mut segments) = (Stopwatch::start(), 0);
+    Ok(database.archive_due(&mut || {
+        segments += 1;
+        if told.elapsed() >= TELL {
+            told = Stopwatch::start();
+            note(cli.output, &format!("{segments} segments have moved"));
+        }
+    })?)
+}

@@ -1,0 +1,35 @@
+//! Tests `blockdb archive` with a folder.
+
+use crate::shell::Shell;
+
+#[test]
+fn segments_move_to_a_folder_and_back() {
+    let shell = Shell::new();
+    let line = |n: u32| format!("{{\"id\":\"e{n}\",\"pad\":\"{}\"}}\n", "x".repeat(200_000));
+    shell.write("events.jsonl", (0..100).map(line).collect::<String>());
+    shell.ok(
+        "blockdb create events --key id --block-records 2 && blockdb import events events.jsonl",
+    );
+    for (flags, cause) in [
+        ("--to old", "set --after"),
+        ("--after 1d", "--to is missing"),
+        ("--to old --after 1y", "invalid --after"),
+    ] {
+        let ran = shell.run(&format!("blockdb archive {flags}"));
+        assert!(ran.status == 2 && ran.stderr.contains(cause), "{ran:?}");
+    }
+    assert!(shell.json("archive --to old --after 1d", 0).is_empty());
+    assert_eq!(shell.json("archive --after 0s", 0)[0]["segments"], 2);
+    assert_eq!(shell.json("describe events", 0)[0]["archive"]["segments"], 2);
+    shell.ok("blockdb get events e3 && blockdb verify");
+
+    shell.ok("mv old away && blockdb get events e99");
+    let ran = shell.run("blockdb get events e3");
+    assert!(ran.status == 1 && ran.stderr.contains("/old is not available"), "{ran:?}");
+    shell.ok("mv away old && blockdb erase events e3 --reason asked --yes && blockdb backup copy");
+
+    shell.ok("blockdb --db again archive --to other --after 0s && blockdb --db again restore copy");
+    assert!(shell.json("archive --back", 0).is_empty());
+    shell.ok("rm -r old && blockdb verify && blockdb --db again verify");
+    assert_eq!(shell.json("--db again archive", 0)[0]["segments"], 2);
+}

@@ -1,0 +1,146 @@
+//! The archive of a database, as callers see it. `shard/archive` does the work.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::database::{Database, Options};
+use crate::disk::archive::{Archive, ArchiveSettings, SETTINGS_FILE, Stores};
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::shard::archive::Round;
+use crate::shard::state::View;
+
+/// Limit of the rounds in a row in which a due segment only waits for other work.
+const WAITS_MAX: usize = 8;
+
+/// The part of a collection that is in an archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ArchiveInfo {
+    /// The bucket or folder to which its newest segment was sent.
+    pub place: String,
+    /// Number of archived leaves. Records with a lower sequence number are in the archive.
+    pub size: u64,
+    /// When the last archived block ended, RFC 3339.
+    #[schemars(extend("format" = "date-time"))]
+    pub until: String,
+    /// Number of archived segments.
+    pub segments: u64,
+    /// Bytes in the archive.
+    pub bytes: u64,
+    /// Bytes of the ledger on the local disk, without tables and indexes.
+    pub local_bytes: u64,
+}
+
+impl ArchiveInfo {
+    /// The archived part of a collection. `None` if all of it is local.
+    pub fn of(view: &View) -> Result<Option<ArchiveInfo>> {
+        let ledger = &view.core.ledger;
+        Ok(ledger.archived()?.map(|part| ArchiveInfo {
+            place: part.place,
+            size: part.end_seq,
+            until: Timestamp::from_micros(part.last_time_us).to_string(),
+            segments: part.segments.into(),
+            bytes: part.bytes,
+            local_bytes: ledger.bytes_on_disk(),
+        }))
+    }
+}
+
+impl Options {
+    /// Where closed segments move, and when (default: as the file `archive.toml` in the folder of the database says). This needs
+    /// options from `blockdb_storage::options`, which can open buckets and folders.
+    pub fn archive(mut self, settings: ArchiveSettings) -> Self {
+        self.archive = Some(settings);
+        self
+    }
+
+    /// Opens the places of archives with `stores`, unless these options have others.
+    #[doc(hidden)]
+    pub fn archive_stores(mut self, stores: Arc<dyn Stores>) -> Self {
+        self.stores.get_or_insert(stores);
+        self
+    }
+
+    /// The archive of the database in `dir`.
+    pub(crate) fn archive_of(&self, dir: &Path) -> Result<Arc<Archive>> {
+        if let Some(parent) = &self.parent {
+            return Ok(parent.archive().clone());
+        }
+        let settings = match &self.archive {
+            Some(settings) => settings.check().map(|()| settings.clone())?,
+            None if self.is_in_memory => ArchiveSettings::default(),
+            None => ArchiveSettings::load(&*self.host.vfs, dir)?,
+        };
+        if self.is_in_memory && settings != ArchiveSettings::default() {
+            return Err(Error::invalid("a database in memory cannot have an archive"));
+        }
+        let (memory_bytes, stores) = (self.tuning.memory_bytes, self.stores.clone());
+        Ok(Arc::new(Archive::new(&self.host, dir, memory_bytes, settings, stores)))
+    }
+}
+
+/// The warning for a program that writes to a database with an archive, and cannot reach it.
+pub(super) fn unreachable(archive: &Archive) -> Option<String> {
+    let place = &archive.settings().place;
+    (!place.is_empty() && !archive.has_stores()).then(|| {
+        format!("this program cannot open the archive {place} of {SETTINGS_FILE}: no segment moves, and archived ones cannot be read")
+    })
+}
+
+impl Database {
+    /// Tells the archive which copy of the database this is. Only group 0 knows it.
+    pub(super) fn note_lineage(&self) {
+        let state = self.shard.snapshot();
+        if self.parent.is_none() {
+            self.shard
+                .env
+                .archive
+                .set_lineage(state.collections[&state.system].descriptor.lineage());
+        }
+    }
+
+    /// Whether a thread has to work on the archive.
+    pub(super) fn uses_archive(&self) -> bool {
+        let archive = &self.shard.env.archive;
+        archive.has_stores()
+            && (*archive.settings() != ArchiveSettings::default() || self.shard.has_archived())
+    }
+
+    /// Moves all segments that are due to the archive, or back from it, and completes purges there. An open database does the same
+    /// in the background. `progress` is called after each segment.
+    pub fn archive_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
+        self.check_writable()?;
+        let mut waits = 0;
+        loop {
+            match self.shard.archive_round(&|| self.check_open())? {
+                Round::Idle => return Ok(()),
+                Round::Moved => {
+                    waits = 0;
+                    progress();
+                }
+                // A segment stays until a key after it is in a table. The next write makes this possible.
+                Round::Waiting if waits == WAITS_MAX => return Ok(()),
+                Round::Waiting => {
+                    waits += 1;
+                    self.shard.settle()?;
+                }
+            }
+        }
+    }
+
+    /// Refuses to encrypt a database without a master key, and a plain one with an archive. Its objects would stay readable.
+    pub(super) fn check_may_encrypt(&self) -> Result<()> {
+        let env = &self.shard.env;
+        let is_plain = self.encryption_layer()?.keys(&env.dir)?.is_none();
+        if !is_plain || !env.archive.settings().moves_segments() && !self.shard.has_archived() {
+            return Ok(());
+        }
+        let detail = "the archive of this database would stay unencrypted; bring it back, encrypt the database, and then archive \
+                      to a new place";
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}

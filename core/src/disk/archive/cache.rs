@@ -1,0 +1,59 @@
+//! The chunks that were fetched last. One record needs three pieces of its chunk, and a scan all of them.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::host::sync::Mutex;
+use crate::proof::Hash;
+
+/// A scan fetches up to 8 MiB at once.
+const BYTES_MIN: u64 = 16 << 20;
+/// Frames and records that are needed again are in the block cache. This one only has to last for the reads in progress.
+const BYTES_MAX: u64 = 64 << 20;
+/// The chunks are searched one by one.
+const CHUNKS_MAX: usize = 1024;
+
+/// The blocks of checked chunks, by the hashes of these chunks.
+#[derive(Debug)]
+pub struct ChunkCache {
+    bytes_max: usize,
+    /// The chunk that was used last is at the front.
+    chunks: Mutex<VecDeque<(Hash, Bytes)>>,
+}
+
+impl ChunkCache {
+    /// A cache for a database with this memory budget.
+    pub fn for_memory(memory_bytes: u64) -> ChunkCache {
+        let bytes_max = (memory_bytes / 8).clamp(BYTES_MIN, BYTES_MAX) as usize;
+        ChunkCache { bytes_max, chunks: Mutex::default() }
+    }
+
+    /// The blocks of the chunk with this hash.
+    pub fn get(&self, hash: &Hash) -> Option<Bytes> {
+        let mut chunks = self.chunks.lock();
+        let at = chunks.iter().position(|(known, _)| known == hash)?;
+        let chunk = chunks.remove(at)?;
+        chunks.push_front(chunk.clone());
+        Some(chunk.1)
+    }
+
+    /// Adds a chunk. It stays until the next one even if it is larger than the cache.
+    pub fn insert(&self, hash: Hash, blocks: Bytes) {
+        let mut chunks = self.chunks.lock();
+        chunks.retain(|(known, _)| *known != hash);
+        chunks.push_front((hash, blocks));
+        let mut bytes = 0;
+        let fits = |(_, blocks): &&(Hash, Bytes)| {
+            bytes += blocks.len();
+            bytes <= self.bytes_max
+        };
+        let kept = chunks.iter().take_while(fits).count();
+        chunks.truncate(kept.clamp(1, CHUNKS_MAX));
+    }
+
+    /// Removes all chunks, because some have erased documents.
+    pub fn clear(&self) {
+        self.chunks.lock().clear();
+    }
+}

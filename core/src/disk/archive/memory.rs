@@ -1,0 +1,94 @@
+//! Places in memory, for tests. They count their requests, and can be away or fail at a chosen request.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{ArchiveSettings, ObjectStore, Stores};
+use crate::error::{Code, Error, Result};
+
+/// All places. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryStores(Arc<Mutex<Held>>);
+
+/// The state of all places.
+#[derive(Debug, Default)]
+pub struct Held {
+    /// The objects by their addresses.
+    pub objects: BTreeMap<String, Bytes>,
+    /// The number of all requests.
+    pub requests: u64,
+    /// The bytes that reads have returned.
+    pub read_bytes: u64,
+    /// The number of objects that were created.
+    pub created: u64,
+    /// The request with this number has its effect but fails, and all later ones fail without an effect.
+    pub away_from: Option<u64>,
+}
+
+#[derive(Debug)]
+struct MemoryStore(MemoryStores, String);
+
+impl MemoryStores {
+    /// The state, to look at it or to change it.
+    pub fn held(&self) -> MutexGuard<'_, Held> {
+        self.0.lock()
+    }
+}
+
+impl Stores for MemoryStores {
+    fn open(&self, address: &str, _: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
+        Ok(Arc::new(MemoryStore(self.clone(), address.to_owned())))
+    }
+}
+
+impl MemoryStore {
+    fn request<T>(&self, name: &str, act: impl FnOnce(&mut Held, String) -> T) -> Result<T> {
+        let away = || Error::new(Code::Unavailable, "no connection");
+        let mut held = self.0.held();
+        held.requests += 1;
+        if held.away_from.is_some_and(|from| held.requests > from) {
+            return Err(away());
+        }
+        let answer = act(&mut held, format!("{}/{name}", self.1));
+        if held.away_from == Some(held.requests) { Err(away()) } else { Ok(answer) }
+    }
+}
+
+impl ObjectStore for MemoryStore {
+    fn prepare(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
+        self.request(name, |held, address| {
+            let object = held.objects.get(&address)?;
+            let length = object.len() as u64;
+            let Range { start, end } = range.unwrap_or(0..length);
+            let part = object.slice(start.min(length) as usize..end.min(length) as usize);
+            held.read_bytes += part.len() as u64;
+            Some((part, length))
+        })
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
+        self.request(name, |held, address| {
+            held.created += u64::from(!held.objects.contains_key(&address));
+            held.objects.entry(address).or_insert(bytes);
+        })
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<String>> {
+        self.request(&format!("{folder}/"), |held, address| {
+            let below = held.objects.keys().filter(|known| known.starts_with(&address));
+            below.map(|known| known[self.1.len() + 1..].to_owned()).collect()
+        })
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        self.request(name, |held, address| drop(held.objects.remove(&address)))
+    }
+}

@@ -1,0 +1,143 @@
+//! Requests to one place. Each failure becomes `unavailable` with the address of the place, because the database itself is sound.
+//! During an outage, one request at a time finds out whether it has ended, and the others fail at once.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::ObjectStore;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::{Clock, quick, supervision};
+
+/// Time between a failed request and the next attempt.
+const PAUSE_US: u64 = 500_000;
+/// After this time, another request is sent although the last attempt has not ended.
+const ATTEMPT_US: u64 = 60_000_000;
+
+/// The reads of one thread from all archives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Their number.
+    pub requests: u64,
+    /// The bytes that they have returned.
+    pub bytes: u64,
+}
+
+thread_local! {
+    static TRAFFIC: Cell<Traffic> = const { Cell::new(Traffic { requests: 0, bytes: 0 }) };
+}
+
+impl Traffic {
+    /// The reads of this thread so far.
+    pub fn of_thread() -> Traffic {
+        TRAFFIC.get()
+    }
+
+    /// The reads of this thread since `self` was taken.
+    pub fn since(self) -> Traffic {
+        let now = TRAFFIC.get();
+        Traffic { requests: now.requests - self.requests, bytes: now.bytes - self.bytes }
+    }
+}
+
+/// A bucket or a folder with objects.
+#[derive(Debug)]
+pub struct Place {
+    address: String,
+    /// An error if it cannot be opened, for example without credentials.
+    store: Result<Arc<dyn ObjectStore>>,
+    clock: Arc<dyn Clock>,
+    is_prepared: AtomicBool,
+    /// The cause of an outage, and the time of the next attempt in monotonic microseconds.
+    outage: Mutex<Option<(String, u64)>>,
+}
+
+impl Place {
+    pub(super) fn new(
+        address: &str,
+        store: Result<Arc<dyn ObjectStore>>,
+        clock: Arc<dyn Clock>,
+    ) -> Place {
+        let (is_prepared, outage) = (AtomicBool::new(false), Mutex::default());
+        Place { address: address.to_owned(), store, clock, is_prepared, outage }
+    }
+
+    /// Its address.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The address of an object, for errors.
+    pub fn path(&self, name: &str) -> PathBuf {
+        format!("{}/{name}", self.address.trim_end_matches('/')).into()
+    }
+
+    /// See [`ObjectStore::prepare`].
+    pub fn prepare(&self) -> Result<()> {
+        if !self.is_prepared.load(Ordering::Acquire) {
+            self.ask(|store| store.prepare())?;
+            self.is_prepared.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// See [`ObjectStore::read`].
+    pub fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
+        let found = self.ask(|store| store.read(name, range))?;
+        let Traffic { requests, bytes } = TRAFFIC.get();
+        let read = found.as_ref().map_or(0, |(read, _)| read.len() as u64);
+        TRAFFIC.set(Traffic { requests: requests + 1, bytes: bytes + read });
+        Ok(found)
+    }
+
+    /// See [`ObjectStore::create`].
+    pub fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
+        self.ask(|store| store.create(name, bytes))
+    }
+
+    /// See [`ObjectStore::list`].
+    pub fn list(&self, folder: &str) -> Result<Vec<String>> {
+        self.ask(|store| store.list(folder))
+    }
+
+    /// See [`ObjectStore::delete`].
+    pub fn delete(&self, name: &str) -> Result<()> {
+        self.ask(|store| store.delete(name))
+    }
+
+    fn ask<T>(&self, request: impl FnOnce(&dyn ObjectStore) -> Result<T>) -> Result<T> {
+        quick::check()?;
+        let store = self.store.as_ref().map_err(|error| self.failure(&self.cause(error)))?;
+        if let Some((cause, next_us)) = &mut *self.outage.lock() {
+            let now_us = self.clock.monotonic_us();
+            if now_us < *next_us {
+                return Err(self.failure(cause));
+            }
+            *next_us = now_us + ATTEMPT_US;
+        }
+        supervision::rest();
+        let answer = request(&**store);
+        // A place that refuses one kind of request may answer the others.
+        let outage = answer.as_ref().err().filter(|error| error.code() == Code::Unavailable);
+        *self.outage.lock() =
+            outage.map(|error| (self.cause(error), self.clock.monotonic_us() + PAUSE_US));
+        answer.map_err(|error| self.failure(&self.cause(&error)))
+    }
+
+    /// The text of an error of the store, without the address at its beginning.
+    fn cause(&self, error: &Error) -> String {
+        let (detail, address) = (error.detail(), self.address.trim_end_matches('/'));
+        let cause = detail.strip_prefix(address).and_then(|rest| rest.strip_prefix(": "));
+        cause.unwrap_or(detail).to_owned()
+    }
+
+    fn failure(&self, cause: &str) -> Error {
+        let detail = format!("the archive {} is not available: {cause}", self.address);
+        Error::new(Code::Unavailable, detail)
+    }
+}

@@ -1,0 +1,254 @@
+//! An archived segment as a file that can be read: the header of its stub, the blocks of its chunks, and a footer that finds
+//! these chunks. So all readers of a ledger work without knowing the archive.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::object::{Chunk, Object, copy_from};
+use super::shelf::Shelf;
+use super::stub::{Outline, Stub};
+use crate::disk::VfsFile;
+use crate::disk::archive::Archive;
+use crate::disk::header::HEADER_BYTES;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::ledger::format::footer::{TRAILER_BYTES, Trailer};
+use crate::ledger::store::Store;
+use crate::ledger::write::recover::segment_number;
+
+const CHANGED: &str = "the object in the archive differs from the one that was sent";
+
+/// An open archived segment.
+#[derive(Debug)]
+struct ArchivedFile {
+    /// The stub on disk.
+    local: Arc<dyn VfsFile>,
+    path: PathBuf,
+    header: [u8; HEADER_BYTES],
+    trailer: Trailer,
+    archive: Option<Arc<Archive>>,
+    /// A search among the segments needs only their trailers. So the rest is read when it is needed.
+    layout: OnceLock<Layout>,
+    shelf: OnceLock<Shelf>,
+    /// The offset after the chunks that were fetched last. A reader that continues there is scanning.
+    fetched_end: AtomicU64,
+}
+
+/// Where the parts of the file are.
+#[derive(Debug)]
+struct Layout {
+    stub: Arc<Stub>,
+    footer: Vec<u8>,
+    chunks: Vec<Located>,
+}
+
+/// The position of a chunk.
+#[derive(Clone, Copy, Debug)]
+struct Located {
+    /// The indexes of its object in the stub, and of the chunk in this object.
+    object: usize,
+    chunk: usize,
+    /// The offset of its blocks in the file.
+    offset: u64,
+    /// The offset of its stored bytes in the object.
+    stored_offset: u64,
+}
+
+impl Layout {
+    fn new(stub: Arc<Stub>) -> Layout {
+        let (mut chunks, mut offset) = (Vec::new(), HEADER_BYTES as u64);
+        for (object, entry) in stub.objects.iter().enumerate() {
+            let mut stored_offset = 0;
+            for (chunk, entry) in entry.chunks.iter().enumerate() {
+                chunks.push(Located { object, chunk, offset, stored_offset });
+                offset += u64::from(entry.block_bytes);
+                stored_offset += u64::from(entry.stored_bytes);
+            }
+        }
+        Layout { footer: stub.footer(), stub, chunks }
+    }
+
+    /// The chunk with the byte at `offset`, which must be among the blocks.
+    fn find(&self, offset: u64) -> (Located, &Object, &Chunk) {
+        let at = self.chunks[self.chunks.partition_point(|chunk| chunk.offset <= offset) - 1];
+        let object = &self.stub.objects[at.object];
+        (at, object, &object.chunks[at.chunk])
+    }
+}
+
+impl Store {
+    /// Returns the file that readers use instead of `file`, which was just opened at `path`. This is another one for a stub.
+    pub(in crate::ledger) fn through_stub(
+        &self,
+        path: &Path,
+        file: Arc<dyn VfsFile>,
+    ) -> Result<Arc<dyn VfsFile>> {
+        let view = self.current();
+        let number = path.file_name().and_then(|name| segment_number(name.to_str()?));
+        let Some(number) = number.filter(|number| *number as usize <= view.finished.len()) else {
+            return Ok(file);
+        };
+        let mut header = [0; HEADER_BYTES];
+        match file.read_exact_at(&mut header, 0).reading(path, 0, "") {
+            Ok(()) if self.is_stub_header(number, &header) => {}
+            // The reader of the header reports its damage.
+            Err(error) if error.code() != Code::Corrupt => return Err(error),
+            _ => return Ok(file),
+        }
+        if view.finished[number as usize - 1].get().is_some_and(|known| known.archived.is_none()) {
+            let what =
+                "the segment has moved to the archive since it was read; open the database again";
+            return Err(Error::corrupt(path, 0, what));
+        }
+        let followed = self.stubs.followed.lock().get(&number).cloned();
+        self.archived_file(number, file, followed)
+    }
+
+    /// The archived segment `number`, whose stub is `local`. `stub` replaces the content of this file.
+    pub(super) fn archived_file(
+        &self,
+        number: u32,
+        local: Arc<dyn VfsFile>,
+        stub: Option<Arc<Stub>>,
+    ) -> Result<Arc<dyn VfsFile>> {
+        let (path, mut header) = (self.segment_path(number), [0; HEADER_BYTES]);
+        local.read_exact_at(&mut header, 0).during("read", &path)?;
+        let trailer = match &stub {
+            Some(stub) => stub.outline.trailer,
+            None => Outline::read(&*local, &path)?.trailer,
+        };
+        Ok(Arc::new(ArchivedFile {
+            local,
+            path,
+            header,
+            trailer,
+            archive: self.pool().archive().cloned(),
+            layout: stub.map(Layout::new).map_or_else(OnceLock::new, OnceLock::from),
+            shelf: OnceLock::new(),
+            fetched_end: AtomicU64::new(0),
+        }))
+    }
+}
+
+impl ArchivedFile {
+    fn file_bytes(&self) -> u64 {
+        self.trailer.footer_offset + self.trailer.footer_bytes()
+    }
+
+    fn layout(&self) -> Result<&Layout> {
+        if let Some(layout) = self.layout.get() {
+            return Ok(layout);
+        }
+        let layout = Layout::new(Arc::new(Stub::read(&*self.local, &self.path)?));
+        Ok(self.layout.get_or_init(|| layout))
+    }
+
+    /// Reads up to the end of the header, of a chunk or of the file.
+    fn read_piece(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        if offset < HEADER_BYTES as u64 {
+            return Ok(copy_from(&self.header, offset, buf));
+        }
+        if let Some(at) = offset.checked_sub(self.file_bytes() - TRAILER_BYTES as u64) {
+            return Ok(copy_from(&self.trailer.encode(), at, buf));
+        }
+        let layout = self.layout()?;
+        if let Some(at) = offset.checked_sub(self.trailer.footer_offset) {
+            return Ok(copy_from(&layout.footer, at, buf));
+        }
+        let archive = self.archive.as_ref().ok_or_else(|| {
+            Error::new(Code::Unsupported, format!("{} is archived", self.path.display()))
+        })?;
+        let (at, object, chunk) = layout.find(offset);
+        let blocks = match archive.cache().get(&chunk.hash) {
+            Some(blocks) => blocks,
+            None => archive.noting(self.fetch(archive, &layout.stub.outline, object, at))?,
+        };
+        Ok(copy_from(&blocks, offset - at.offset, buf))
+    }
+
+    /// Fetches the chunk `at` with one request, and returns its blocks. A scan gets the rest of the object too.
+    fn fetch(
+        &self,
+        archive: &Archive,
+        outline: &Outline,
+        object: &Object,
+        at: Located,
+    ) -> Result<Bytes> {
+        let shelf = match self.shelf.get() {
+            Some(shelf) => shelf,
+            None => {
+                let shelf = Shelf::of_stub(archive, outline)?;
+                self.shelf.get_or_init(|| shelf)
+            }
+        };
+        let is_scan = self.fetched_end.load(Ordering::Relaxed) == at.offset;
+        let chunks =
+            &object.chunks[at.chunk..if is_scan { object.chunks.len() } else { at.chunk + 1 }];
+        let sum =
+            |bytes: fn(&Chunk) -> u32| chunks.iter().map(|it| u64::from(bytes(it))).sum::<u64>();
+        let range = at.stored_offset..at.stored_offset + sum(|chunk| chunk.stored_bytes);
+        let (stored, object_bytes) = shelf.read_range(object, range)?;
+        let changed = |offset| Error::corrupt(&shelf.path(object), offset, CHANGED);
+        if object_bytes != object.bytes() {
+            return Err(changed(object_bytes.min(object.bytes())));
+        }
+        let (mut rest, mut wanted) = (&stored[..], None);
+        for chunk in chunks {
+            let Some((stored, later)) = rest.split_at_checked(chunk.stored_bytes as usize) else {
+                break;
+            };
+            // The read that needs a later chunk reports its fault.
+            let Some(blocks) = object.blocks_of(chunk, stored) else { break };
+            archive.cache().insert(chunk.hash, blocks.clone());
+            wanted.get_or_insert(blocks);
+            rest = later;
+        }
+        self.fetched_end.store(at.offset + sum(|chunk| chunk.block_bytes), Ordering::Relaxed);
+        wanted.ok_or_else(|| changed(at.stored_offset))
+    }
+}
+
+impl VfsFile for ArchivedFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buf.len() {
+            match self.read_piece(&mut buf[filled..], offset + filled as u64) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.file_bytes())
+    }
+
+    fn request_end(&self, offset: u64) -> Option<u64> {
+        if offset < HEADER_BYTES as u64 {
+            return Some(HEADER_BYTES as u64);
+        }
+        // Without a layout, the read reports the damage.
+        let layout = (offset < self.trailer.footer_offset).then(|| self.layout().ok()).flatten();
+        Some(layout.map_or(self.file_bytes(), |layout| {
+            let (at, _, chunk) = layout.find(offset);
+            at.offset + u64::from(chunk.block_bytes)
+        }))
+    }
+
+    fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+}

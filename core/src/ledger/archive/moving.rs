@@ -1,0 +1,279 @@
+//! Moves a segment to the archive, and back.
+//!
+//! ```text
+//!   for each object: hash the local blocks ──▶ create it, unless it exists ──▶ read it back ──▶ then the stub replaces the file
+//! ```
+//!
+//! A crash leaves the local file or the stub. The next attempt uses the objects that are there. Readers and the writer continue
+//! all the time. If an erasure reaches the segment meanwhile, the move is given up, and begins again after the erasure.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Destination;
+use super::object::{Block, Facts, Header, Object};
+use super::shelf::{Demand, Listing, Shelf, newest};
+use super::stub::{Outline, Stub, first_kept_hash};
+use crate::disk::Access;
+use crate::disk::header::HEADER_BYTES;
+use crate::error::{Code, Error, Result, Storage};
+use crate::ledger::Ledger;
+use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
+use crate::ledger::format::leaf::Tally;
+use crate::ledger::read::window::{STREAM_BYTES, Window};
+use crate::ledger::store::Store;
+use crate::ledger::view::Segment;
+use crate::proof::{Frontier, Positions};
+use crate::table::cache::Kind;
+
+/// How a segment moves to the archive.
+pub struct Sending<'a> {
+    /// Where it moves.
+    pub to: &'a Destination,
+    /// Whether this ledger creates objects. Otherwise it waits until another replica has created all of them.
+    pub creates: bool,
+    /// Whether objects may lack documents whose erasures this ledger does not have yet.
+    pub awaits_erasures: bool,
+    /// Called between the steps. An error ends the move.
+    pub proceed: &'a dyn Fn() -> Result<()>,
+}
+
+/// A move to the archive in progress.
+struct Move<'a> {
+    store: &'a Store,
+    sending: &'a Sending<'a>,
+    segment: Arc<Segment>,
+    shelf: Shelf,
+    listing: Listing,
+    /// The header of the objects that this move creates.
+    header: Header,
+    window: Window,
+    /// The next block in the file, and the tree before it.
+    offset: u64,
+    tree: Frontier,
+    tally: Tally,
+    /// The leaves with a document in the blocks so far.
+    present: Positions,
+}
+
+impl Ledger {
+    /// Moves the finished segment `number` to the archive. It must be durable, and so must a block after it. Returns false if
+    /// this has to wait for another replica or for an erasure.
+    pub fn send_segment(&self, number: u32, sending: &Sending<'_>) -> Result<bool> {
+        let store = &*self.store;
+        let segment = store.segment(&*store.loaded()?, number as usize - 1)?.clone();
+        let trailer = segment.trailer;
+        if number == 1 {
+            sending.to.place.prepare()?;
+        }
+        let shelf = Shelf::new(sending.to, &trailer);
+        let listing = shelf.list()?;
+        if !sending.creates && !listing.keys().any(|(_, end_seq)| *end_seq == trailer.end_seq) {
+            return Ok(false);
+        }
+        let mut moving = Move {
+            store,
+            sending,
+            shelf,
+            listing,
+            header: store.new_header(number)?,
+            window: store.window(number, STREAM_BYTES)?,
+            offset: HEADER_BYTES as u64,
+            tree: store.frontier(trailer.first_seq)?,
+            tally: Tally { last_time_us: i64::MIN, ..Tally::default() },
+            present: Positions::default(),
+            segment,
+        };
+        match moving.run() {
+            Err(error) if error.code() == Code::Corrupt && !moving.is_unchanged()? => Ok(false),
+            moved => moved,
+        }
+    }
+
+    /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false if no segment
+    /// is archived, or if this has to wait for an erasure.
+    pub fn bring_back(&self, proceed: &dyn Fn() -> Result<()>) -> Result<bool> {
+        let store = &*self.store;
+        let _turn = store.stubs.turn.lock();
+        let view = store.current();
+        let Some(last) = store.last_archived(&view)? else { return Ok(false) };
+        store.bring_back(last.number, store.stub(last.number)?, proceed)
+    }
+}
+
+impl Move<'_> {
+    fn run(&mut self) -> Result<bool> {
+        let (store, trailer) = (self.store, self.segment.trailer);
+        let previous_hash =
+            self.window.head(self.offset, trailer.footer_offset)?.header().previous_hash;
+        let mut objects = Vec::new();
+        while self.offset < trailer.footer_offset {
+            (self.sending.proceed)()?;
+            let (blocks, facts) = self.read_blocks()?;
+            // An erasure looks for objects under this lock, after it has hidden its records. So it misses none.
+            let _turn = store.stubs.turn.lock();
+            if !self.may_continue()? {
+                return Ok(false);
+            }
+            objects.push(self.send(&blocks, &facts)?);
+        }
+        let first = first_kept_hash(trailer.first_seq..trailer.end_seq);
+        let outline = Outline {
+            trailer,
+            previous_hash,
+            tally: self.tally,
+            last_hashes: store.leaf_hashes(first, trailer.end_seq - first)?,
+            place: self.shelf.place.address().to_owned(),
+            shelf: self.shelf.folder.clone(),
+            stored_bytes: 0,
+        };
+        let _turns = (store.stubs.turn.lock(), store.rewriting.lock());
+        (self.sending.proceed)()?;
+        if !self.may_continue()? {
+            return Ok(false);
+        }
+        store.put_stub(self.segment.number, &Stub::new(outline, objects)).map(|()| true)
+    }
+
+    /// Whether the file of the segment is the one with which the move began.
+    fn is_unchanged(&self) -> Result<bool> {
+        let view = self.store.current();
+        let now = self.store.segment(&view, self.segment.number as usize - 1)?;
+        Ok(now.file_id == self.segment.file_id)
+    }
+
+    /// Whether no erasure has reached the blocks so far.
+    fn may_continue(&self) -> Result<bool> {
+        // In this order, because records are shown again after their file was replaced.
+        let mut runs = self.present.runs().iter();
+        Ok(!runs.any(|(first, last)| self.store.hidden.meets(*first, last + 1))
+            && self.is_unchanged()?)
+    }
+
+    /// Reads the blocks of the next object, and compares them with the tree.
+    fn read_blocks(&mut self) -> Result<(Vec<Block>, Facts)> {
+        let (limit, mut raw_bytes) = (self.segment.trailer.footer_offset, 0);
+        let (mut blocks, mut facts) = (Vec::new(), Facts::default());
+        while self.offset < limit && raw_bytes < self.store.object_bytes() {
+            let head = self.window.head(self.offset, limit)?;
+            // This also leaves the whole block in the window, so the bytes that are sent are those that are hashed.
+            let bytes = self.window.get(self.offset, head.block_bytes() as usize)?;
+            let bytes = bytes.map(Bytes::copy_from_slice).unwrap_or_default();
+            let found = self.store.checked(&mut self.window, self.offset, &head, &mut self.tree)?;
+            facts.add(&head, &found);
+            self.tally.add_all(&found.tally);
+            raw_bytes += head.raw_bytes();
+            self.offset += head.block_bytes();
+            blocks.push(Block { head, bytes });
+        }
+        self.present.add(&facts.present);
+        Ok((blocks, facts))
+    }
+
+    /// Makes sure that the archive has an object with these blocks, and returns its entry.
+    fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Object> {
+        let (store, shelf) = (self.store, &self.shelf);
+        let seqs = blocks[0].head.first_seq()..blocks[blocks.len() - 1].head.end_seq();
+        let is_new = newest(&self.listing, &seqs).is_none();
+        if is_new {
+            shelf.create_first(&seqs, store.pack(&self.header, blocks)?)?;
+            // Another replica may have sent it and erased from it since the list was made.
+            self.listing = shelf.list()?;
+        }
+        let mut may_lack = facts.missing.clone();
+        match self.sending.awaits_erasures {
+            true => may_lack = Positions::all(),
+            false => may_lack.add(&store.hidden.all()),
+        }
+        let demand = Demand {
+            seqs,
+            digest: Some(facts.digest()),
+            key: None,
+            due: &facts.erased,
+            may_lack: &may_lack,
+            expected: Some((blocks, facts)),
+        };
+        let object =
+            store.settle_object(shelf, &mut self.listing, &demand).map_err(|error| match error
+                .code()
+            {
+                Code::Corrupt => error.note(
+                    "this node still has its blocks: delete the object, and they are sent again",
+                ),
+                _ => error,
+            })?;
+        if object.key.is_some() != self.header.key.is_some() {
+            let detail = format!(
+                "{} and this node differ in whether they are encrypted; an archive needs the same master keys on all nodes",
+                shelf.path(&object).display()
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        // This replica may have completed an erasure before it had an archive. Then nobody else would delete them.
+        if !self.sending.awaits_erasures {
+            shelf.delete_older(&self.listing, &object)?;
+        }
+        Ok(object)
+    }
+}
+
+impl Store {
+    /// Replaces the stub of segment `number` by the blocks that `stub` names. The caller has the turn.
+    pub(super) fn bring_back(
+        &self,
+        number: u32,
+        stub: Stub,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<bool> {
+        let (trailer, path) = (stub.outline.trailer, self.segment_path(number));
+        let is_hidden = || self.hidden.meets(trailer.first_seq, trailer.end_seq);
+        if is_hidden() {
+            return Ok(false);
+        }
+        let local = self.pool().vfs().open(&path, Access::Read).during("open", &path)?;
+        let file = self.archived_file(number, local, Some(Arc::new(stub)))?;
+        let window = Window::new(file, path, STREAM_BYTES)?;
+        // An erasure or a purge that has passed over the stub must find it again, with the objects.
+        let mut rewriting = None;
+        let replaced = self.replace_finished(number, |temporary| {
+            let segment = self.write_blocks(number, window, trailer, temporary, proceed)?;
+            rewriting = Some(self.rewriting.lock());
+            proceed()?;
+            match is_hidden() {
+                true => Err(Error::new(Code::Conflict, "an erasure has reached the segment")),
+                false => Ok(segment),
+            }
+        });
+        match replaced {
+            Err(error) if error.code() == Code::Conflict => Ok(false),
+            replaced => replaced.map(|()| true),
+        }
+    }
+
+    /// Writes and syncs the blocks of the archived segment in `window` as the file `path`.
+    fn write_blocks(
+        &self,
+        number: u32,
+        mut window: Window,
+        trailer: Trailer,
+        path: &Path,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<Segment> {
+        let file = self.new_file(path, &self.new_segment_header(number)?)?;
+        let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
+        while offset < trailer.footer_offset {
+            proceed()?;
+            let head = window.head(offset, trailer.footer_offset)?;
+            let bytes = window.get(offset, head.block_bytes() as usize)?.unwrap_or_default();
+            file.write_all_at(bytes, offset).during("write", path)?;
+            index.note(IndexEntry { first_seq: head.first_seq(), block: head.id(), offset });
+            offset += head.block_bytes();
+        }
+        let trailer = Trailer { entries: index.len(), ..trailer };
+        let written = file.write_all_at(&index.footer(&trailer), offset);
+        written.and_then(|()| file.sync_data()).during("write", path)?;
+        Ok(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer))
+    }
+}

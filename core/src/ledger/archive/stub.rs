@@ -1,0 +1,286 @@
+//! The file that replaces an archived segment. It has the file header of the segment, and then two equal halves, because one
+//! damaged byte must not cost the whole segment. Each half has the outline, and the list of the objects.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::object::Object;
+use crate::disk::fields::{Field, fields};
+use crate::disk::header::HEADER_BYTES;
+use crate::disk::{Access, VfsFile};
+use crate::error::{Code, Error, Result, Storage};
+use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
+use crate::ledger::format::leaf::Tally;
+use crate::ledger::store::Store;
+use crate::ledger::tree::tiles::HALF_WIDTH;
+use crate::ledger::view::{Segment, View};
+use crate::ledger::write::recover::purge_name;
+use crate::proof::{Hash, Positions};
+use crate::table::cache::Kind;
+
+/// The text of the error for a stub that cannot be read.
+pub(in crate::ledger) const STUB_DAMAGED: &str = "the stub of an archived segment is damaged";
+/// The length and the checksum before each part of a half.
+const PREFIX_BYTES: u64 = 8;
+
+/// What a stub says about its segment as a whole.
+#[derive(Clone, Debug)]
+pub(super) struct Outline {
+    /// The trailer that readers see. Its index has one entry for each chunk.
+    pub trailer: Trailer,
+    /// The hash of the block before the segment.
+    pub previous_hash: Hash,
+    pub tally: Tally,
+    /// The hashes of the leaves from [`first_kept_hash`] on.
+    pub last_hashes: Vec<Hash>,
+    /// The address to which the objects were sent.
+    pub place: String,
+    /// The folder of the objects in this place.
+    pub shelf: String,
+    /// The length of the objects.
+    pub stored_bytes: u64,
+}
+
+/// The content of a stub.
+#[derive(Clone, Debug)]
+pub(super) struct Stub {
+    pub outline: Outline,
+    pub objects: Vec<Object>,
+}
+
+/// What a ledger keeps in memory of an archived segment.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::ledger) struct Summary {
+    /// The length of the stub.
+    pub stub_bytes: u64,
+    /// The length of the objects.
+    pub stored_bytes: u64,
+    /// The time of the last block.
+    pub last_time_us: i64,
+}
+
+fields! {
+    Trailer { footer_offset, entries, first_block, blocks, first_seq, end_seq, head, purged }
+    Tally { records, keys, body_bytes, last_time_us, raw_bytes }
+    Outline { trailer, previous_hash, tally, last_hashes, place, shelf, stored_bytes }
+    Stub { outline, objects }
+}
+
+/// The first leaf of a segment with these leaves whose hash is in the stub. No tile has the root of these leaves before later
+/// ones are added.
+pub(super) fn first_kept_hash(seqs: Range<u64>) -> u64 {
+    (seqs.end - seqs.end % HALF_WIDTH).max(seqs.start)
+}
+
+impl Outline {
+    fn summary(&self, stub_bytes: u64) -> Summary {
+        Summary {
+            stub_bytes,
+            stored_bytes: self.stored_bytes,
+            last_time_us: self.tally.last_time_us,
+        }
+    }
+}
+
+impl Stub {
+    /// The stub of a segment with these objects. It completes the parts of `outline` that follow from them.
+    pub fn new(mut outline: Outline, objects: Vec<Object>) -> Stub {
+        let chunks = || objects.iter().flat_map(|object| &object.chunks);
+        let block_bytes: u64 = chunks().map(|chunk| u64::from(chunk.block_bytes)).sum();
+        outline.trailer.footer_offset = HEADER_BYTES as u64 + block_bytes;
+        outline.trailer.entries = chunks().count() as u64;
+        outline.trailer.purged = objects.iter().all(Object::is_purged);
+        outline.stored_bytes = objects.iter().map(Object::bytes).sum();
+        Stub { outline, objects }
+    }
+
+    /// The footer that readers see.
+    pub fn footer(&self) -> Vec<u8> {
+        let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
+        for chunk in self.objects.iter().flat_map(|object| &object.chunks) {
+            index.add(IndexEntry { first_seq: chunk.first_seq, block: chunk.first_block, offset });
+            offset += u64::from(chunk.block_bytes);
+        }
+        index.footer(&self.outline.trailer)
+    }
+
+    /// The leaves whose documents are in no object.
+    pub fn missing(&self) -> Positions {
+        Positions::from_runs(self.objects.iter().flat_map(|object| object.missing.iter().copied()))
+    }
+
+    /// The leaves of the first chunk that ends at or after `time_us`.
+    pub fn seqs_around(&self, time_us: i64) -> Range<u64> {
+        let chunks = self.objects.iter().flat_map(|object| &object.chunks);
+        let later = chunks.skip_while(|chunk| chunk.last_time_us < time_us);
+        let mut firsts = later.map(|chunk| chunk.first_seq);
+        let end_seq = self.outline.trailer.end_seq;
+        firsts.next().unwrap_or(end_seq)..firsts.next().unwrap_or(end_seq)
+    }
+
+    fn encode(&self, header: &[u8]) -> Vec<u8> {
+        let mut half = Vec::new();
+        put_part(&self.outline, &mut half);
+        put_part(&self.objects, &mut half);
+        [header, &half, &half].concat()
+    }
+
+    /// Reads the stub in `file`.
+    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Stub> {
+        from_either_half(file, path, |offset| Stub::read_half(file, path, offset))
+    }
+
+    fn read_half(file: &dyn VfsFile, path: &Path, mut offset: u64) -> Result<Stub> {
+        let outline = read_part(file, path, &mut offset)?;
+        Ok(Stub { outline, objects: read_part(file, path, &mut offset)? })
+    }
+}
+
+impl Outline {
+    /// Reads only the outline of the stub in `file`.
+    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Outline> {
+        from_either_half(file, path, |mut offset| read_part(file, path, &mut offset))
+    }
+}
+
+fn put_part(value: &impl Field, out: &mut Vec<u8>) {
+    let mut body = Vec::new();
+    value.put(&mut body);
+    (body.len() as u32, crc32c::crc32c(&body)).put(out);
+    out.extend_from_slice(&body);
+}
+
+/// Reads the part at `offset`, and advances `offset` to its end.
+fn read_part<T: Field>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Result<T> {
+    let start = *offset;
+    let damaged = || Error::corrupt(path, start, STUB_DAMAGED);
+    let mut prefix = [0; PREFIX_BYTES as usize];
+    file.read_exact_at(&mut prefix, start).reading(path, start, STUB_DAMAGED)?;
+    let (length, sum) = <(u32, u32)>::take(&mut &prefix[..]).ok_or_else(damaged)?;
+    *offset += PREFIX_BYTES + u64::from(length);
+    if *offset > file.size().during("size", path)? {
+        return Err(damaged());
+    }
+    let mut body = vec![0; length as usize];
+    file.read_exact_at(&mut body, start + PREFIX_BYTES).reading(path, start, STUB_DAMAGED)?;
+    let mut rest = &body[..];
+    let value = (crc32c::crc32c(&body) == sum).then(|| T::take(&mut rest)).flatten();
+    value.filter(|_| rest.is_empty()).ok_or_else(damaged)
+}
+
+/// The offsets of the two halves.
+fn halves(file: &dyn VfsFile, path: &Path) -> Result<[u64; 2]> {
+    let first = HEADER_BYTES as u64;
+    Ok([first, first + file.size().during("size", path)?.saturating_sub(first) / 2])
+}
+
+fn from_either_half<T>(
+    file: &dyn VfsFile,
+    path: &Path,
+    read: impl Fn(u64) -> Result<T>,
+) -> Result<T> {
+    let [first, second] = halves(file, path)?;
+    match read(first) {
+        Err(error) if error.code() == Code::Corrupt => read(second),
+        read => read,
+    }
+}
+
+impl Store {
+    /// The file of segment `number` as it is on disk.
+    fn open_stub(&self, number: u32) -> Result<(Arc<dyn VfsFile>, std::path::PathBuf)> {
+        let path = self.segment_path(number);
+        Ok((self.pool().vfs().open(&path, Access::Read).during("open", &path)?, path))
+    }
+
+    /// The stub of the archived segment `number`.
+    pub(super) fn stub(&self, number: u32) -> Result<Stub> {
+        let (file, path) = self.open_stub(number)?;
+        Stub::read(&*file, &path)
+    }
+
+    /// Its outline.
+    pub(super) fn outline(&self, number: u32) -> Result<Outline> {
+        let (file, path) = self.open_stub(number)?;
+        Outline::read(&*file, &path)
+    }
+
+    /// Its summary.
+    pub(in crate::ledger) fn summary(&self, number: u32) -> Result<Summary> {
+        let (file, path) = self.open_stub(number)?;
+        Ok(Outline::read(&*file, &path)?.summary(file.size().during("size", &path)?))
+    }
+
+    /// Returns `corrupt` unless both halves of the stub of segment `number` are sound, and nothing follows them.
+    pub(in crate::ledger) fn check_stub(&self, number: u32) -> Result<()> {
+        let (file, path) = self.open_stub(number)?;
+        let [first, second] = halves(&*file, &path)?;
+        Stub::read_half(&*file, &path, first)?;
+        let expected =
+            Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
+        match file.size().during("size", &path)? == expected {
+            true => Ok(()),
+            false => Err(Error::corrupt(&path, expected, STUB_DAMAGED)),
+        }
+    }
+
+    /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
+    pub(in crate::ledger) fn mend_stub(&self, number: u32) -> Result<Option<u64>> {
+        let Err(error) = self.check_stub(number) else { return Ok(None) };
+        let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
+            return Err(error);
+        };
+        // The caller may have the lock `rewriting`. No other writer uses a file that it cannot read.
+        self.put_stub(number, &self.stub(number)?)?;
+        Ok(offset)
+    }
+
+    /// Writes and syncs the stub of segment `number` as the file `path`. Returns the segment that it will be.
+    pub(super) fn write_stub(&self, path: &Path, number: u32, stub: &Stub) -> Result<Segment> {
+        let bytes = stub.encode(&self.stub_header(number)?);
+        let write = || self.new_file(path, &bytes)?.sync_data().during("write", path);
+        match (write(), self.pool().archive()) {
+            (Err(error), Some(archive)) if error.code() == Code::StorageFull => {
+                archive.use_spare(&**self.pool().vfs())?;
+                write()?;
+            }
+            (written, _) => written?,
+        }
+        let segment =
+            Segment::new(number, self.cache().new_file_id(Kind::Frames), stub.outline.trailer);
+        Ok(Segment { archived: Some(stub.outline.summary(bytes.len() as u64)), ..segment })
+    }
+
+    /// Replaces the file of the finished segment `number` by `stub`.
+    pub(super) fn put_stub(&self, number: u32, stub: &Stub) -> Result<()> {
+        self.replace_finished(number, |temporary| self.write_stub(temporary, number, stub))
+    }
+
+    /// Replaces the file of the finished segment `number` by the one that `write` has written and synced.
+    pub(super) fn replace_finished(
+        &self,
+        number: u32,
+        write: impl FnOnce(&Path) -> Result<Segment>,
+    ) -> Result<()> {
+        let temporary = self.dir().join(purge_name(number));
+        let segment = write(&temporary).inspect_err(|_| {
+            // If this fails too, the next open removes the file.
+            let _ = self.pool().vfs().unlink(&temporary);
+        })?;
+        let appender = &mut *self.lock();
+        let mut view = View::clone(&self.current());
+        let old = view.finished[number as usize - 1].get().map(|old| old.file_id);
+        let outdated: Vec<u64> = old.into_iter().chain([self.rows_id()]).collect();
+        let _replacing = self.replacing.lock();
+        self.rename_segment(&temporary, number)?;
+        // The old file is gone, so the new view is needed also if this fails.
+        let synced = self.sync_dir(self.dir());
+        appender.dirty.dir |= synced.is_err();
+        view.replace(segment);
+        view.epoch += 1;
+        self.publish(view, appender);
+        self.cache().forget(&outdated);
+        synced
+    }
+}

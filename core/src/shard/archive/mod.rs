@@ -1,0 +1,220 @@
+//! Decides when segments move to the archive and back. `ledger/archive` moves them. Like a compaction, this changes the files
+//! of one replica and not the state of the database, so it needs no log entry.
+//!
+//! A segment moves only if nothing needs it to open the database or to write: its keys are in tables, a restart point is after it,
+//! and its erasure leaves are complete. The leader creates the objects. Each other replica compares them with its own blocks.
+
+mod removal;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::collection::{CollectionId, Status};
+use crate::disk::archive::ArchiveSettings;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicUsize, Ordering};
+use crate::ledger::{Destination, OldestLocal, Sending};
+use crate::shard::Shard;
+use crate::shard::environment::{Environment, Signal};
+use crate::shard::state::View;
+
+use removal::Grace;
+
+/// After this time, a follower creates the objects of a due segment itself. Its leader may have other settings.
+const LEADER_WITHIN_US: u64 = 120_000_000;
+
+/// The work of a shard on its archive.
+#[derive(Debug, Default)]
+pub struct Archiving {
+    /// Wakes the thread when the workers stop.
+    pub(crate) wake: Signal,
+    /// Locked during a round.
+    turn: Mutex<()>,
+    /// Since when rounds fail, in monotonic microseconds, and the last error.
+    problem: Mutex<Option<(u64, String)>>,
+    /// The number of [`Pause`]s.
+    pauses: AtomicUsize,
+    /// Since when a follower waits for objects of each collection, in monotonic microseconds.
+    waiting_us: Mutex<BTreeMap<CollectionId, u64>>,
+    /// The purged collections whose objects are known to have no documents.
+    purged: Mutex<BTreeSet<CollectionId>>,
+    /// The removals that only have to delete older objects.
+    graces: Mutex<BTreeMap<CollectionId, Grace>>,
+}
+
+/// The result of a round, for one collection or for all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Round {
+    /// No segment is due.
+    Idle,
+    /// A segment is due, and waits for other work.
+    Waiting,
+    /// A segment has moved. The next one may be due.
+    Moved,
+}
+
+/// While this exists, no further segment begins to move.
+#[derive(Debug)]
+pub struct Pause<'a>(&'a Archiving);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.pauses.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Archiving {
+    /// Keeps the segments after the next restart point local.
+    pub fn pause(&self) -> Pause<'_> {
+        self.pauses.fetch_add(1, Ordering::AcqRel);
+        Pause(self)
+    }
+}
+
+/// Where the segments of a collection move, if the settings name a place.
+fn destination(env: &Environment, id: CollectionId) -> Option<Destination> {
+    let folder = || env.archive.folder(env.root_id, id);
+    env.archive.own_place().map(|place| Destination { place, folder: folder() })
+}
+
+impl Shard {
+    /// Whether a collection has archived segments. Damage can hide them.
+    pub fn has_archived(&self) -> bool {
+        let state = self.snapshot();
+        state
+            .collections
+            .values()
+            .any(|view| view.core.ledger.archived_end().is_ok_and(|end| end > 0))
+    }
+
+    /// For how many milliseconds the work on the archive has failed, and its last error.
+    pub fn archive_problem(&self) -> Option<(u64, String)> {
+        let (since_us, error) = self.archiving.problem.lock().clone()?;
+        Some((self.env.host.clock.monotonic_us().saturating_sub(since_us) / 1000, error))
+    }
+
+    /// Moves at most one segment of each collection, and completes purges. The error of one collection does not stop the others.
+    /// `proceed` ends the round with an error.
+    pub fn archive_round(&self, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
+        let _turn = self.archiving.turn.lock();
+        self.env.check_healthy()?;
+        let state = self.snapshot();
+        // Each opening reads all of the system collection.
+        let is_closed = |view: &&View| view.core.ledger.position().segment > 1;
+        let others = state.collections.values().filter(|view| view.core.id != state.system);
+        let mut views: Vec<&View> = others.filter(is_closed).collect();
+        views.sort_by_key(|view| view.core.id);
+        let (mut round, mut outcome) = (Round::Idle, Ok(()));
+        for view in views {
+            let proceed = || {
+                proceed()?;
+                let status =
+                    self.current().collections.get(&view.core.id).map(|it| it.descriptor.status);
+                match status == Some(view.descriptor.status) {
+                    true => Ok(()),
+                    false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
+                }
+            };
+            match self.archive_collection(view, &proceed) {
+                Ok(step) => round = round.max(step),
+                Err(error) if error.code() == Code::Closed => return Err(error),
+                // Its files may be gone.
+                Err(_) if proceed().is_err() => round = round.max(Round::Waiting),
+                Err(error) => {
+                    let name = &view.descriptor.name;
+                    outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
+                }
+            }
+        }
+        let mut problem = self.archiving.problem.lock();
+        let since_us = problem.take().map_or_else(|| self.env.host.clock.monotonic_us(), |it| it.0);
+        *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
+        // The other collections must not wait for the pause after a failure.
+        if round == Round::Moved { Ok(round) } else { outcome.map(|()| round) }
+    }
+
+    fn archive_collection(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
+        let (settings, status) = (self.env.archive.settings(), view.descriptor.status);
+        if status == Status::Purged {
+            self.purge_archived(view, proceed)?;
+        }
+        if settings.bring_back && status != Status::Moved {
+            return Ok(match view.core.ledger.bring_back(proceed)? {
+                true => Round::Moved,
+                false if view.core.ledger.archived_end()? > 0 => Round::Waiting,
+                false => Round::Idle,
+            });
+        }
+        let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
+        match destination(&self.env, view.core.id).filter(|_| may_grow && !settings.bring_back) {
+            Some(to) => self.send_due(view, &to, proceed),
+            None => Ok(Round::Idle),
+        }
+    }
+
+    fn send_due(
+        &self,
+        view: &View,
+        to: &Destination,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<Round> {
+        let (env, core) = (&self.env, &view.core);
+        let oldest = match core.ledger.oldest_local()? {
+            Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
+            _ => {
+                self.archiving.waiting_us.lock().remove(&core.id);
+                return Ok(Round::Idle);
+            }
+        };
+        env.archive.keep_spare(&*env.host.vfs)?;
+        // In this order. A copy that begins after the look has a restart point after this segment.
+        if !self.is_released(view, &oldest)? || self.archiving.pauses.load(Ordering::Acquire) > 0 {
+            return Ok(Round::Waiting);
+        }
+        let now_us = env.host.clock.monotonic_us();
+        let since_us = *self.archiving.waiting_us.lock().entry(core.id).or_insert(now_us);
+        let is_late = now_us >= since_us + LEADER_WITHIN_US;
+        let sending = Sending {
+            to,
+            creates: self.leads() || is_late,
+            awaits_erasures: view.descriptor.status == Status::Arriving,
+            proceed,
+        };
+        if !core.ledger.send_segment(oldest.number, &sending)? {
+            return Ok(Round::Waiting);
+        }
+        if !is_late {
+            self.archiving.waiting_us.lock().remove(&core.id);
+        }
+        Ok(Round::Moved)
+    }
+
+    /// Whether the next opening needs nothing of a segment. Otherwise this begins the work that it waits for.
+    fn is_released(&self, view: &View, oldest: &OldestLocal) -> Result<bool> {
+        let core = &view.core;
+        // A restart point covers the watermark, so its last segment is a later one.
+        if core.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
+            let has_keys = core.memtable_since_us.load(Ordering::Relaxed) > 0;
+            if has_keys && core.flushing.lock().units.is_empty() {
+                self.rotate(core.id)?;
+            }
+            return Ok(false);
+        }
+        if core.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
+            return Ok(false);
+        }
+        let removed_seq = self.sealer.lock().removed.get(&core.id).copied().unwrap_or(0);
+        let erasures = core.erasures.load_full();
+        if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
+            self.make_restart_point()?;
+        }
+        Ok(true)
+    }
+}
+
+/// Whether one of the rules moves a segment.
+fn is_due(settings: &ArchiveSettings, oldest: &OldestLocal, now_us: i64) -> Result<bool> {
+    let age_us = u128::try_from(now_us.saturating_sub(oldest.last_time_us)).unwrap_or(0);
+    let is_old = settings.age()?.is_some_and(|age| age_us >= age.as_micros());
+    Ok(is_old || settings.local_mb > 0 && oldest.local_bytes > u64::from(settings.local_mb) << 20)
+}

@@ -1,0 +1,82 @@
+//! Measures what an archive costs durable writes. Two databases take turns: one moves each closed segment to PLACE at once, and
+//! the other has no archive. Each round continues the last one, so the first database is never without work.
+//!
+//! ```console
+//! $ cargo run --release -p blockdb-storage --example archive_writes -- PLACE [THREADS] [SECONDS]
+//! ```
+#![allow(clippy::disallowed_methods, reason = "a benchmark needs the real clock")]
+
+use std::error::Error;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use blockdb::{ArchiveSettings, Options, Value, doc};
+
+const ROUNDS: u64 = 9;
+/// Half of each document cannot be compressed.
+const DOCUMENT_BYTES: usize = 500;
+
+/// Inserts records for `length`, and returns their number per second and the archived bytes.
+fn round(
+    options: &Options,
+    dir: &Path,
+    threads: u64,
+    length: Duration,
+) -> blockdb::Result<(f64, u64)> {
+    let db = options.open(dir)?;
+    let (events, begun) = (db.collection("default"), Instant::now());
+    let before = events.count()?;
+    let random = blockdb::host::Host::real().random;
+    let write = || {
+        while begun.elapsed() < length {
+            let mut value = vec![0; DOCUMENT_BYTES];
+            random.fill(&mut value[..DOCUMENT_BYTES / 2]);
+            events.insert(doc! { "value": Value::Binary(value) })?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let writers: Vec<_> = (0..threads).map(|_| scope.spawn(write)).collect();
+        writers
+            .into_iter()
+            .try_for_each(|writer| -> blockdb::Result<()> { writer.join().expect("no panic") })
+    })?;
+    let rate = (events.count()? - before) as f64 / begun.elapsed().as_secs_f64();
+    let archived = events.describe()?.archive.map_or(0, |archive| archive.bytes);
+    db.close().map(|()| (rate, archived))
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = std::env::args().skip(1);
+    let place = arguments.next().ok_or("name a folder, or s3://bucket/prefix")?;
+    let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
+    let length =
+        Duration::try_from_secs_f64(arguments.next().map_or(Ok(4.0), |word| word.parse())?)?;
+    let settings = ArchiveSettings { place, after: "0s".into(), ..Default::default() };
+    blockdb_storage::reach_archive(&settings)?;
+    let both = [Options::new(), blockdb_storage::options().archive(settings)];
+    let folder = tempfile::tempdir_in(".")?;
+    let (mut ratios, mut sums, mut archived) = (Vec::new(), [0.0; 2], 0);
+    for number in 0..ROUNDS {
+        let mut rates = [0.0; 2];
+        for turn in 0..2 {
+            let side = ((number + turn) % 2) as usize;
+            let (rate, bytes) =
+                round(&both[side], &folder.path().join(side.to_string()), threads, length)?;
+            (rates[side], archived) = (rate, archived.max(bytes));
+            sums[side] += rate / ROUNDS as f64;
+        }
+        ratios.push(rates[1] / rates[0]);
+    }
+    ratios.sort_by(f64::total_cmp);
+    let [low, median, high] = [1, 2, 3].map(|quarter| ratios[(ratios.len() - 1) * quarter / 4]);
+    println!(
+        "{threads} threads: {:.0} durable inserts per second without an archive, {:.0} with it",
+        sums[0], sums[1]
+    );
+    println!(
+        "ratio {median:.2} ({low:.2} to {high:.2}); {} MB were archived",
+        archived / 1_000_000
+    );
+    Ok(())
+}

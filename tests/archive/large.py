@@ -1,0 +1,238 @@
+"""Fills a collection that is five times as large as its disk, while server and bucket are killed.
+
+The bucket is SeaweedFS, an S3 server. The disk is a tmpfs in a mount namespace of this process, so
+it needs that much memory, and Linux. The script then compares answers with the records that it has
+written, runs `verify`, and damages objects:
+
+    unshare --map-root-user --mount --net python3 tests/archive/large.py BLOCKDB WEED FOLDER [GB]
+"""
+
+import base64
+import hashlib
+import http.client
+import json
+import os
+import random
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+SERVER, BUCKET = 7420, 8333
+DOCUMENT_BYTES = 4000
+BATCH = 2000
+PAD = base64.b64encode(random.Random(1).randbytes(8 << 20)).decode()
+
+
+def document(number: int) -> dict[str, Any]:
+    """The record with this number. LZ4 cannot shorten it."""
+    start = number * DOCUMENT_BYTES % (len(PAD) - DOCUMENT_BYTES)
+    pad = PAD[start : start + DOCUMENT_BYTES]
+    return {"id": f"e{number:09}", "day": number // 10_000, "pad": pad}
+
+
+def request(port: int, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
+    """Sends one request. The status is 0 without an answer."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
+    try:
+        connection.request(method, path, body, {"Content-Type": "application/octet-stream"})
+        answer = connection.getresponse()
+        return answer.status, answer.read()
+    except (OSError, http.client.HTTPException):
+        return 0, b""
+    finally:
+        connection.close()
+
+
+def wait_until(what: str, is_true: Callable[[], bool]) -> None:
+    """Waits at most five minutes."""
+    end = time.monotonic() + 300
+    while not is_true():
+        if time.monotonic() > end:
+            sys.exit(f"gave up waiting until {what}")
+        time.sleep(0.2)
+
+
+def expect(is_true: bool, what: object) -> None:
+    """Ends the run unless a claim holds."""
+    if not is_true:
+        sys.exit(f"wrong: {what}")
+
+
+class Process:
+    """A program that is killed and started again."""
+
+    def __init__(self, command: list[str], log: Path, is_up: Callable[[], bool]) -> None:
+        self.command, self.log, self.is_up = command, log, is_up
+        self.start()
+
+    def start(self) -> None:
+        """Starts it, and waits until it answers."""
+        with self.log.open("ab") as log:
+            self.running = subprocess.Popen(self.command, stdout=log, stderr=log)
+        wait_until(f"{self.command[0]} answers", self.is_up)
+
+    def kill(self) -> None:
+        """Ends it with SIGKILL."""
+        self.running.kill()
+        self.running.wait()
+
+
+class Run:
+    """The disk, the two servers, and the steps."""
+
+    def __init__(self, blockdb: str, weed: str, folder: Path, gigabytes: float) -> None:
+        self.blockdb, self.disk = blockdb, folder / "disk"
+        self.count = int(gigabytes * 1e9 / DOCUMENT_BYTES) // BATCH * BATCH
+        self.disk_bytes, self.used_max, self.written = int(gigabytes * 2e8), 0, 0
+        for name in ["disk", "bucket"]:
+            (folder / name).mkdir(parents=True)
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        size = f"size={self.disk_bytes}"
+        subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", self.disk], check=True)
+        rights = {"name": "anonymous", "actions": ["Admin", "Read", "Write", "List"]}
+        keys = [{"accessKey": "any", "secretKey": "any"}]
+        users = {"identities": [rights, {**rights, "name": "any", "credentials": keys}]}
+        (folder / "users.json").write_text(json.dumps(users))
+        os.environ.update(
+            AWS_ACCESS_KEY_ID="any",
+            AWS_SECRET_ACCESS_KEY="any",
+            AWS_ENDPOINT_URL=f"http://127.0.0.1:{BUCKET}",
+            BLOCKDB_ARCHIVE_PLACE="s3://old/shop",
+            BLOCKDB_ARCHIVE_LOCAL_MB=str(self.disk_bytes // 10 >> 20),
+            BLOCKDB_ALERTS_DISK_FREE_BYTES_MIN="1",
+        )
+        flags = ["-ip=127.0.0.1", "-s3", "-volume.max=200", "-master.volumeSizeLimitMB=2000"]
+        self.bucket = Process(
+            [weed, "server", f"-dir={folder}/bucket", f"-s3.config={folder}/users.json", *flags],
+            folder / "bucket.log",
+            lambda: (
+                request(BUCKET, "PUT", "/old")[0] in (200, 409)
+                and request(BUCKET, "PUT", "/old/up", b"up")[0] == 200
+            ),
+        )
+        self.server = Process(
+            [blockdb, "--db", f"{self.disk}/data", "serve"],
+            folder / "server.log",
+            lambda: request(SERVER, "GET", "/health/live")[0] == 200,
+        )
+
+    def command(self, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs a command of `blockdb` on the server."""
+        line = [self.blockdb, "--db", f"http://127.0.0.1:{SERVER}", "-o", "json", *words]
+        return subprocess.run(line, input=text, capture_output=True, text=True, check=False)
+
+    def ok(self, *words: str) -> list[Any]:
+        """The objects that a command prints. It must succeed."""
+        ran = self.command(*words)
+        expect(ran.returncode == 0, (words, ran.stdout[-2000:], ran.stderr))
+        return [json.loads(line) for line in ran.stdout.splitlines()]
+
+    def write(self) -> None:
+        """Writes all records. A batch is repeated after each failure, also on a full disk."""
+        while self.written < self.count:
+            numbers = range(self.written, self.written + BATCH)
+            text = "\n".join(json.dumps(document(number)) for number in numbers)
+            ran = self.command("import", "events", "-", "--on-duplicate", "skip", text=text)
+            if ran.returncode == 0:
+                self.written += BATCH
+            else:
+                time.sleep(0.5)
+            free = os.statvfs(self.disk)
+            self.used_max = max(self.used_max, (free.f_blocks - free.f_bfree) * free.f_frsize)
+
+    def fill(self) -> None:
+        """Kills the server four times while the records are written, and the bucket three times."""
+        self.ok("create", "events", "--key", "id")
+        self.ok("index", "create", "events", "by_day", "day")
+        writer = threading.Thread(target=self.write, daemon=True)
+        writer.start()
+        for step in range(1, 8):
+            self.wait_for(self.count * step // 8)
+            victim = self.server if step % 2 else self.bucket
+            victim.kill()
+            if victim is self.bucket:
+                self.check_outage()
+            victim.start()
+            print(f"{self.written} records; the disk had up to {self.used_max} bytes", flush=True)
+        wait_until("all records are written", lambda: not writer.is_alive())
+
+    def wait_for(self, count: int) -> None:
+        """Waits until so many records are written."""
+        wait_until(f"{count} records are written", lambda: self.written >= count)
+
+    def check_outage(self) -> None:
+        """New records are read, and old ones fail with the name of the bucket."""
+        self.ok("get", "events", document(self.written - 1)["id"])
+        ran = self.command("get", "events", document(self.written // 3)["id"])
+        expect("the archive s3://old/shop is not available" in ran.stderr, ran.stderr)
+
+    def compare(self) -> None:
+        """Compares answers with what was written."""
+        described = self.ok("describe", "events")[0]
+        expect(described["records"] == self.count, described)
+        print(f"{self.count} records; {described['archive']}")
+        times = []
+        for number in random.Random(2).sample(range(self.count), 200):
+            begun = time.monotonic()
+            path = f"/v1/collections/events/records/{document(number)['id']}"
+            status, body = request(SERVER, "GET", path)
+            times.append(time.monotonic() - begun)
+            expect(status == 200 and json.loads(body)["value"] == document(number), number)
+        print(f"a record by key takes {sorted(times)[100] * 1000:.0f} ms (median)")
+        by_key = json.dumps({"$key": document(self.count // 2)["id"]})
+        plan = self.ok("find", "events", by_key, "--explain")[0]["plan"]
+        expect(plan["archive"]["requests"] == 1, plan)
+        found = [record["value"] for record in self.ok("find", "events", '{"day": 1}')]
+        expected = [document(number) for number in range(10_000, 20_000)]
+        expect(sorted(found, key=lambda value: str(value["id"])) == expected, "the day differs")
+        receipt = self.disk.parent / "receipt"
+        self.ok("prove", "events", document(7)["id"], "--out", str(receipt))
+        self.ok("erase", "events", document(8)["id"], "--reason", "asked", "--yes")
+
+    def verify(self, *flags: str) -> subprocess.CompletedProcess[str]:
+        """Verifies the folder of the stopped server."""
+        line = [self.blockdb, "--db", f"{self.disk}/data", "verify", "events", *flags]
+        return subprocess.run(line, capture_output=True, text=True, check=False)
+
+    def damage(self) -> None:
+        """Changes, swaps and deletes the last objects. `verify` must name each of them."""
+        listed = request(BUCKET, "GET", "/old?list-type=2&prefix=shop/&max-keys=10000")[1].decode()
+        names = [part.split("</Key>")[0] for part in listed.split("<Key>")[1:]][-6:-2]
+        changed, one, other, _ = (request(BUCKET, "GET", f"/old/{name}")[1] for name in names)
+        middle = len(changed) // 2
+        changed = changed[:middle] + hashlib.sha256(changed).digest() + changed[middle + 32 :]
+        for name, content in zip(names, [changed, other, one], strict=False):
+            expect(request(BUCKET, "PUT", f"/old/{name}", content)[0] == 200, name)
+        expect(request(BUCKET, "DELETE", f"/old/{names[3]}")[0] == 204, names[3])
+        ran = self.verify()
+        named = [name in ran.stdout + ran.stderr for name in names]
+        expect(ran.returncode == 3 and all(named), (named, ran.stdout[:3000], ran.stderr[:3000]))
+        print("a changed, two swapped and a missing object are named")
+
+
+def main() -> None:
+    """Runs all steps."""
+    blockdb, weed, folder, *rest = sys.argv[1:]
+    run = Run(blockdb, weed, Path(folder).resolve(), float(rest[0]) if rest else 10)
+    try:
+        begun = time.monotonic()
+        run.fill()
+        print(f"written in {time.monotonic() - begun:.0f} s to a disk of {run.disk_bytes} bytes")
+        run.compare()
+        run.server.running.terminate()
+        run.server.running.wait()
+        begun = time.monotonic()
+        ran = run.verify()
+        expect(ran.returncode == 0, (ran.stdout[:3000], ran.stderr[:3000]))
+        print(f"verified clean in {time.monotonic() - begun:.0f} s", flush=True)
+        run.damage()
+    finally:
+        run.server.kill()
+        run.bucket.kill()
+
+
+main()

@@ -1,0 +1,144 @@
+//! Erasures and purges. A copy of the disk is a second replica: it has the same stubs, and shares the objects.
+
+use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
+
+use super::{Site, add, archive, assert_clean, back, create, part, records, text_of};
+use crate::backup::{images, moments};
+
+pub(super) fn erase(db: &Db, key: &str) {
+    db.collection("things").erase(&[key], &EraseOptions::default()).unwrap();
+}
+
+fn twin(site: &Site) -> Site {
+    Site {
+        machine: site.machine.with_disk(site.machine.disk.process_crash_image(), 1),
+        ..site.clone()
+    }
+}
+
+#[test]
+fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
+    for site in [Site::new(1), Site::encrypted(2)] {
+        let db = site.archived(200);
+        let (names, created) = (site.names(), site.stores.held().created);
+        erase(&db, "k17");
+        assert_eq!(site.stores.held().created, created + 1);
+        assert_eq!(site.names().iter().filter(|name| !names.contains(name)).count(), 1);
+        assert_eq!(site.names().len(), names.len());
+        assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
+        assert_eq!(db.collection("things").get("k17").unwrap_err().code(), Code::Erased);
+        db.collection("things").prove("k18").unwrap();
+        assert_clean(&db);
+        db.close().unwrap();
+
+        let db = site.open_with(back());
+        archive(&db);
+        // The objects stay for earlier backups, and erasures still reach them.
+        erase(&db, "k33");
+        assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
+        assert_eq!(records(&db).unwrap().len(), 198);
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
+    let site = Site::new(3);
+    let db = site.archived(80);
+    let before = site.with_own_archive();
+    let all = moments(&site.machine, || erase(&db, "k17"));
+    for (at, machine) in images(&site.machine, all) {
+        // Both generations exist between the upload and the deletion.
+        let left = Site { machine, ..before.with_own_archive() };
+        left.stores.held().objects.extend(site.stores.held().objects.clone());
+        let db = left.open();
+        if db.collection("things").get("k17").is_err() {
+            assert_eq!(left.traces_of(&text_of(17)), [""; 0], "moment {at}");
+        }
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn a_late_replica_takes_an_object_only_when_it_has_the_erasure_that_explains_it() {
+    let first = Site::new(4);
+    let db = first.open();
+    create(&db);
+    add(&db, 0..100);
+    db.close().unwrap();
+    let local = twin(&first);
+    archive(&first.open());
+    let late = twin(&first);
+    erase(&first.open(), "k17");
+
+    let error = local.open().database().archive_due(&mut || {}).unwrap_err();
+    assert!(error.detail().contains("has no erasure of it"), "{error}");
+    let error = late.open().collection("things").get("k18").unwrap_err();
+    assert!(error.detail().contains("was replaced"), "{error}");
+
+    let objects = first.stores.held().objects.clone();
+    let db = local.open();
+    erase(&db, "k17");
+    archive(&db);
+    assert_eq!(part(&db).unwrap().segments, part(&first.open()).unwrap().segments);
+    assert_eq!(first.stores.held().objects, objects, "the other replica's objects are used");
+    assert_eq!(local.traces_of(&text_of(17)), [""; 0]);
+    assert_clean(&db);
+}
+
+#[test]
+fn an_erasure_that_was_interrupted_cleans_the_indexes_after_another_replica_has_replaced_the_object()
+ {
+    let first = Site::new(5);
+    let db = first.archived(100);
+    let all = moments(&first.machine, || erase(&db, "k17"));
+    // The first image with the erasure has it only in the log.
+    let mut sites = all
+        .into_iter()
+        .map(|disk| Site { machine: first.machine.with_disk(disk, 1), ..first.with_own_archive() });
+    let is_erased = |site: &Site| {
+        let found = site.open().collection("things").get("k17");
+        found.is_err_and(|error| error.code() == Code::Erased)
+    };
+    let late = sites.find(is_erased).unwrap();
+    assert_eq!(late.traces_of(&text_of(17)), [""; 0]);
+    assert_clean(&late.open());
+}
+
+#[test]
+fn a_purge_reaches_the_archive_also_after_an_outage() {
+    for is_away in [false, true] {
+        let site = Site::new(6);
+        let db = site.archived(100);
+        site.stores.held().away_from = is_away.then_some(0);
+        assert_eq!(db.drop_collection("things", true).is_err(), is_away);
+        db.close().unwrap();
+        site.reconnect();
+        let db = site.open();
+        assert!(site.names().iter().all(|name| name.ends_with(".purged")), "{:?}", site.names());
+        assert_eq!(site.traces_of("-secret-"), [""; 0]);
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn personal_keys_and_expired_records_leave_the_archive() {
+    let site = Site::new(7);
+    let db = site.open();
+    let options = CollectionOptions::new().block_records(5).personal_keys(true).retain_max_days(1);
+    let things = db.create_collection("things", options).unwrap();
+    let insert = |n| drop(things.insert((text_of(n), doc! { "n": n })).unwrap());
+    (0..60).for_each(insert);
+    site.machine.clock.advance_us(20 * 3_600_000_000);
+    (60..120).for_each(insert);
+    archive(&db);
+    erase(&db, &text_of(70));
+    site.machine.clock.advance_us(6 * 3_600_000_000);
+    db.close().unwrap();
+    let db = site.open();
+    assert_eq!(db.collection("things").count().unwrap(), 59);
+    for n in [0, 31, 59, 70] {
+        assert_eq!(site.traces_of(&text_of(n)), [""; 0]);
+    }
+    assert_clean(&db);
+}

@@ -1,0 +1,284 @@
+//! A collection whose segments are in an archive answers as a local one does. This holds after a crash at any step, and after an
+//! outage at any request. Each changed byte in the archive is found, and an erasure reaches all its objects.
+#![allow(clippy::unwrap_used, reason = "the tests share their steps")]
+
+mod backups;
+mod erasing;
+mod faults;
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use blockdb::disk::archive::memory::MemoryStores;
+use blockdb::disk::simulated::SimDisk;
+use blockdb::proof::VerifierKeys;
+use blockdb::{
+    ArchiveInfo, ArchiveSettings, Code, CollectionOptions, Db, Durability, IndexOptions, Options,
+    Record, Result, VerifyOptions, VerifyReport, check, doc,
+};
+use blockdb_tests::simulation::search::files_with;
+use blockdb_tests::simulation::{FOLDER, Machine, tiny};
+
+const PLACE: &str = "s3://old/shop";
+
+/// A machine, and the archive that it reaches.
+#[derive(Clone)]
+struct Site {
+    machine: Machine,
+    stores: MemoryStores,
+}
+
+/// Settings with which each closed segment is due.
+fn at_once() -> ArchiveSettings {
+    ArchiveSettings { place: PLACE.into(), after: "0s".into(), ..Default::default() }
+}
+
+fn back() -> ArchiveSettings {
+    ArchiveSettings { bring_back: true, ..at_once() }
+}
+
+impl Site {
+    fn new(seed: u64) -> Site {
+        Site {
+            machine: Machine::new(tiny(), Durability::Sync, seed),
+            stores: MemoryStores::default(),
+        }
+    }
+
+    fn encrypted(seed: u64) -> Site {
+        let site = Site::new(seed);
+        Site { machine: Machine { masters: vec![1], ..site.machine }, ..site }
+    }
+
+    /// Options without settings for an archive.
+    fn options(&self) -> Options {
+        self.machine.options().archive_stores(Arc::new(self.stores.clone()))
+    }
+
+    fn open_with(&self, settings: ArchiveSettings) -> Db {
+        self.options().archive(settings).open(FOLDER).unwrap()
+    }
+
+    fn open(&self) -> Db {
+        self.open_with(at_once())
+    }
+
+    /// Creates `things` with `count` records, of which all but the last ones are archived.
+    fn archived(&self, count: i64) -> Db {
+        let db = self.open();
+        create(&db);
+        add(&db, 0..count);
+        archive(&db);
+        db
+    }
+
+    /// The same machine with a copy of the archive as it is now.
+    fn with_own_archive(&self) -> Site {
+        let stores = MemoryStores::default();
+        stores.held().objects = self.stores.held().objects.clone();
+        Site { stores, ..self.clone() }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.stores.held().objects.keys().cloned().collect()
+    }
+
+    fn requests(&self) -> u64 {
+        self.stores.held().requests
+    }
+
+    /// Ends an outage, and lets the time pass in which the database does not ask again.
+    fn reconnect(&self) {
+        self.stores.held().away_from = None;
+        self.machine.clock.advance_us(10_000_000);
+    }
+
+    /// The objects and local files that contain `text`.
+    fn traces_of(&self, text: &str) -> Vec<String> {
+        let objects = SimDisk::new();
+        for (name, bytes) in &self.stores.held().objects {
+            objects.write_file(name.replace('/', "_"), bytes);
+        }
+        let found = [&objects, &self.machine.disk].map(|disk| files_with(disk, text)).concat();
+        found.iter().map(|path| path.display().to_string()).collect()
+    }
+}
+
+fn create(db: &Db) {
+    let options = CollectionOptions::new().revisions(true).block_records(5);
+    let things = db.create_collection("things", options).unwrap();
+    things.create_index("by_text", &["text"], IndexOptions::default()).unwrap();
+}
+
+fn text_of(n: i64) -> String {
+    format!("{n}-secret-{n}.")
+}
+
+/// Adds records. Every tenth is a revision of an early key.
+fn add(db: &Db, numbers: Range<i64>) {
+    for n in numbers {
+        let key = format!("k{}", if n % 10 == 9 { n / 100 } else { n });
+        db.collection("things").put(&key, doc! { "n": n, "text": text_of(n) }, None).unwrap();
+    }
+}
+
+fn archive(db: &Db) {
+    db.database().archive_due(&mut || {}).unwrap();
+}
+
+fn part(db: &Db) -> Option<ArchiveInfo> {
+    db.collection("things").describe().unwrap().archive
+}
+
+fn records(db: &Db) -> Result<Vec<Record>> {
+    db.collection("things").changes(None, None)?.collect()
+}
+
+fn verify(db: &Db) -> Result<VerifyReport> {
+    db.verify(&VerifyOptions::default(), &|_, _| {})
+}
+
+#[track_caller]
+fn assert_clean(db: &Db) {
+    let report = verify(db).unwrap();
+    assert!(report.is_clean(), "{:?}", report.faults);
+}
+
+/// The results of many kinds of reads.
+fn answers(db: &Db) -> Vec<Vec<Record>> {
+    let (things, all) = (db.collection("things"), records(db).unwrap());
+    let find = |filter| things.find(filter).unwrap().sort("n").unwrap().all().unwrap();
+    let mut answers = vec![
+        things.scan(..).all().unwrap(),
+        things.history("k1").unwrap(),
+        things.get("k17").unwrap().into_iter().collect(),
+        find(doc! { "text": text_of(33) }),
+        find(doc! { "n": doc! { "$gte": 20, "$lt": 70 } }),
+    ];
+    for record in all.iter().step_by(23) {
+        answers.push(find(doc! { "$time": doc! { "$gt": record.time }, "n": doc! { "$lt": 150 } }));
+    }
+    answers.push(all);
+    answers
+}
+
+#[test]
+fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
+    for site in [Site::new(1), Site::encrypted(2)] {
+        let db = site.options().open(FOLDER).unwrap();
+        create(&db);
+        add(&db, 0..300);
+        db.settle().unwrap();
+        let (before, local) = (answers(&db), db.collection("things").stats().unwrap().ledger_bytes);
+        assert_eq!(part(&db), None);
+        db.close().unwrap();
+
+        let db = site.open();
+        archive(&db);
+        let archived = part(&db).unwrap();
+        assert!(archived.segments >= 10 && archived.size > 300, "{archived:?}");
+        assert!(archived.bytes > local / 2 && archived.place == PLACE, "{archived:?}");
+        assert_eq!(answers(&db), before);
+        db.close().unwrap();
+
+        // The stubs name the place, so reading needs no settings.
+        let db = site.options().open(FOLDER).unwrap();
+        assert_eq!(answers(&db), before);
+        assert_clean(&db);
+        let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
+        for n in (0..300).filter(|n| n % 10 != 9).step_by(7) {
+            check(&db.collection("things").prove(&format!("k{n}")).unwrap(), &keys).unwrap();
+        }
+        let is_plain = site.machine.masters.is_empty();
+        assert_eq!(!site.traces_of(&text_of(17)).is_empty(), is_plain);
+        db.close().unwrap();
+
+        let db = site.open_with(back());
+        archive(&db);
+        assert_eq!(part(&db), None);
+        site.stores.held().objects.clear();
+        assert_eq!(answers(&db), before);
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn a_record_costs_one_request_and_explain_counts_it() {
+    let site = Site::new(3);
+    site.archived(300).close().unwrap();
+    for n in (10..200).filter(|n| n % 10 != 9).step_by(11) {
+        let (db, before) = (site.open(), site.requests());
+        db.collection("things").get(&format!("k{n}")).unwrap().unwrap();
+        assert_eq!(site.requests() - before, 1, "record {n}");
+    }
+    let db = site.open();
+    let plan =
+        db.collection("things").find(doc! { "text": text_of(33) }).unwrap().explain().unwrap().plan;
+    assert_eq!(plan["archive"]["requests"], 1, "{plan}");
+    assert_eq!(plan["archive"]["size"], part(&db).unwrap().size);
+}
+
+#[test]
+fn each_rule_moves_only_the_segments_that_are_due() {
+    let site = Site::new(4);
+    let db = site.open_with(ArchiveSettings { after: "1h".into(), ..at_once() });
+    create(&db);
+    add(&db, 0..100);
+    archive(&db);
+    assert_eq!(part(&db), None);
+    let old = db.collection("things").describe().unwrap().size;
+    site.machine.clock.advance_us(3_700_000_000);
+    add(&db, 100..200);
+    archive(&db);
+    assert!((old / 2..=old).contains(&part(&db).unwrap().size));
+    db.close().unwrap();
+
+    let db = site.open_with(ArchiveSettings { after: String::new(), local_mb: 1, ..at_once() });
+    let (things, mut dice) = (db.collection("things"), blockdb::host::simulated::Dice::new(4));
+    for n in 0..80 {
+        let noise: String = (0..1500).map(|_| format!("{:016x}", dice.bits())).collect();
+        things.put(&format!("large{n}"), doc! { "noise": noise }, None).unwrap();
+    }
+    archive(&db);
+    let local_bytes = part(&db).unwrap().local_bytes;
+    assert!((800 << 10..1100 << 10).contains(&local_bytes), "{local_bytes}");
+}
+
+#[test]
+fn the_file_in_the_folder_names_the_archive_and_objects_can_move_to_another_place() {
+    let site = Site::new(5);
+    site.options().open(FOLDER).unwrap().close().unwrap();
+    at_once().store(&site.machine.disk, Path::new(FOLDER)).unwrap();
+    let db = site.options().open(FOLDER).unwrap();
+    create(&db);
+    add(&db, 0..100);
+    archive(&db);
+    let before = records(&db).unwrap();
+    assert!(!verify(&db).unwrap().not_checked.concat().contains("archive"));
+    db.close().unwrap();
+
+    let db = site.machine.open().unwrap();
+    assert!(db.recovery().unwrap().warnings.concat().contains(PLACE));
+    assert!(records(&db).unwrap_err().detail().contains("cannot open archives"));
+    db.close().unwrap();
+
+    let elsewhere = || ArchiveSettings { place: "s3://new".into(), ..at_once() };
+    assert_eq!(records(&site.open_with(elsewhere())).unwrap(), before);
+    let objects = std::mem::take(&mut site.stores.held().objects).into_iter();
+    site.stores.held().objects =
+        objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
+    assert_eq!(records(&site.open_with(elsewhere())).unwrap(), before);
+}
+
+#[test]
+fn a_database_with_a_plain_archive_is_not_encrypted() {
+    let site = Site::new(6);
+    site.archived(100).close().unwrap();
+    let site = Site { machine: Machine { masters: vec![1], ..site.machine }, ..site };
+    assert_eq!(site.open().encrypt().unwrap_err().code(), Code::PreconditionFailed);
+    let db = site.open_with(back());
+    archive(&db);
+    assert!(db.encrypt().unwrap().is_encrypted);
+    assert_clean(&db);
+}
