@@ -122,7 +122,7 @@ class Run:
 
     def command(self, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a command of `blockdb` on the server."""
-        line = [self.blockdb, "--db", f"http://127.0.0.1:{SERVER}", "-o", "json", *words]
+        line = [self.blockdb, "--db", f"http://127.0.0.1:{SERVER}", "--output", "json", *words]
         return subprocess.run(line, input=text, capture_output=True, text=True, check=False)
 
     def ok(self, *words: str) -> list[Any]:
@@ -136,7 +136,7 @@ class Run:
         while self.written < self.count:
             numbers = range(self.written, self.written + BATCH)
             text = "\n".join(json.dumps(document(number)) for number in numbers)
-            ran = self.command("import", "events", "-", "--on-duplicate", "skip", text=text)
+            ran = self.command("import", "events", "-", "--on-existing", "skip", text=text)
             if ran.returncode == 0:
                 self.written += BATCH
             else:
@@ -146,7 +146,7 @@ class Run:
 
     def fill(self) -> None:
         """Kills the server four times while the records are written, and the bucket three times."""
-        self.ok("create", "events", "--key", "id")
+        self.ok("create", "events", "--key-field", "id")
         self.ok("index", "create", "events", "by_day", "day")
         writer = threading.Thread(target=self.write, daemon=True)
         writer.start()
@@ -181,12 +181,12 @@ class Run:
             path = f"/v1/collections/events/records/{document(number)['id']}"
             status, body = request(SERVER, "GET", path)
             times.append(time.monotonic() - begun)
-            expect(status == 200 and json.loads(body)["value"] == document(number), number)
+            expect(status == 200 and json.loads(body)["document"] == document(number), number)
         print(f"a record by key takes {sorted(times)[100] * 1000:.0f} ms (median)")
         by_key = json.dumps({"$key": document(self.count // 2)["id"]})
         plan = self.ok("find", "events", by_key, "--explain")[0]["plan"]
         expect(plan["archive"]["requests"] == 1, plan)
-        found = [record["value"] for record in self.ok("find", "events", '{"day": 1}')]
+        found = [record["document"] for record in self.ok("find", "events", '{"day": 1}')]
         expected = [document(number) for number in range(10_000, 20_000)]
         expect(sorted(found, key=lambda value: str(value["id"])) == expected, "the day differs")
         receipt = self.disk.parent / "receipt"

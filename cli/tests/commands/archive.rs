@@ -8,7 +8,7 @@ fn segments_move_to_a_folder_and_back() {
     let line = |n: u32| format!("{{\"id\":\"e{n}\",\"pad\":\"{}\"}}\n", "x".repeat(200_000));
     shell.write("events.jsonl", (0..100).map(line).collect::<String>());
     shell.ok(
-        "blockdb create events --key id --block-records 2 && blockdb import events events.jsonl",
+        "blockdb create events --key-field id --block-records 2 && blockdb import events events.jsonl",
     );
     for (flags, cause) in [
         ("--to old", "set --after"),

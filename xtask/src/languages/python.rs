@@ -148,11 +148,18 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
     install(&python, &wheel(&python)?)?;
     let settings = word(&source().join("pyproject.toml"));
     let parts = ["src/blockdb", "tests", "examples"].map(|part| word(&source().join(part)));
+    let scripts = [settings.clone(), word(&source().join("../tests/archive"))];
     Ok(vec![
         module("python ruff", &python, "ruff").arg("check").arg(word(&source())),
         module("python format", &python, "ruff")
             .args(words(["format", "--check"]))
             .arg(word(&source())),
+        module("scripts ruff", &python, "ruff")
+            .args(words(["check", "--config"]))
+            .args(scripts.clone()),
+        module("scripts format", &python, "ruff")
+            .args(words(["format", "--check", "--config"]))
+            .args(scripts),
         module("python mypy", &python, "mypy")
             .args(["--config-file".to_owned(), settings.clone()])
             .args(parts),

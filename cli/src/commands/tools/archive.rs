@@ -86,7 +86,7 @@ impl Archive {
                 let text = "another process has the database open; the settings apply when it opens it again";
                 note(cli.output, text);
             }
-            let collections = db.collections()?.into_iter();
+            let collections = db.collections("")?.into_iter();
             let row = |it: blockdb::CollectionInfo| Some(Archived { archive: it.archive?, collection: it.name });
             Ok(collections.filter_map(row).collect::<Vec<_>>())
         })?;
