@@ -20,7 +20,7 @@ use crate::disk::found::{found, remove_found};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::host::{Clock, Host, Random};
+use crate::host::{Clock, Host, Random, quick};
 
 pub(crate) use cache::ChunkCache;
 pub use place::{Place, Traffic};
@@ -156,7 +156,9 @@ impl Archive {
 
     /// Notes the result of a read. If the archive did not answer, background work rests.
     pub(crate) fn noting<T>(&self, result: Result<T>) -> Result<T> {
-        if result.as_ref().is_err_and(|error| error.code() == Code::Unavailable) {
+        let is_away = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
+        // A thread that must not wait has not asked.
+        if is_away && !quick::has_failed() {
             self.rest_us.store(self.clock.monotonic_us() + REST_US, Ordering::Release);
         }
         result

@@ -43,9 +43,13 @@ impl Faults {
             let faults = self.faults.iter().filter(|fault| fault.collection.as_ref() == Some(name));
             let damaged = self.damages.iter().filter(|damage| !damage.is_repaired);
             // A pass does not read the rendered files.
-            let is_read = |file: &&PathBuf| {
+            let is_local = |file: &Path| {
                 file.starts_with(dir) && file.extension().is_none_or(|ending| ending != "toml")
             };
+            // The names of archived objects have the id of their collection as one part.
+            let id = dir.file_name().and_then(|name| name.to_str()?.strip_prefix("col_"));
+            let is_read =
+                |file: &&PathBuf| is_local(file) || file.iter().any(|part| part.to_str() == id);
             let damaged = damaged.map(|damage| &damage.file).filter(is_read);
             let files = faults.map(|fault| &fault.file).chain(damaged).cloned().collect();
             self.unconfirmed.insert(dir.clone(), files);

@@ -22,7 +22,7 @@ fn writes_and_new_records_work_while_the_archive_is_away() {
     things.prove("k205").unwrap();
     things.stats().unwrap();
     let newer =
-        things.find(doc! { "$time": doc! { "$gt": since.time } }).unwrap().all_revisions(true);
+        things.find(doc! { "$time": doc! { "$gt": since.timestamp } }).unwrap().all_revisions(true);
     assert_eq!(newer.all().unwrap().len(), 100);
     let options = IndexOptions { background: true, ..IndexOptions::default() };
     things.create_index("by_n", &["n"], options).unwrap();

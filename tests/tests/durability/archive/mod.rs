@@ -157,7 +157,9 @@ fn answers(db: &Db) -> Vec<Vec<Record>> {
         find(doc! { "n": doc! { "$gte": 20, "$lt": 70 } }),
     ];
     for record in all.iter().step_by(23) {
-        answers.push(find(doc! { "$time": doc! { "$gt": record.time }, "n": doc! { "$lt": 150 } }));
+        answers.push(find(
+            doc! { "$time": doc! { "$gt": record.timestamp }, "n": doc! { "$lt": 150 } },
+        ));
     }
     answers.push(all);
     answers
