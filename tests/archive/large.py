@@ -13,6 +13,7 @@ import http.client
 import json
 import os
 import random
+import signal
 import subprocess
 import sys
 import threading
@@ -45,6 +46,11 @@ def request(port: int, method: str, path: str, body: bytes = b"") -> tuple[int, 
         return 0, b""
     finally:
         connection.close()
+
+
+def get(number: int) -> tuple[int, bytes]:
+    """Reads a record from the server."""
+    return request(SERVER, "GET", f"/v1/collections/events/records/{document(number)['id']}")
 
 
 def wait_until(what: str, is_true: Callable[[], bool]) -> None:
@@ -166,9 +172,12 @@ class Run:
 
     def check_outage(self) -> None:
         """New records are read, and old ones fail with the name of the bucket."""
-        self.ok("get", "events", document(self.written - 1)["id"])
-        ran = self.command("get", "events", document(self.written // 3)["id"])
-        expect("the archive s3://old/shop is not available" in ran.stderr, ran.stderr)
+        expect(get(self.written - 1)[0] == 200, "the newest record is not read")
+        # Some of them can be in the cache.
+        answers = [get(self.written * part // 20) for part in range(10)]
+        failed = [body for status, body in answers if status != 200]
+        named = [b"the archive s3://old/shop is not available" in body for body in failed]
+        expect(bool(named) and all(named), failed)
 
     def compare(self) -> None:
         """Compares answers with what was written."""
@@ -178,8 +187,7 @@ class Run:
         times = []
         for number in random.Random(2).sample(range(self.count), 200):
             begun = time.monotonic()
-            path = f"/v1/collections/events/records/{document(number)['id']}"
-            status, body = request(SERVER, "GET", path)
+            status, body = get(number)
             times.append(time.monotonic() - begun)
             expect(status == 200 and json.loads(body)["document"] == document(number), number)
         print(f"a record by key takes {sorted(times)[100] * 1000:.0f} ms (median)")
@@ -193,9 +201,9 @@ class Run:
         self.ok("prove", "events", document(7)["id"], "--out", str(receipt))
         self.ok("erase", "events", document(8)["id"], "--reason", "asked", "--yes")
 
-    def verify(self, *flags: str) -> subprocess.CompletedProcess[str]:
+    def verify(self) -> subprocess.CompletedProcess[str]:
         """Verifies the folder of the stopped server."""
-        line = [self.blockdb, "--db", f"{self.disk}/data", "verify", "events", *flags]
+        line = [self.blockdb, "--db", f"{self.disk}/data", "verify", "events"]
         return subprocess.run(line, capture_output=True, text=True, check=False)
 
     def damage(self) -> None:
@@ -217,6 +225,7 @@ class Run:
 def main() -> None:
     """Runs all steps."""
     blockdb, weed, folder, *rest = sys.argv[1:]
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))
     run = Run(blockdb, weed, Path(folder).resolve(), float(rest[0]) if rest else 10)
     try:
         begun = time.monotonic()

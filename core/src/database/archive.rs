@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,11 +11,14 @@ use crate::database::{Database, Options};
 use crate::disk::archive::{Archive, ArchiveSettings, SETTINGS_FILE, Stores};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
+use crate::host::Background;
 use crate::shard::archive::Round;
 use crate::shard::state::View;
 
 /// Limit of the rounds in a row in which a due segment only waits for other work.
-const WAITS_MAX: usize = 8;
+const WAITS_MAX: usize = 240;
+/// The longest wait between two such rounds.
+const WAIT: Duration = Duration::from_millis(250);
 
 /// The part of a collection that is in an archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -114,19 +118,27 @@ impl Database {
     /// in the background. `progress` is called after each segment.
     pub fn archive_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
         self.check_writable()?;
-        let mut waits = 0;
+        let (shard, mut waits) = (&self.shard, 0);
+        shard.write_blocks()?;
         loop {
-            match self.shard.archive_round(&|| self.check_open())? {
+            let seen = shard.env.progress.seen();
+            match shard.archive_round(&|| self.check_open())? {
                 Round::Idle => return Ok(()),
                 Round::Moved => {
                     waits = 0;
                     progress();
                 }
-                // A segment stays until a key after it is in a table. The next write makes this possible.
-                Round::Waiting if waits == WAITS_MAX => return Ok(()),
+                Round::Waiting if waits == WAITS_MAX => {
+                    let detail = "a due segment still waits for a flush or an erasure; `blockdb verify` names waiting erasures";
+                    return Err(Error::new(Code::Timeout, detail));
+                }
                 Round::Waiting => {
                     waits += 1;
-                    self.shard.settle()?;
+                    shard.hurry_removals();
+                    match shard.env.host.background {
+                        Background::Manual => shard.run_background()?,
+                        Background::Threads => shard.env.progress.wait(seen, Some(WAIT)),
+                    }
                 }
             }
         }

@@ -168,7 +168,10 @@ impl Shard {
         };
         env.archive.keep_spare(&*env.host.vfs)?;
         // In this order. A copy that begins after the look has a restart point after this segment.
-        if !self.is_released(view, &oldest)? || self.archiving.pauses.load(Ordering::Acquire) > 0 {
+        if let Some(round) = self.release(view, &oldest)? {
+            return Ok(round);
+        }
+        if self.archiving.pauses.load(Ordering::Acquire) > 0 {
             return Ok(Round::Waiting);
         }
         let now_us = env.host.clock.monotonic_us();
@@ -189,26 +192,28 @@ impl Shard {
         Ok(Round::Moved)
     }
 
-    /// Whether the next opening needs nothing of a segment. Otherwise this begins the work that it waits for.
-    fn is_released(&self, view: &View, oldest: &OldestLocal) -> Result<bool> {
+    /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not true yet.
+    fn release(&self, view: &View, oldest: &OldestLocal) -> Result<Option<Round>> {
         let core = &view.core;
+        let is_flushing = !core.flushing.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
         if core.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
             let has_keys = core.memtable_since_us.load(Ordering::Relaxed) > 0;
-            if has_keys && core.flushing.lock().units.is_empty() {
+            if has_keys && !is_flushing {
                 self.rotate(core.id)?;
             }
-            return Ok(false);
+            // Without keys, the watermark stays until the next record.
+            return Ok(Some(if has_keys || is_flushing { Round::Waiting } else { Round::Idle }));
         }
         if core.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
-            return Ok(false);
+            return Ok(Some(Round::Waiting));
         }
         let removed_seq = self.sealer.lock().removed.get(&core.id).copied().unwrap_or(0);
         let erasures = core.erasures.load_full();
         if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
             self.make_restart_point()?;
         }
-        Ok(true)
+        Ok(None)
     }
 }
 

@@ -6,7 +6,9 @@ use super::{Site, add, archive, assert_clean, back, create, part, records, text_
 use crate::backup::{images, moments};
 
 pub(super) fn erase(db: &Db, key: &str) {
-    db.collection("things").erase(&[key], &EraseOptions::default()).unwrap();
+    db.collection("things")
+        .erase(&[key], &EraseOptions { reason: "asked".into(), ..Default::default() })
+        .unwrap();
 }
 
 fn twin(site: &Site) -> Site {
@@ -125,7 +127,8 @@ fn a_purge_reaches_the_archive_also_after_an_outage() {
 fn personal_keys_and_expired_records_leave_the_archive() {
     let site = Site::new(7);
     let db = site.open();
-    let options = CollectionOptions::new().block_records(5).personal_keys(true).retain_max_days(1);
+    let options =
+        CollectionOptions::new().block_records(5).personal_keys(true).set("retain_max_days", 1);
     let things = db.create_collection("things", options).unwrap();
     let insert = |n| drop(things.insert((text_of(n), doc! { "n": n })).unwrap());
     (0..60).for_each(insert);

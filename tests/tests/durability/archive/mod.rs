@@ -18,7 +18,7 @@ use blockdb::{
     Record, Result, VerifyOptions, VerifyReport, check, doc,
 };
 use blockdb_tests::simulation::search::files_with;
-use blockdb_tests::simulation::{FOLDER, Machine, tiny};
+use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
 
 const PLACE: &str = "s3://old/shop";
 
@@ -53,7 +53,11 @@ impl Site {
 
     /// Options without settings for an archive.
     fn options(&self) -> Options {
-        self.machine.options().archive_stores(Arc::new(self.stores.clone()))
+        // With the same seed, a new collection would get the id of the database.
+        let seed = mixed(self.machine.seed, self.machine.disk.ops());
+        Machine { seed, ..self.machine.clone() }
+            .options()
+            .archive_stores(Arc::new(self.stores.clone()))
     }
 
     fn open_with(&self, settings: ArchiveSettings) -> Db {
@@ -154,12 +158,10 @@ fn answers(db: &Db) -> Vec<Vec<Record>> {
         things.history("k1").unwrap(),
         things.get("k17").unwrap().into_iter().collect(),
         find(doc! { "text": text_of(33) }),
-        find(doc! { "n": doc! { "$gte": 20, "$lt": 70 } }),
+        find(doc! { "n": { "$gte": 20, "$lt": 70 } }),
     ];
     for record in all.iter().step_by(23) {
-        answers.push(find(
-            doc! { "$time": doc! { "$gt": record.timestamp }, "n": doc! { "$lt": 150 } },
-        ));
+        answers.push(find(doc! { "$time": { "$gt": record.timestamp }, "n": { "$lt": 150 } }));
     }
     answers.push(all);
     answers

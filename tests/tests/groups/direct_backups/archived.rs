@@ -41,7 +41,7 @@ fn the_bucket_has_references_to_the_segments_that_are_archived_and_copies_of_the
     assert!(stores.held().requests <= requests + 1, "only the end of the last backup is compared");
     assert!(is_restored(&db));
 
-    things.erase(&["k17"], &EraseOptions::default()).unwrap();
+    things.erase(&["k17"], &EraseOptions { reason: "asked".into(), ..Default::default() }).unwrap();
     assert!(is_restored(&db), "before the next backup");
     back_up(&db);
     assert!(is_restored(&db));
