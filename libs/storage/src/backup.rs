@@ -186,13 +186,8 @@ pub struct Source<'a> {
     pub time_us: i64,
 }
 
-/// Stores the backup in a folder as the next one. Returns its number.
-pub async fn store(place: &Place, source: Source<'_>) -> Result<u64> {
-    store_without(place, source, &[]).await
-}
-
-/// [`store`] for a folder whose newest state `lacks` these groups.
-pub async fn store_without(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u64> {
+/// Stores the backup in a folder as the next one. Its newest state `lacks` these groups. Returns its number.
+pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u64> {
     let Source { folder, sums, copy, database, incarnation, time_us } = source;
     let (last, files_before) = match newest_of(place, database).await? {
         None => (0, Vec::new()),

@@ -221,7 +221,9 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
     let time_us = times[1].micros();
     let source =
         Source { folder: &folder, sums, copy: "c", database: "d", incarnation: 1, time_us };
-    backup::store(&Place::open("s3://plain/shop", &moto.options).unwrap(), source).await.unwrap();
+    backup::store(&Place::open("s3://plain/shop", &moto.options).unwrap(), source, &[])
+        .await
+        .unwrap();
 
     // The parent folder is missing, and the caller's thread belongs to a runtime.
     let parent = dir.path().join("restored");

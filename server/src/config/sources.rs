@@ -116,31 +116,34 @@ fn overlay(config: &mut Config, variable: &str, text: &str) -> Result<()> {
         return Ok(());
     };
     let refuse = |why: String| Error::invalid(format!("the variable {variable} {why}"));
-    let mut whole = Table::try_from(&*config).expect("every setting has a form in TOML");
-    let known = whole[section].as_table_mut().and_then(|settings| settings.get_mut(&name));
-    let value = known.ok_or_else(|| refuse("is not a setting; see --print-config".to_owned()))?;
-    let given = match value {
-        Value::Integer(_) => text.parse().ok().map(Value::Integer),
-        Value::Float(_) => text.parse().ok().map(Value::Float),
+    let whole = Table::try_from(&*config).expect("every setting has a form in TOML");
+    let known = whole[section].get(&name);
+    let known = known.ok_or_else(|| refuse("is not a setting; see --print-config".to_owned()))?;
+    let with = |value: Value| -> Result<Config> {
+        let mut whole = whole.clone();
+        whole[section][name.as_str()] = value;
+        whole.try_into().map_err(|error: toml::de::Error| {
+            refuse(format!("is invalid: {}", error.message().replace('\n', " ")))
+        })
+    };
+    let not_a_number = || refuse(format!("must be a number, found {text:?}"));
+    let integer = |text: &str| text.parse().map(Value::Integer).map_err(|_| not_a_number());
+    let items = || text.split(',').map(str::trim).filter(|each| !each.is_empty());
+    let given = match known {
+        Value::Integer(_) => integer(text)?,
+        Value::Float(_) => Value::Float(text.parse().map_err(|_| not_a_number())?),
         Value::Boolean(_) => match text.parse() {
-            Ok(flag) => Some(Value::Boolean(flag)),
+            Ok(flag) => Value::Boolean(flag),
             Err(_) => return Err(refuse(format!("must be true or false, found {text:?}"))),
         },
-        Value::Array(_) => {
-            let each = text.split(',').map(str::trim).filter(|each| !each.is_empty());
-            // An empty list does not show the type of its items. Those of groups are numbers.
-            let item = |each: &str| match name.ends_with("_groups") {
-                true => each.parse().ok().map(Value::Integer),
-                false => Some(Value::String(each.to_owned())),
-            };
-            each.map(item).collect::<Option<_>>().map(Value::Array)
+        // An empty list does not show the type of its items, so the setting is tried with a number.
+        Value::Array(_) if with(Value::Array(vec![Value::Integer(1)])).is_ok() => {
+            Value::Array(items().map(integer).collect::<Result<_>>()?)
         }
-        _ => Some(Value::String(text.to_owned())),
+        Value::Array(_) => Value::Array(items().map(Value::from).collect()),
+        _ => Value::String(text.to_owned()),
     };
-    *value = given.ok_or_else(|| refuse(format!("must be a number, found {text:?}")))?;
-    *config = whole.try_into().map_err(|error: toml::de::Error| {
-        refuse(format!("is invalid: {}", error.message().replace('\n', " ")))
-    })?;
+    *config = with(given)?;
     Ok(())
 }
 
@@ -210,6 +213,17 @@ mod tests {
         let hosts = ("BLOCKDB_SERVER_HOSTS".to_owned(), "db.example.com, db.internal".to_owned());
         let sources = Sources { environment: vec![hosts], ..Sources::default() };
         assert_eq!(sources.load().unwrap().server.hosts, ["db.example.com", "db.internal"]);
+    }
+
+    #[test]
+    fn the_type_of_a_setting_decides_whether_its_list_has_numbers() {
+        let read = |name: &str, text: &str| {
+            Sources { environment: vec![(name.into(), text.into())], ..Sources::default() }.read()
+        };
+        assert_eq!(read("BLOCKDB_SERVER_HOSTS", "1, 2").unwrap().server.hosts, ["1", "2"]);
+        let groups = "BLOCKDB_BACKUP_WITHOUT_GROUPS";
+        assert_eq!(read(groups, "1, 2").unwrap().backup.without_groups, [1, 2]);
+        assert!(read(groups, "1, x").unwrap_err().detail().contains("must be a number"));
     }
 
     #[test]

@@ -71,11 +71,11 @@ impl Hub {
 
     /// Chooses a node for each awaited group that has none, or whose node is gone. This node must lead group 0.
     pub fn assign_restores(&self, survey: &Survey) -> Result<()> {
+        let usable =
+            survey.layout().nodes.into_iter().filter(|(_, it)| it.keeps_replicas && it.answers);
+        let usable: Vec<u64> = usable.map(|(node, _)| node).collect();
         for (number, group) in &survey.directory.groups {
             let Some(awaited) = group.awaited() else { continue };
-            let layout = survey.layout();
-            let usable = layout.nodes.iter().filter(|(_, it)| it.keeps_replicas && it.answers);
-            let usable: Vec<u64> = usable.map(|(node, _)| *node).collect();
             let is_due = match group.replicas.first() {
                 Some(id) => survey.is_given_up(node_of(*id)),
                 None => usable.len() >= awaited.nodes as usize,
@@ -86,7 +86,7 @@ impl Hub {
                 let groups = directory.groups.values().filter(|it| it.replica_on(*node).is_some());
                 (groups.count(), *node == self.node)
             };
-            if let Some(node) = usable.into_iter().min_by_key(load).filter(|_| is_due) {
+            if let Some(node) = usable.iter().copied().min_by_key(load).filter(|_| is_due) {
                 let mut next = Group { replicas: Vec::new(), ..Group::clone(group) };
                 next.add_replica(node);
                 self.replace_group(*number, Some(group), next)?;

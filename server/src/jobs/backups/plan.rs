@@ -112,18 +112,12 @@ impl Plan {
         Plan { schedule, without: Vec::new(), keep, target, take_over: String::new() }
     }
 
-    /// The time of [`Plan::newest`].
-    #[cfg(test)]
-    pub async fn last_us(&self, database: &Arc<Database>) -> Result<Option<i64>> {
-        Ok(self.newest(database).await?.map(|(time_us, _)| time_us))
-    }
-
     /// Whether the backups are in the folder `dir`.
     pub fn uses(&self, dir: &Path) -> bool {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
     }
 
-    /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if there is none.
+    /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if the place has no backup.
     /// Fails if the place has the backups of another database.
     pub async fn newest(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
         match &self.target {
@@ -212,12 +206,12 @@ impl Plan {
             let checked = prepare(place, copy, last.map(|(_, list)| list), known).await?;
             let (report, time_us) = self.back_up(database, &current).await?;
             let dir = current.clone();
-            // The second round knows nothing and reads all files, so there is no third one.
+            // The second round knows nothing and reads all files, so it is the last one.
             let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
             let incarnation = database.incarnation();
             let (folder, database) = (current.as_path(), database_id.as_str());
             let source = Source { folder, sums: &sums, copy: id, database, incarnation, time_us };
-            let done = backup::store_without(place, source, &self.without).await;
+            let done = backup::store(place, source, &self.without).await;
             let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
             let number = *done.as_ref().unwrap_or(&number);
             *stored = Stored { number, sums: (!is_damaged).then_some(sums) };
@@ -285,7 +279,7 @@ async fn prepare(
         return Ok(checked);
     }
     let Some(list) = last else {
-        // There is nothing to compare the copy with, so the engine writes it again.
+        // The bucket has no backup to compare the copy with, so the engine writes it again.
         let dir = current.clone();
         return blocking(move || remove(&dir)).await.map(|()| Sums::default());
     };
@@ -356,7 +350,7 @@ async fn claimed<T>(
     done
 }
 
-/// Tells other nodes that this one makes a backup.
+/// Records for other nodes that this one makes a backup.
 async fn put_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
     let claim = Claim { copy: id.to_owned(), until_us: now_us.saturating_add(CLAIM_US) };
     let text = serde_json::to_vec(&claim)
@@ -415,7 +409,7 @@ fn copy_id(copy: &Path) -> Result<String> {
         let mut file = File::create(&path)?;
         file.write_all(id.as_bytes())?;
         file.sync_all()?;
-        // The name must be durable before there is a copy.
+        // The name must be durable before the copy is made.
         RealVfs.sync_dir(copy)
     };
     create().map_err(|error| Error::storage("create", &path, error))?;

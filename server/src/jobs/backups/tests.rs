@@ -117,7 +117,7 @@ async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documen
     }
     assert!(files(&setup.path("place")).len() < count + 20, "unused parts are deleted");
     assert_eq!(setup.restored("erased", Some(first_us)).await.len(), 1);
-    assert_eq!(plan.last_us(setup.db.database()).await.unwrap(), setup.newest().await);
+    assert_eq!(plan.newest(setup.db.database()).await.unwrap().unzip().0, setup.newest().await);
 }
 
 /// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this returns.
@@ -196,7 +196,7 @@ async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_distur
     assert_eq!(setup.restored("first", Some(first_us)).await, set(&["a"]));
     // The copy of the first node would keep documents that are erased from now on.
     assert!(setup.path("one/current").exists());
-    one.last_us(setup.db.database()).await.unwrap();
+    one.newest(setup.db.database()).await.unwrap();
     assert!(!setup.path("one/current").exists() && setup.path("one/id").exists());
 
     let now_us = setup.db.database().shard.env.host.clock.wall_us();
@@ -247,7 +247,7 @@ async fn a_folder_of_others_is_not_taken_for_the_local_copy() {
     let plan = setup.plan("app");
     let error = setup.back_up(&plan, &mut Stored::default()).await.unwrap_err();
     assert!(error.detail().contains("backup.copy"), "{error}");
-    plan.last_us(setup.db.database()).await.unwrap_err();
+    plan.newest(setup.db.database()).await.unwrap_err();
     assert!(own.exists());
 }
 
@@ -274,7 +274,7 @@ async fn backups_of_another_database_do_not_count() {
     setup.back_up(&setup.plan("copy"), &mut Stored::default()).await.unwrap();
     // A configuration that was copied to another server.
     let plan = Plan::for_test(setup.place(), other.path("copy"));
-    let error = plan.last_us(other.db.database()).await.unwrap_err();
+    let error = plan.newest(other.db.database()).await.unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
     other.back_up(&plan, &mut Stored::default()).await.unwrap_err();
     assert!(setup.newest().await.is_some());
