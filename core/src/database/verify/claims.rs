@@ -2,7 +2,7 @@
 //! are checked first, by keys alone, as a client does. The signed roots are then compared with the
 //! ledger.
 
-use crate::collection::Descriptor;
+use crate::collection::{Descriptor, Status};
 use crate::database::Database;
 use crate::database::verify::signatures::{KnownKeys, Promise};
 use crate::database::verify::{ErasedBy, Fault, VerifyOptions, VerifyReport, add_error};
@@ -13,7 +13,7 @@ use crate::proof::history::{replaced_log, second_history};
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt, decode_leaf,
 };
-use crate::shard::state::View;
+use crate::shard::state::{ShardState, View};
 
 /// The checkpoint and the receipt from the caller, not yet verified.
 #[derive(Default)]
@@ -173,7 +173,7 @@ impl Held {
 }
 
 impl Database {
-    /// Whether `origin` names this collection's log, or did so before the database was restored.
+    /// Whether `origin` names this collection's log, or did so before a restore or a recovery.
     pub(in crate::database) fn had_origin(
         &self,
         keys: &KnownKeys,
@@ -192,20 +192,24 @@ impl Database {
         if log_name.split('~').next() != Some(&view.descriptor.name) {
             return Ok(false);
         }
-        let state = self.shard.snapshot();
-        if view.core.id == state.system {
-            // The first descriptor of the system collection is not stored.
-            return Ok(log_name == view.descriptor.name);
+        let (state, own) = (self.shard.snapshot(), &view.descriptor);
+        if has_recorded_log(&state, own, log_name)? {
+            return Ok(true);
         }
-        for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
-            if let Slot::Live { body, .. } = leaf.slot
-                && Descriptor::from_document(&Document::from_canonical(body)?)?.log_name()
-                    == log_name
-            {
-                return Ok(true);
+        // A further group does not know the origins from before a restore, and no group those from before a recovery elsewhere. So
+        // the live collection takes the logs of its name that no dropped one had.
+        if own.status != Status::Live || !(state.is_part || own.recovered_seq.is_some()) {
+            return Ok(false);
+        }
+        let others = state.collections.values().map(|other| &other.descriptor);
+        for other in
+            others.filter(|it| it.name == own.name && it.id != own.id && it.status.is_own())
+        {
+            if has_recorded_log(&state, other, log_name)? {
+                return Ok(false);
             }
         }
-        Ok(false)
+        Ok(keys.origin(view).is_some_and(|own| is_other_log(&own, origin)))
     }
 
     /// The fault for a valid checkpoint or receipt of the dropped collection `view`, if another collection has its name now.
@@ -253,6 +257,22 @@ impl Database {
             ),
         ))
     }
+}
+
+/// Whether a revision of a descriptor in this group has the log `log_name`.
+fn has_recorded_log(state: &ShardState, descriptor: &Descriptor, log_name: &str) -> Result<bool> {
+    if descriptor.id == state.system {
+        // The first descriptor of the system collection is not stored.
+        return Ok(log_name == descriptor.name);
+    }
+    for leaf in state.collections[&state.system].history(descriptor.key().as_bytes())? {
+        if let Slot::Live { body, .. } = leaf.slot
+            && Descriptor::from_document(&Document::from_canonical(body)?)?.log_name() == log_name
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn read_note(note: &str) -> Result<Checkpoint> {

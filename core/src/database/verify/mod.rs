@@ -30,7 +30,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::collection::Status;
 use crate::database::Database;
 use crate::database::verify::claims::{Claims, Held, is_other_log};
 use crate::database::verify::signatures::KnownKeys;
@@ -91,7 +90,14 @@ impl Database {
     ) -> Result<VerifyReport> {
         let mut report = self.find_faults(options, None, progress)?;
         self.recheck(options, &mut report)?;
-        self.note_damages(&report);
+        // A log that contradicts a checkpoint or receipt of the caller has no damaged file. The caller may have chosen the keys too,
+        // and a verification without these arguments would not confirm the alert.
+        let (state, has_claims) =
+            (self.shard.snapshot(), options.against.is_some() || options.expect.is_some());
+        let is_of_claim = |fault: &&Fault| {
+            has_claims && state.collections.values().any(|view| view.core.dir == fault.file)
+        };
+        self.note_faults(report.faults.iter().filter(|fault| !is_of_claim(fault)));
         Ok(report)
     }
 
@@ -154,16 +160,20 @@ impl Database {
     /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
     #[doc(hidden)]
     pub fn note_damages(&self, report: &VerifyReport) {
+        self.note_faults(report.faults.iter());
+    }
+
+    fn note_faults<'f>(&self, faults: impl Iterator<Item = &'f Fault>) {
         let env = &self.shard.env;
         if env.read_only {
             return;
         }
         let state = self.shard.snapshot();
-        // The whole folder stands for a log that a caller misses. No file is damaged then, and nothing could end the alert.
+        // A fault names the whole folder if the log of a checkpoint is missing. No file is damaged then, and nothing could end the alert.
         let is_kept = |file: &Path| {
             file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
         };
-        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
+        for fault in faults.filter(|fault| is_kept(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
             env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
         }
@@ -227,13 +237,6 @@ impl Database {
                     Some(false) => {}
                 }
             }
-            // A further group does not know the origins from before a restore, and no group those from before a recovery elsewhere.
-            let has_replaced = |view: &&View| {
-                (state.is_part || view.descriptor.recovered_seq.is_some())
-                    && view.descriptor.status == Status::Live
-                    && run.keys.origin(view).is_some_and(|own| is_other_log(&own, origin))
-            };
-            let found = found.or_else(|| own().find(has_replaced));
             if found.is_none() && run.keys.unreadable {
                 // The damage of the keys is already a fault.
                 report.not_checked.push(format!("anything else: no log {origin:?} was found"));

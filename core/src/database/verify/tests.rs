@@ -65,3 +65,26 @@ fn a_checkpoint_of_a_lost_collection_is_a_fault_but_no_damage() {
     );
     assert_eq!(older.database().shard.env.pool.damages().list(), []);
 }
+
+#[test]
+fn a_checkpoint_that_contradicts_a_log_is_a_fault_but_no_damage() {
+    let disk = SimDisk::new();
+    let open = |disk: &SimDisk, seed| {
+        let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(0), seed);
+        Options::new().host(host).open("/db").unwrap()
+    };
+    let first = open(&disk, 1);
+    first.create_collection("a", Default::default()).unwrap().checkpoint().unwrap();
+    first.close().unwrap();
+    let (older, newer) = (open(&disk.process_crash_image(), 2), open(&disk, 3));
+    newer.collection("a").insert(doc! {}).unwrap();
+    let against = Some(newer.collection("a").checkpoint().unwrap());
+    let options = VerifyOptions { against, ..Default::default() };
+    // At first the log is too short. Then it has other leaves.
+    for _ in 0..2 {
+        assert!(!older.database().verify(&options, &|_, _| {}).unwrap().is_clean());
+        assert_eq!(older.database().shard.env.pool.damages().list(), []);
+        older.collection("a").insert(doc! {}).unwrap();
+        older.collection("a").checkpoint().unwrap();
+    }
+}
