@@ -87,7 +87,7 @@ impl Hub {
                 let advice = if home == 0 { String::new() } else { format!(". {}", if_lost(home)) };
                 format!(
                     "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
-                     {home} can decide: start its nodes{advice}. Meanwhile `export --until {since}` reads the earlier records",
+                     {home} can decide: start its nodes{advice}. Meanwhile `blockdb export NAME --until {since}` reads the earlier records",
                     txns[0]
                 )
             }));

@@ -89,12 +89,21 @@ impl Readers<'_> {
                 return Ok(view.clone());
             }
         }
-        self.settled(self.patience_end_us(), |state| {
+        let settled = self.settled(self.patience_end_us(), |state| {
             let view = state.by_name(name)?;
             Ok(match state.two_phase.in_the_way(view.core.id, reach) {
                 Some(txn) => Err(txn),
                 None => Ok(view.clone()),
             })
+        });
+        settled.map_err(|error| match error.code() {
+            Code::LockTimeout => {
+                let applied = Timestamp::from_micros(self.shard.current().last_time_us);
+                error.note(format!(
+                    "`blockdb export {name} --until {applied}` reads all other records without waiting"
+                ))
+            }
+            _ => error,
         })
     }
 
@@ -228,13 +237,11 @@ impl Readers<'_> {
             let left_us = deadline_us.saturating_sub(self.now_us());
             if left_us == 0 || !self.can_end() {
                 let home = state.two_phase.get(txn).map_or(0, |met| met.terms.home);
-                let applied = Timestamp::from_micros(state.last_time_us);
                 return Err(Error::new(
                     Code::LockTimeout,
                     format!(
                         "the data is being changed by transaction {txn}, which is prepared but not \
-                         decided; group {home} decides it. Reads that end at {applied} do not wait, such as \
-                         `export --until {applied}`"
+                         decided; group {home} decides it"
                     ),
                 ));
             }

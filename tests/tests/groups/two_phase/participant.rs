@@ -79,7 +79,10 @@ fn a_read_that_ends_before_a_prepared_transaction_does_not_wait_for_it() {
     let last = accounts.insert(("later", doc! {})).expect("not locked");
     let until = |bound: LogBound| accounts.changes(None, bound)?.collect::<Result<Vec<_>>>();
     let waiting = until(LogBound::Open).expect_err("not decided");
-    assert!(waiting.detail().contains(&format!("--until {}", last.timestamp)), "{waiting}");
+    assert!(
+        waiting.detail().contains(&format!("`blockdb export accounts --until {}`", last.timestamp)),
+        "{waiting}"
+    );
     let after_last = Timestamp::from_micros(last.timestamp.micros() + 1);
     assert_eq!(until(after_last.into()).expect_err("not decided").code(), Code::LockTimeout);
     let bounds = [last.timestamp.into(), last.seq.into(), LogBound::from(&last)];
