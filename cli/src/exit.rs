@@ -259,6 +259,11 @@ fn advice(code: Code, cli: &Cli) -> Option<String> {
                 "{program} repair rebuilds damaged tables, indexes and columns; restore anything else from a copy that you trust"
             )
         }
+        Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Restore(_)) => {
+            "put an intact copy of this file or object into the backup, or restore another backup; an earlier state (--at TIME) \
+             may not need it"
+                .to_owned()
+        }
         Code::Corrupt | Code::IntegrityViolation => {
             format!("{program} verify lists all faults, and says what helps")
         }

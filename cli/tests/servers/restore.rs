@@ -283,3 +283,38 @@ fn the_limits_of_policy_files_and_proxies_are_named() {
     let ran = run(&shell, &format!("verify --against {url}"), &[("HTTPS_PROXY", url)]);
     assert!(!ran.0 && ran.1.contains("HTTPS_PROXY is set, but BlockDB uses no proxy"), "{ran:?}");
 }
+
+#[test]
+fn a_backup_on_request_uses_the_settings_that_were_just_edited_and_names_its_place() {
+    let shell = Shell::new();
+    let configure = |name: &str| {
+        let place = shell.path(name).display().to_string();
+        shell.write("server.toml", format!("[backup]\nplace = '{place}'\n"));
+        place
+    };
+    configure("first");
+    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    Db::connect(&server.url).unwrap().collection("default").insert(("kept", doc! {})).unwrap();
+    let place = configure("second");
+    let (is_made, notes) = run(&shell, &format!("--db {} backup --now", server.url), &[]);
+    assert!(is_made && notes.contains(&format!("the backup is in {place}")), "{notes}");
+    shell.ok("blockdb --db again restore second; blockdb --db again get default kept");
+}
+
+#[test]
+fn a_restore_names_a_damaged_object_and_does_not_advise_a_verification() {
+    let ((bucket, variables), shell) = (bucket(), Shell::new());
+    let server = serve(&shell, "s3://b/shop", &variables);
+    back_up(&server, "first").unwrap();
+    server.terminate();
+    let mut content = bucket.lock().unwrap();
+    let parts = content.objects.iter_mut().filter(|(key, _)| key.contains("/parts/"));
+    parts.for_each(|(_, bytes)| bytes[0] ^= 1);
+    drop(content);
+    let (is_restored, messages) = run(&shell, "--db again restore s3://b/shop", &variables);
+    assert!(!is_restored && messages.contains("s3://b/shop/parts/"), "{messages}");
+    assert!(
+        messages.contains("restore another backup") && !messages.contains("verify"),
+        "{messages}"
+    );
+}

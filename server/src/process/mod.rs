@@ -231,9 +231,18 @@ async fn serve(
     if !opened.can_sign() {
         tracing::warn!("the signing key is missing: nothing is signed");
     }
+    let mut before_backups = server.running().app.backups.requests_for_settings();
     tell_warnings(&server.running().config.load());
     tracing::info!(address = %server.address(), "the server is ready");
     when_ready(&server);
+    let mut reload_if_changed = || match sources.text() {
+        Ok(now) if now != text => {
+            text = now;
+            reload(&server, sources, logs);
+        }
+        // The file is unchanged, being replaced, or missing. The configuration stays in force.
+        _ => {}
+    };
     // Run until a signal, a failure, or the need for a copy of the data ends this.
     let mut look = interval(LOOK_AT_FILE);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -251,19 +260,17 @@ async fn serve(
                 Asked::End => break Ended::Asked,
                 Asked::Reload => reload(&server, sources, logs),
             },
+            Some(request) = before_backups.recv() => {
+                reload_if_changed();
+                drop(request);
+            }
             _ = look.tick() => {
-                match sources.text() {
-                    Ok(now) if now != text => {
-                        text = now;
-                        reload(&server, sources, logs);
-                    }
-                    // The file is unchanged, being replaced, or missing. The configuration stays in force.
-                    _ => {}
-                }
+                reload_if_changed();
                 server.renew_certificates();
             }
         }
     };
+    drop(before_backups);
     // Stop the server. Another signal closes the remaining connections.
     tracing::info!("the server is stopping");
     let running = server.running().clone();

@@ -272,6 +272,8 @@ impl Server {
         let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
         let waiting = waiting.map(|setting| format!("{}.{}", setting.section, setting.name));
         let waiting = waiting.collect();
+        let now_us = self.running.database().shard.env.host.clock.wall_us();
+        self.running.app.backups.configure(&config.backup, now_us);
         self.running.config.store(Arc::new(config));
         Ok(waiting)
     }

@@ -173,6 +173,7 @@ impl App {
     /// clients do not know the server's working directory. The backup continues if the client disconnects, because the next
     /// one would have to begin again.
     pub async fn backup(&self, folder: String) -> Result<BackupReport> {
+        self.backups.await_settings().await;
         // A backup with the usual rule would delete states that `backup.keep_daily` and the others include.
         if folder.is_empty() || self.backups.uses(Path::new(&folder)) {
             return self.backup_to_place().await;

@@ -171,5 +171,5 @@ pub const REPORTS: &[Row] = &[
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[STATISTICS, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[STATISTICS]),
-    ("ScheduledBackups", "DatabaseStats.backup", &[STATISTICS, Doc("The scheduled backups of a server.")]),
+    ("ScheduledBackups", "DatabaseStats.backup", &[STATISTICS, Doc("The scheduled backups of a server."), Added("place")]),
 ];

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use blockdb::Error;
+use blockdb::{Db, Error};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 
@@ -45,7 +45,13 @@ impl Backup {
         self.dir.as_deref().map(check_output).transpose()?;
         // A server takes an empty name for the place in its configuration.
         let dir = self.dir.clone().unwrap_or_default();
-        let report = cli.write(|db| Ok(db.backup(&dir)?))?;
+        let report = cli.write(|db| {
+            let report = db.backup(&dir)?;
+            if self.now {
+                note(cli.output, &describe_place(db));
+            }
+            Ok(report)
+        })?;
         if let Some(keys) = cli.own_keys() {
             let keys = keys.display();
             note(
@@ -54,5 +60,17 @@ impl Backup {
             );
         }
         Ok(output.object(&report)?)
+    }
+}
+
+/// Names the place of a scheduled backup that was just made. A token may have the right to make one, but not to read the statistics.
+fn describe_place(db: &Db) -> String {
+    match db.stats().map(|stats| stats.backup.and_then(|backup| backup.place)) {
+        Ok(Some(place)) => format!("the backup is in {place}"),
+        Ok(None) => "the backup is in the `backup.place` of the server".to_owned(),
+        Err(error) => format!(
+            "the backup is in the `backup.place` of the server, which cannot be shown: {}",
+            error.detail()
+        ),
     }
 }

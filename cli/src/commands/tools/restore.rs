@@ -81,7 +81,16 @@ impl Restore {
             );
         }
         if let Some(applied) = &report.erasures {
-            note(cli.output, &format!("records that were erased again: {}", applied.records));
+            let records = applied.records;
+            note(
+                cli.output,
+                &match self.nodes {
+                    None => format!("records that were erased again: {records}"),
+                    Some(_) => format!(
+                        "records that were erased again in group 0: {records}. The node that restores another group logs its number"
+                    ),
+                },
+            );
             applied.not_applied.iter().for_each(|sentence| note(cli.output, sentence));
         }
         if report.collections.is_empty() && self.nodes.is_none() {

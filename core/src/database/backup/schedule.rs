@@ -22,6 +22,9 @@ pub struct ScheduledBackups {
     pub is_running: bool,
     /// Why the last attempt failed. Null after a good backup.
     pub failure: Option<String>,
+    /// The folder or bucket, as in the setting `backup.place`.
+    #[serde(default)]
+    pub place: Option<String>,
 }
 
 /// The schedule of a server.

@@ -196,6 +196,11 @@ impl Survey {
                 problems.push(problem);
             } else if group.is_recovering() && silent.is_empty() {
                 problems.push(format!("group {number} is being recovered"));
+            } else if self.leader(*number).is_none() && silent.is_empty() {
+                problems.push(format!(
+                    "group {number} has no leader yet, although all its nodes answer: wait until its replicas have started and \
+                     elected one. A replica that cannot start is listed as a problem of its node"
+                ));
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
                 let nodes = BTreeSet::from_iter(nodes());
                 let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();

@@ -6,7 +6,7 @@
 //!   a client ──┘
 //! ```
 //!
-//! Each node of a cluster looks at the place when a backup is due, and makes it if there is none yet. The followers have
+//! Each node of a cluster looks at the place when a backup is due, and makes it if the place lacks it. The followers have
 //! different delays, and the leader has the longest one. So one node makes the backup, and another one takes over if it does
 //! not.
 
@@ -14,7 +14,7 @@ mod plan;
 mod schedule;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -25,7 +25,7 @@ use blockdb::host::backoff::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;
-use tokio::sync::{Mutex as TurnMutex, watch};
+use tokio::sync::{Mutex as TurnMutex, mpsc, oneshot, watch};
 use tokio::time::sleep;
 
 use crate::config::BackupSettings;
@@ -49,6 +49,8 @@ pub struct Backups {
     turn: TurnMutex<Stored>,
     state: Mutex<State>,
     is_stopping: watch::Sender<bool>,
+    /// Asks the process to look at its configuration file. Empty if no process does this.
+    looks: OnceLock<mpsc::UnboundedSender<oneshot::Sender<()>>>,
 }
 
 /// The results of backups so far. Times are microseconds since 1970.
@@ -96,6 +98,7 @@ impl Default for Backups {
             turn: TurnMutex::default(),
             state: Mutex::default(),
             is_stopping: watch::Sender::new(false),
+            looks: OnceLock::new(),
         }
     }
 }
@@ -128,6 +131,23 @@ impl Backups {
         let (since_us, due_us) = (now_us.max(1), now_us);
         *state = State { settings, since_us, due_us, made, failed, ..State::default() };
         self.plan.store(plan.map(Arc::new));
+    }
+
+    /// Returns the requests of [`Backups::await_settings`]. The caller applies a changed configuration file, and then drops the
+    /// request. Only the first caller gets any.
+    pub fn requests_for_settings(&self) -> mpsc::UnboundedReceiver<oneshot::Sender<()>> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.looks.get_or_init(|| sender);
+        receiver
+    }
+
+    /// Waits until the changes that were made to the configuration file before this call are in force.
+    pub async fn await_settings(&self) {
+        let (request, dropped) = oneshot::channel();
+        if self.looks.get().is_some_and(|looks| looks.send(request).is_ok()) {
+            // The end of the request is its answer.
+            let _ = dropped.await;
+        }
     }
 
     /// The state, if backups are configured.
@@ -244,7 +264,8 @@ impl Backups {
 impl BackupSchedule for Backups {
     fn scheduled(&self) -> Option<ScheduledBackups> {
         let Summary { last, due, is_running, failure } = self.summary()?;
-        Some(ScheduledBackups { last_at: last, next_at: due, is_running, failure })
+        let place = Some(self.lock().settings.place.clone());
+        Some(ScheduledBackups { last_at: last, next_at: due, is_running, failure, place })
     }
 }
 
@@ -352,10 +373,8 @@ pub async fn run(running: Arc<Running>) {
     loop {
         sleep(LOOK).await;
         let database = running.database();
-        let backups = &running.app.backups;
-        backups.configure(&running.config.load().backup, database.shard.env.host.clock.wall_us());
         let rank = running.cluster.as_ref().map_or(0, |cluster| rank(&cluster.status()));
-        backups.run_if_due(database, rank).await;
+        running.app.backups.run_if_due(database, rank).await;
     }
 }
 
