@@ -39,6 +39,15 @@ pub enum Replacement {
         /// When it was restored, by the clock of the database.
         time: Timestamp,
     },
+    /// It continues a replica whose group had lost its majority. The lost replicas can have had more leaves.
+    Recovered {
+        /// The origin of the log before the recovery.
+        earlier: String,
+        /// The number of leaves that both logs have in common.
+        size: u64,
+        /// When it was recovered, by the clock of the database.
+        time: Timestamp,
+    },
     /// It began empty.
     Created {
         /// The origin of the dropped collection. `None` if the database knows none, because it was restored.
@@ -52,7 +61,8 @@ impl Replacement {
     /// Whether the log can contain a checkpoint of an earlier log with `size` leaves.
     pub fn may_contain(&self, size: u64) -> bool {
         match self {
-            Replacement::Restored { size: kept, .. } => size <= *kept,
+            Replacement::Restored { size: kept, .. }
+            | Replacement::Recovered { size: kept, .. } => size <= *kept,
             Replacement::Created { .. } => size == 0,
             Replacement::Unknown => true,
         }
@@ -89,6 +99,10 @@ impl fmt::Display for Replacement {
             Replacement::Restored { earlier, size, time } => write!(
                 f,
                 "{earlier}, by a restore at {time}: it continues the first {size} leaves of that log, and no later ones"
+            ),
+            Replacement::Recovered { earlier, size, time } => write!(
+                f,
+                "{earlier}, by a recovery at {time}: it continues the first {size} leaves of that log, and no later ones"
             ),
             Replacement::Created { earlier: Some(earlier) } => {
                 write!(f, "{earlier}, which was dropped: it began empty and does not continue that log")
@@ -150,7 +164,10 @@ fn restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement> {
         Some(earlier) if leaf.kind == LeafKind::Incarnation && number == Some(log.number) => {
             let earlier = LogName { name: log.name, ..earlier }.to_string();
             let time = Timestamp::from_micros(leaf.time_us);
-            Ok(Replacement::Restored { earlier, size: leaf.seq, time })
+            Ok(match body.get("cause").and_then(Value::as_str) {
+                Some("recovery") => Replacement::Recovered { earlier, size: leaf.seq, time },
+                _ => Replacement::Restored { earlier, size: leaf.seq, time },
+            })
         }
         _ => Err(violation(format!("leaf {} does not begin the log {log}", leaf.seq))),
     }
