@@ -25,7 +25,7 @@ use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::Listing;
 
 /// The folder with the folders of the other groups.
-pub(super) const GROUPS: &str = "groups";
+pub(crate) const GROUPS: &str = "groups";
 
 /// Returns the folder of a group of the database in `dir`.
 pub(crate) fn group_dir(dir: &Path, number: u32) -> PathBuf {

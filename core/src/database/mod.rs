@@ -47,6 +47,8 @@ use crate::shard::incarnation::begin_incarnation;
 use crate::transaction::LockManager;
 
 pub use background::Workers;
+#[cfg(all(feature = "cluster", feature = "client"))]
+pub(crate) use groups::GROUPS;
 #[cfg(feature = "cluster")]
 pub(crate) use groups::group_dir;
 use groups::{Groups, Parent};

@@ -40,6 +40,7 @@ pub use placement::mover::Mover;
 pub use placement::orders::NewGroups;
 pub use placement::survey::{ReplicaReport, Survey};
 pub use raft::RaftLead;
+pub use recovery::copies::CollectionCopy;
 pub use recovery::loss::{Loss, Remains, Started};
 pub use transactions::coordinator::coordinator_of;
 pub use whole::gathering::{add_stats, stats_of_node};

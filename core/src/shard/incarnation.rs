@@ -226,19 +226,20 @@ pub(in crate::shard) fn record_incarnations(
         batch.part(view.core.id);
         add_incarnation(&act.shard.env, &mut batch, view, incarnation, cause)?;
         if let Some(positions) = lost.get(&view.core.id) {
-            add_lost_erasure(&act.shard.env, &mut batch, view, positions)?;
+            add_lost_erasure(&act.shard.env, &mut batch, view, positions, cause)?;
         }
     }
     act.shard.commit(Work::Write(batch.finish())).map(drop)
 }
 
-/// Adds an erasure of records whose erasures are in blocks that were not restored. The new log would otherwise not
-/// explain why their documents are missing.
+/// Adds an erasure of records whose erasures are in blocks that were not restored, or that a recovered replica lacks. After
+/// a restore, the new log would otherwise not explain why their documents are missing.
 fn add_lost_erasure(
     env: &Environment,
     batch: &mut BatchBuilder,
     view: &View,
     positions: &Positions,
+    cause: Cause,
 ) -> Result<()> {
     let known = view.core.erasures.load_full();
     let mut lost = positions.clone();
@@ -260,8 +261,11 @@ fn add_lost_erasure(
         });
     }
     if records > 0 {
-        let reason = "erased before the restore of an earlier state".to_owned();
-        let erasure = Erasure { positions: lost, records, keys, reason };
+        let reason = match cause {
+            Cause::Restore => "erased before the restore of an earlier state",
+            Cause::Recovery => "erased before the recovery from an earlier state",
+        };
+        let erasure = Erasure { positions: lost, records, keys, reason: reason.to_owned() };
         add_own_leaf(env, batch, LeafKind::Erasure, &erasure.to_document()?);
     }
     Ok(())
@@ -285,6 +289,9 @@ fn add_incarnation(
     object.insert("restored_at", Value::Timestamp(Timestamp::from_micros(now_us)));
     if cause == Cause::Recovery {
         object.insert("cause", Value::String("recovery".to_owned()));
+    }
+    if let Some(seq) = view.descriptor.recovered_seq.filter(|seq| *seq < view.end_seq) {
+        object.insert("recovered", Value::Int(seq as i64));
     }
     add_own_leaf(env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);
     Ok(())

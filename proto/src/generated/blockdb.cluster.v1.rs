@@ -522,16 +522,20 @@ pub struct MoveRequest {
     #[prost(uint32, optional, tag = "2")]
     pub group: ::core::option::Option<u32>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoverGroupRequest {
     #[prost(uint32, tag = "1")]
     pub group: u32,
     /// Whether the group continues. Otherwise nothing changes.
     #[prost(bool, tag = "2")]
     pub confirmed: bool,
-    /// Whether a group without any replica begins again, without its collections.
+    /// Whether a group without any replica begins again, without its collections. For other groups: whether a copy of a collection
+    /// is deleted although it has records that the kept one lacks.
     #[prost(bool, tag = "3")]
     pub gives_up: bool,
+    /// A file of erasures. The group erases the listed records again.
+    #[prost(string, optional, tag = "4")]
+    pub erasures: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoverGroupResponse {
@@ -552,6 +556,12 @@ pub struct RecoverGroupResponse {
     /// The collections whose moves are given up.
     #[prost(string, repeated, tag = "6")]
     pub moves: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sentences that name the collections which change their group, and the copies which are deleted.
+    #[prost(string, repeated, tag = "7")]
+    pub findings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the recovery is refused without `gives_up`, because it deletes records that only one of these copies has.
+    #[prost(bool, tag = "8")]
+    pub deletes_records: bool,
 }
 /// The last entry of a replica. Term and entry are absent if it does not answer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -88,18 +88,22 @@ with the URL of the cluster, which continues each group from its best replica.
 If only a further group has lost its majority, leave the nodes running. The third command shows what
 the group would lose. With --yes, it continues from its best replica.
 
-Writes stored only on lost nodes are gone, also erasures and holds. The recovered logs get new
-origins, as after a restore.")]
+Writes stored only on lost nodes are gone, also erasures and holds. To repeat the erasures, pass the
+last output of `blockdb erasures` to each command with --yes. The recovered logs get new origins, as
+after a restore.")]
     Recover {
         /// Recover only this group of the running cluster
         #[arg(long, value_name = "N")]
         group: Option<u32>,
-        /// If no replica of the group is left: lose its collections, and free their names
+        /// Lose the collections of a group without a replica, or the records that the command lists as deleted
         #[arg(long, requires = "group")]
         give_up: bool,
         /// Prepare this folder for joining the recovered node, with its replicas of further groups
         #[arg(long, conflicts_with = "group")]
         rejoin: bool,
+        /// File from `blockdb erasures`; the records that it lists are erased again
+        #[arg(long, value_name = "FILE", conflicts_with = "rejoin")]
+        erasures: Option<std::path::PathBuf>,
         /// Continue. The lost nodes must not run any more
         #[arg(long)]
         yes: bool,
@@ -132,17 +136,24 @@ impl Cluster {
             Action::Remove { node } => Question::Remove(*node),
             Action::OfGroups(action) => return action.run(cli, output),
             Action::Leave => return leave(cli, output),
-            &Action::Recover { group: Some(group), give_up: gives_up, yes: confirmed, .. } => {
-                let request = RecoverGroupRequest { group, confirmed, gives_up };
-                return recover_group::run(request, cli, output);
-            }
             Action::Recover { rejoin: true, yes, .. } => {
                 return recover_node::rejoin(*yes, cli, output);
             }
-            Action::Recover { yes, .. } if cli.url().is_some() => {
-                return recover_group::run_for_waiting(*yes, cli, output);
+            &Action::Recover { group, give_up: gives_up, yes: confirmed, ref erasures, .. } => {
+                let erasures =
+                    erasures.as_ref().map(|file| crate::input::read_text(file, "file of erasures"));
+                let erasures = erasures.transpose()?;
+                return match group {
+                    Some(group) => {
+                        let request = RecoverGroupRequest { group, confirmed, gives_up, erasures };
+                        recover_group::run(&request, cli, output)
+                    }
+                    None if cli.url().is_some() => {
+                        recover_group::run_for_waiting(confirmed, erasures.as_deref(), cli, output)
+                    }
+                    None => recover_node::run(confirmed, erasures.as_deref(), cli, output),
+                };
             }
-            Action::Recover { yes, .. } => return recover_node::run(*yes, cli, output),
         };
         let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
         if question == Question::Drain && urls.contains(',') {

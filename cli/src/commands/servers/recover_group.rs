@@ -8,12 +8,12 @@ use super::cluster::urls_of;
 use super::groups;
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, printable};
+use crate::output::{Output, note, printable};
 
 /// Names of transactions beyond this number are only in the JSON.
 const TRANSACTIONS_SHOWN: usize = 10;
 
-pub fn run(request: RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Outcome {
+pub fn run(request: &RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Outcome {
     let loss = recover_group(&urls_of(cli)?, request, &cli.connect_options()?)?;
     if !output.is_json() {
         print_loss(request.group, &loss, output)?;
@@ -21,15 +21,21 @@ pub fn run(request: RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Outc
     }
     if request.confirmed {
         groups::await_recovery(cli, request.group, output.format())?;
+        note_erasures(request.erasures.is_some(), output);
     }
     match output.is_json() {
-        true => Ok(output.object(&to_json(&request, &loss))?),
-        false => Ok(output.line(&next_step(&request, &loss))?),
+        true => Ok(output.object(&to_json(request, &loss))?),
+        false => Ok(output.line(&next_step(request, &loss))?),
     }
 }
 
 /// Recovers all groups that wait after the recovery of group 0, or shows what they would lose.
-pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outcome {
+pub fn run_for_waiting(
+    confirmed: bool,
+    erasures: Option<&str>,
+    cli: &Cli,
+    output: &mut Output,
+) -> Outcome {
     let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
     let waiting = groups::waiting(cli, output.format())?;
     if waiting.is_empty() {
@@ -37,15 +43,19 @@ pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outco
                       name the folder of a stopped node";
         return Err(Error::invalid(detail).into());
     }
-    let (mut recovered, mut lost) = (Vec::new(), Vec::new());
+    let (mut recovered, mut lost, mut held) = (Vec::new(), Vec::new(), Vec::new());
     for group in waiting {
-        let mut request = RecoverGroupRequest { group, confirmed: false, gives_up: false };
-        let mut loss = recover_group(&urls, request, &options)?;
+        let erasures = erasures.map(str::to_owned);
+        let mut request =
+            RecoverGroupRequest { group, confirmed: false, gives_up: false, erasures };
+        let mut loss = recover_group(&urls, &request, &options)?;
         if loss.node.is_none() {
             lost.push(group.to_string());
+        } else if loss.deletes_records {
+            held.push(group.to_string());
         } else if confirmed {
             request.confirmed = true;
-            loss = recover_group(&urls, request, &options)?;
+            loss = recover_group(&urls, &request, &options)?;
             recovered.push(group);
         }
         if output.is_json() {
@@ -65,16 +75,22 @@ pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outco
         );
         return Err(Error::new(Code::PreconditionFailed, detail).into());
     }
+    if confirmed && !held.is_empty() {
+        let detail = format!(
+            "the recovery of group {} would delete records that only one copy of a collection has: export them, and then run \
+             `cluster recover --group N --give-up --yes`. The recovery of all other groups has begun",
+            held.join(", ")
+        );
+        return Err(Error::new(Code::PreconditionFailed, detail).into());
+    }
     for group in recovered {
         groups::await_recovery(cli, group, output.format())?;
     }
+    note_erasures(confirmed && erasures.is_some(), output);
     if !output.is_json() {
         output.line(match (confirmed, lost.is_empty()) {
             (true, _) => "All groups take writes again, and get new replicas.",
-            (false, true) => {
-                "Each group deletes the collections that it has, but that are not listed for it here: to keep them, stop each node \
-                 and copy its folder first. If all remaining nodes have rejoined, run this again with --yes."
-            }
+            (false, true) => "If all remaining nodes have rejoined, run this again with --yes.",
             (false, false) => {
                 "If all remaining nodes have rejoined, give up each group without a replica with --group N --give-up --yes. Then \
                  run this again with --yes."
@@ -82,6 +98,14 @@ pub fn run_for_waiting(confirmed: bool, cli: &Cli, output: &mut Output) -> Outco
         })?;
     }
     Ok(())
+}
+
+fn note_erasures(were_repeated: bool, output: &Output) {
+    if were_repeated {
+        let text = "`blockdb erasures --since 1h` lists the repeated erasures. The log of the node with the best replica names \
+                    the parts of the file that were not applied";
+        note(output.format(), text);
+    }
 }
 
 fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> Outcome {
@@ -100,12 +124,16 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
     output.line(&match loss.node {
         Some(node) => format!(
             "The best replica is that of node {node}. It has the writes until {}. Later ones that only the other nodes have \
-             are lost, even if they were acknowledged. Erasures, holds, drops and settings since then are undone: repeat them. \
+             are lost, even if they were acknowledged. Erasures, holds, drops and settings since then are undone: repeat them, the \
+             erasures with --erasures FILE. \
              Transactions over several groups can be incomplete. The logs of the group get new origins, as after a restore.",
             Timestamp::from_micros(loss.time_us)
         ),
         None => format!("No running node has a replica of group {group}. All its collections are lost."),
     })?;
+    for finding in &loss.findings {
+        output.line(&printable(finding))?;
+    }
     if !loss.transactions.is_empty() {
         let shown = &loss.transactions[..loss.transactions.len().min(TRANSACTIONS_SHOWN)];
         let more = match loss.transactions.len() - shown.len() {
@@ -126,6 +154,10 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
 fn next_step(request: &RecoverGroupRequest, loss: &RecoverGroupResponse) -> String {
     let group = request.group;
     match (request.confirmed, loss.node) {
+        (false, Some(_)) if loss.deletes_records => {
+            "When you have exported the records that you need, run this again with --give-up --yes."
+                .to_owned()
+        }
         (false, Some(_)) => {
             "If the other nodes are lost for good, run this again with --yes.".to_owned()
         }
@@ -153,5 +185,7 @@ fn to_json(request: &RecoverGroupRequest, loss: &RecoverGroupResponse) -> Value 
         "collections": Value::from_iter(collections),
         "transactions": loss.transactions,
         "moves": loss.moves,
+        "findings": loss.findings,
+        "deletes_records": loss.deletes_records,
     })
 }

@@ -17,11 +17,11 @@ use crate::exit::Outcome;
 use crate::output::{Output, note};
 
 const LOSSES: &str = "a recovery loses the writes that only the lost nodes have, even if they were acknowledged. So it can undo \
-                      erasures, drops, holds, settings and revocations of tokens: repeat them. All logs continue under new \
-                      origins, as after a restore";
+                      erasures, drops, holds, settings and revocations of tokens: repeat them. --erasures FILE repeats the erasures. All logs \
+                      continue under new origins, as after a restore";
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
-pub fn run(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
+pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) -> Outcome {
     let (dir, options) = (cli.folder()?, cli.writing()?);
     let root = recovering::newest(dir, &options)?;
     let groups = recovering::newest_of_groups(dir, &options)?;
@@ -42,7 +42,12 @@ pub fn run(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         note(output.format(), "transactions over several groups can be incomplete afterwards");
     }
     if yes {
-        recovering::continue_alone(dir, &options)?;
+        let applied = recovering::continue_alone(dir, &options, erasures)?;
+        if erasures.is_some() {
+            let text = format!("records that were erased again in group 0: {}", applied.records);
+            note(output.format(), &text);
+            applied.not_applied.iter().for_each(|sentence| note(output.format(), sentence));
+        }
     }
     let Newest { term, entry, node } = root;
     if output.is_json() {
@@ -58,7 +63,8 @@ pub fn run(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
     output.line(&match (yes, groups.is_empty()) {
         (true, true) => format!(
             "node {node} continues alone with everything up to term {term}, entry {entry}. Start it with `blockdb --db {shown} \
-             serve`. Delete the folders of all other old nodes, then let these nodes join again"
+             serve`. Delete the folders of all other old nodes, then let these nodes join again. If `cluster recover` lists further \
+             groups for a folder, keep it, and run `cluster recover --rejoin` on it instead"
         ),
         (true, false) => format!(
             "node {node} continues alone with group 0 up to term {term}, entry {entry}. Start it with `blockdb --db {shown} serve`. \

@@ -203,8 +203,9 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     [6, 7].into_iter().for_each(|node| stage.cluster.kill(node));
     stage.await_groups(|_| stage.run("cluster recover --group 3").status == 0);
 
-    let request = RecoverGroupRequest { group: 3, confirmed: true, gives_up: false };
-    let loss = recover_group(&stage.cluster.urls(), request, &stage.cluster.options).unwrap();
+    let request =
+        RecoverGroupRequest { group: 3, confirmed: true, gives_up: false, erasures: None };
+    let loss = recover_group(&stage.cluster.urls(), &request, &stage.cluster.options).unwrap();
     let chosen = loss.node.unwrap();
     stage.cluster.kill(chosen);
     let other = format!("of node {}", 4 + 5 - chosen);
@@ -218,12 +219,17 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
 fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_replica() {
     let mut stage = Stage::start(&["a", "b", "c"]);
     stage.await_groups(|status| is_complete(status) && status.places.is_empty());
-    // Node 2 misses the records of `b`, and that `a` leaves group 0.
+    // Node 2 misses the records of `b`, that `a` leaves group 0, and that `d` is created.
     stage.cluster.kill(2);
     stage.await_groups(|status| status.groups.iter().all(|it| ![0, 2].contains(&it.leader)));
     let records = (0..200).map(|number| (format!("k{number}"), doc! {}));
     stage.db.collection("b").insert_many(records).unwrap();
     stage.ok("cluster move a --to 2");
+    stage.ok("create d --group 1");
+    for name in ["a", "d"] {
+        stage.db.collection(name).insert(("moved", doc! {})).unwrap();
+    }
+    stage.shell.write("erasures.txt", stage.ok("erasures"));
     [1, 3].into_iter().for_each(|node| stage.cluster.kill(node));
     let offline = |stage: &Stage, node: u64, options: &str| {
         stage.shell.run(&format!("blockdb --db node-{node}/data cluster recover {options}"))
@@ -232,7 +238,8 @@ fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_
     assert!(["erasures", "holds", "transactions"].iter().all(|it| shown.stderr.contains(it)));
     let refused = offline(&stage, 3, "--rejoin");
     assert!(refused.stderr.contains("no recovered node answers"), "{refused:?}");
-    let said = offline(&stage, 2, "--yes");
+    let said = offline(&stage, 2, "--yes --erasures erasures.txt");
+    assert!(said.stderr.contains("erased again in group 0: 0"), "{said:?}");
     assert!(said.status == 0 && said.stdout.contains("--rejoin"), "{said:?}");
 
     stage.cluster.start_node(2);
@@ -244,14 +251,20 @@ fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_
     let status = stage.await_groups(|status| status.groups[0].voters.len() == 2);
     let best = format!("of node {}", status.groups[0].voters[1]);
     stage.await_groups(|_| stage.run("cluster recover").stdout.contains(&best));
-    stage.ok("cluster recover --yes");
+    let shown = stage.ok("cluster recover");
+    for finding in [r#"Collection "d" continues in group 1"#, r#"Group 0 deletes its copy of "a""#]
+    {
+        assert!(shown.contains(finding), "{shown}");
+    }
+    stage.ok("cluster recover --yes --erasures erasures.txt");
 
     assert_eq!(stage.db.collection("b").count().unwrap(), 200);
-    assert_eq!(names(&stage.db), ["a", "b", "c"]);
+    assert_eq!(names(&stage.db), ["a", "b", "c", "d"]);
     assert!(stage.db.collection("a").origin().unwrap().contains("/a~"));
-    // Group 2 has deleted its copy of `a`, and knows the stamps of the forgotten move.
-    stage.ok("cluster move a --to 2");
+    // Group 2 knows the stamps of the forgotten move.
+    stage.ok("cluster move a --to 0");
     stage.await_groups(is_complete);
     stage.verify();
-    assert_eq!(restored(&stage).collection("b").count().unwrap(), 200);
+    let restored = restored(&stage);
+    assert_eq!(["a", "b", "d"].map(|name| restored.collection(name).count().unwrap()), [1, 200, 1]);
 }

@@ -1,6 +1,7 @@
 //! Tests that witnesses and monitors can distinguish the recovery of a group from an attack.
 
 use blockdb::doc;
+use blockdb_server::node::cluster::GroupsResponse;
 
 use super::Stage;
 use super::losing::{five_nodes, recover};
@@ -16,7 +17,11 @@ impl Stage {
     }
 
     fn monitor(&self, options: &str) -> Ran {
-        let url = self.cluster.url(4);
+        self.monitor_at(4, options)
+    }
+
+    fn monitor_at(&self, node: u64, options: &str) -> Ran {
+        let url = self.cluster.url(node);
         let monitor = format!("monitor {url} --verifier-key logs.txt --once --folder seen");
         self.shell.run(&format!("blockdb {monitor} {options}"))
     }
@@ -76,7 +81,7 @@ fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_
 
     // The statement and the earlier checkpoints stay valid in another group.
     let statement = stage.replaced_by("c", "kept");
-    assert!(statement.contains(&format!("{}, by a restore", before[2])), "{statement}");
+    assert!(statement.contains(&format!("{}, by a recovery", before[2])), "{statement}");
     stage.await_groups(|_| stage.run("cluster move c --to 1").status == 0);
     assert_eq!(stage.replaced_by("c", "kept"), statement);
     stage.ok("verify --against held.checkpoint");
@@ -87,4 +92,33 @@ fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_
     stage.ok("create b");
     let number = |origin: &str| blockdb::proof::LogName::of(origin).number;
     assert!(number(&b.origin().unwrap()) > number(&after[1]));
+}
+
+#[test]
+fn a_witness_and_a_monitor_follow_a_log_through_several_recoveries_that_lose_nothing() {
+    let mut stage = Stage::start(&["a"]);
+    stage.ok("cluster add-groups 1 --replicas 2");
+    stage.ok("create d --group 3");
+    stage.shell.write("logs.txt", stage.ok("verifier-key"));
+    let keys = stage.shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    let key = keys.lines().next().unwrap();
+    // Both see the first two logs. They miss the third one, and then see the fourth.
+    for (is_seen, is_lost) in [(true, true), (true, true), (false, true), (true, false)] {
+        let is_whole = |status: &GroupsResponse| {
+            status.groups.iter().all(|it| it.is_complete) && status.places.is_empty()
+        };
+        let voters = stage.await_groups(is_whole).groups.remove(3).voters;
+        stage.db.collection("d").insert(doc! {}).unwrap();
+        if is_seen {
+            for ran in [stage.ask_witness(key, "d"), stage.monitor_at(voters[0], "")] {
+                assert_eq!(ran.status, 0, "{ran:?}");
+            }
+        }
+        if is_lost {
+            // Both replicas have all acknowledged writes, because each one is needed for a majority.
+            stage.cluster.kill(voters[1]);
+            stage.await_groups(|_| stage.run("cluster recover --group 3 --yes").status == 0);
+            stage.cluster.start_node(voters[1]);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::replica::agreement::Agreement;
 
-/// A stopped replica that has applied its whole log, and evaluates writes.
+/// A stopped replica that has applied its whole log.
 pub(super) struct Alone {
     pub database: Arc<Database>,
     writer: Arc<Writer>,
@@ -32,20 +32,34 @@ struct Writer {
 
 impl Alone {
     /// Opens the replica in `dir`, and runs `change` on it. Afterwards its restart point covers all entries.
-    pub fn change(
+    pub fn change<T>(
         dir: &Path,
         options: &Options,
-        change: impl FnOnce(&Alone) -> Result<()>,
-    ) -> Result<()> {
+        change: impl FnOnce(&Alone) -> Result<T>,
+    ) -> Result<T> {
+        Alone::read(dir, options, |alone| {
+            let shard = &alone.database.shard;
+            shard.open_epoch()?;
+            let changed = change(alone)?;
+            shard.seal_all().map(|()| changed)
+        })
+    }
+
+    /// Opens the replica in `dir`, and runs `read` on it. This adds no entry, but applies also those that were never committed. So the
+    /// replica must not take part in its old group afterwards.
+    pub fn read<T>(
+        dir: &Path,
+        options: &Options,
+        read: impl FnOnce(&Alone) -> Result<T>,
+    ) -> Result<T> {
         let database = Database::open(dir, &options.clone().create(false).as_member())?;
         let (shard, log) = (database.shard.clone(), founding::open_log(&database)?);
         let writer = Arc::new(Writer { shard: Arc::downgrade(&shard), log: log.clone() });
         let alone = Alone { database, writer };
-        let changed = alone.begin().and_then(|()| change(&alone));
-        let stored =
-            changed.and_then(|()| shard.seal_all()).and_then(|()| shard.make_restart_point());
-        let closed = log.close().map(drop);
-        stored.and(closed).and(alone.database.close())
+        let found = alone.begin().and_then(|()| read(&alone));
+        let stored = found.and_then(|found| shard.make_restart_point().map(|()| found));
+        let closed = log.close().map(drop).and(alone.database.close());
+        stored.and_then(|found| closed.map(|()| found))
     }
 
     fn begin(&self) -> Result<()> {
@@ -56,9 +70,7 @@ impl Alone {
         if store.last().is_none_or(|last| last.index < applied.index) {
             store.begin_behind(applied)?;
         }
-        store.reader().each_from(applied.index + 1, |entry| apply(shard, entry))?;
-        drop(store);
-        shard.open_epoch()
+        store.reader().each_from(applied.index + 1, |entry| apply(shard, entry)).map(drop)
     }
 
     /// Replaces the members of the group.

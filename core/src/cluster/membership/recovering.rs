@@ -25,8 +25,10 @@ use crate::cluster::log::encoding::membership_of;
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{LogId, Member, Membership, NodeId};
 use crate::collection::CollectionId;
-use crate::database::{Options, group_dir, recovery};
+use crate::database::erasure::file::{AppliedErasures, ErasureFile};
+use crate::database::{Database, Options, group_dir, recovery};
 use crate::error::{Code, Error, Result};
+use crate::proof::Positions;
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::incarnation::incarnation_after;
 use crate::shard::placement::directory::{Directory, suspend_groups};
@@ -92,8 +94,15 @@ pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, O
     load(dir, options)?.1.groups.iter().copied().map(end_of).collect()
 }
 
-/// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. Returns the end of its log before that.
-pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
+/// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. `erasures` is a file of erasures, whose records it
+/// erases again.
+pub fn continue_alone(
+    dir: &Path,
+    options: &Options,
+    erasures: Option<&str>,
+) -> Result<AppliedErasures> {
+    // A wrong file must change nothing.
+    let erasures = read_erasures(dir, options, erasures)?;
     let (found, before) = (newest(dir, options)?, begin_cluster(dir, options)?);
     let own = before.get_node(&found.node).cloned().ok_or_else(|| removed(found.node, dir))?;
     Alone::change(dir, options, |alone| {
@@ -102,7 +111,7 @@ pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
         let known = state.collections.values().map(|view| view.descriptor.incarnation());
         let now_us = options.host.clock.wall_us();
         let incarnation = incarnation_after(known.chain(directory.incarnations()), now_us);
-        renew_logs(&database.shard, incarnation, &directory)?;
+        let applied = renew(database, incarnation, &directory, erasures.as_ref())?;
         suspend_groups(&database.shard, incarnation)?;
         // The ids of the old replicas contain these numbers.
         for (number, member) in before.nodes() {
@@ -110,9 +119,28 @@ pub fn continue_alone(dir: &Path, options: &Options) -> Result<Newest> {
         }
         Ended::remove(&*options.host.vfs, dir)?;
         // The members come last. After a crash before them, the node cannot lead, and the command can be repeated.
-        alone.set_members(only(found.node, own)?)
+        alone.set_members(only(found.node, own)?).map(|()| applied)
+    })
+}
+
+/// Parses a file of erasures for the stopped node in `dir`.
+fn read_erasures(dir: &Path, options: &Options, text: Option<&str>) -> Result<Option<ErasureFile>> {
+    text.map(|text| ErasureFile::for_recovery(text, load(dir, options)?.0)).transpose()
+}
+
+/// Gives the logs new origins, and repeats the `erasures` that the replica has missed.
+fn renew(
+    database: &Database,
+    incarnation: u64,
+    directory: &Directory,
+    erasures: Option<&ErasureFile>,
+) -> Result<AppliedErasures> {
+    let mut applied = AppliedErasures::default();
+    renew_logs(&database.shard, incarnation, directory, &mut |view| match erasures {
+        Some(file) => file.missed(view, &mut applied),
+        None => Ok(Positions::default()),
     })?;
-    Ok(found)
+    Ok(applied)
 }
 
 /// Gives the stopped node in `dir` the id of a new cluster, so that the old nodes refuse its new entries. Returns the old members.
@@ -142,6 +170,15 @@ pub fn prepare_to_rejoin(dir: &Path, options: &Options) -> Result<()> {
     forget_node(options, dir)
 }
 
+/// Runs `read` on the stopped replica in `dir`, with all entries of its log. The replica must have left its group.
+pub fn read_replica<T>(
+    dir: &Path,
+    options: &Options,
+    read: impl FnOnce(&Database) -> T,
+) -> Result<T> {
+    Alone::read(dir, options, |alone| Ok(read(&alone.database)))
+}
+
 /// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
 pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>> {
     let vfs = &*options.host.vfs;
@@ -158,17 +195,20 @@ pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>
 }
 
 /// Makes the stopped replica of a further group in `dir` its only voter, with the identity `successor` and the addresses `own`. Its logs
-/// get the number `incarnation`.
+/// get the number `incarnation`. `erasures` is a file of erasures, whose records it erases again.
 pub fn succeed(
     dir: &Path,
     options: &Options,
     (successor, own): (Identity, Member),
     incarnation: u64,
     directory: &Directory,
-) -> Result<()> {
-    Alone::change(dir, options, |alone| {
+    erasures: Option<&str>,
+) -> Result<AppliedErasures> {
+    let applied = Alone::change(dir, options, |alone| {
+        let root_id = alone.database.shard.env.root_id;
+        let erasures = erasures.map(|text| ErasureFile::for_recovery(text, root_id)).transpose()?;
         alone.set_members(only(successor.node, own)?)?;
-        renew_logs(&alone.database.shard, incarnation, directory)
+        renew(&alone.database, incarnation, directory, erasures.as_ref())
     })?;
     let vfs = &*options.host.vfs;
     let _lock = recovery::take_lock(vfs, dir, false)?;
@@ -176,7 +216,7 @@ pub fn succeed(
     Ended::remove(vfs, dir)?;
     // The identity comes last. After a crash before it, all of this is repeated.
     restart.member.as_mut().ok_or_else(no_node)?.identity = successor;
-    restart.store(vfs, dir, id, recovery::SHARD)
+    restart.store(vfs, dir, id, recovery::SHARD).map(|()| applied)
 }
 
 /// The error for the folder of a removed node. The cluster has gone on without this node, so it lacks later writes.

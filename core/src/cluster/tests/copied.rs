@@ -207,7 +207,7 @@ fn a_cluster_does_not_continue_with_incomplete_data() {
         drop(folder);
         for refused in [
             recovering::newest(dir, &options).unwrap_err(),
-            recovering::continue_alone(dir, &options).unwrap_err(),
+            recovering::continue_alone(dir, &options, None).unwrap_err(),
         ] {
             assert!(refused.detail().contains("incomplete data"), "{refused}");
         }

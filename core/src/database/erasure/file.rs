@@ -1,4 +1,5 @@
-//! The file of erasures: a list of erased records that names nobody. A restore of an older backup erases them again.
+//! The file of erasures: a list of erased records that names nobody. A restore of an older backup erases them again, and so
+//! does the recovery from an older replica (`erasure/file/recovered.rs`).
 //!
 //! The file names collections and positions. Each line of positions also has the hash of their block, which commits to all
 //! leaves up to its end. So if a log went on differently, its records at these positions are not touched. Backups consist of
@@ -10,6 +11,8 @@
 //! `erasure/file/text.rs` has the format.
 
 mod lineage;
+#[cfg(feature = "cluster")]
+mod recovered;
 mod text;
 
 use std::collections::BTreeMap;
@@ -72,7 +75,7 @@ struct ListedBlock {
     positions: Positions,
 }
 
-/// What a restore has done with a file of erasures.
+/// What a restore or a recovery has done with a file of erasures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedErasures {
     /// The number of records whose documents were in the backup, and were not restored.

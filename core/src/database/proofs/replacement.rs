@@ -1,11 +1,13 @@
 //! Finds out how a log began that is not the first one of its name, so that its receipts can say so
 //! ([`crate::proof::Replacement`]).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::collection::Descriptor;
 use crate::database::Database;
 use crate::database::backup::spread::restored_at;
 use crate::database::proofs::Proven;
-use crate::document::Document;
+use crate::document::{Document, Value};
 use crate::error::{Code, Result};
 use crate::ledger::Slot;
 use crate::proof::replacement::{created_line, restored_line};
@@ -58,12 +60,13 @@ impl Database {
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
-    /// The names of the logs that this collection had before restores, each with the number of its leaves that were restored.
+    /// The names of the logs that this collection had before restores and recoveries, each with the number of its leaves that were kept.
     pub(in crate::database) fn earlier_logs(&self, view: &View) -> Result<Vec<(String, u64)>> {
-        let (own, mut logs) = (&view.descriptor, Vec::new());
+        let (own, mut logs) = (&view.descriptor, BTreeMap::new());
         if own.incarnation() == 1 {
-            return Ok(logs);
+            return Ok(Vec::new());
         }
+        let mut beginnings = BTreeSet::from_iter(own.recovered_seq);
         let state = self.key_shard().snapshot();
         // The first descriptor of the system collection is not stored.
         let mut last = (own.id == state.system).then(|| own.name.clone());
@@ -77,9 +80,24 @@ impl Database {
                 Some(Beginning::Restored { seq }) => seq,
                 _ => view.end_seq,
             };
-            logs.push((earlier, size));
+            beginnings.insert(size);
+            logs.insert(earlier, size);
         }
-        Ok(logs)
+        // Group 0 has no descriptors of the recoveries of other groups. But each new log names the log and the recovery before it.
+        beginnings.retain(|seq| *seq < view.end_seq && !own.status.is_emptied());
+        while let Some(seq) = beginnings.pop_last() {
+            let leaf = view.core.read(seq)?;
+            let Some(body) = leaf.body().filter(|_| leaf.kind == LeafKind::Incarnation) else {
+                continue;
+            };
+            let body = Document::from_canonical(body)?.try_to_object()?;
+            logs.extend(
+                body.get("continues").and_then(Value::as_str).map(|it| (it.to_owned(), seq)),
+            );
+            let recovered = body.get("recovered").and_then(Value::as_i64).map(i64::unsigned_abs);
+            beginnings.extend(recovered.filter(|earlier| *earlier < seq));
+        }
+        Ok(logs.into_iter().collect())
     }
 
     /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
@@ -138,4 +156,39 @@ fn restore_leaf(view: &View, time_us: i64) -> Result<Option<Beginning>> {
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::disk::simulated::SimDisk;
+    use crate::host::Host;
+    use crate::host::simulated::SimClock;
+    use crate::proof::Positions;
+    use crate::shard::placement::directory::Directory;
+    use crate::shard::replica::renewal::renew_logs;
+    use crate::{Db, Options};
+
+    #[test]
+    fn the_earlier_logs_of_a_further_group_include_those_before_each_recovery() {
+        let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+        let db = Options::new().host(host).share_resources().open("/db").unwrap();
+        let group = Db::of_database(db.database().create_group(1).unwrap()).unwrap();
+        group.create_collection("a", Default::default()).unwrap();
+        let shard = &group.database().shard;
+        let id = shard.snapshot().by_name("a").unwrap().core.id;
+        let view = || shard.snapshot().collections[&id].clone();
+        let [first, second] =
+            [5, 9].map(|incarnation| {
+                renew_logs(shard, incarnation, &Directory::default(), &mut |_| {
+                    Ok(Positions::default())
+                })
+                .unwrap();
+                view().descriptor.recovered_seq.unwrap()
+            });
+        let expected = [("a".to_owned(), first), ("a~5".to_owned(), second)];
+        assert_eq!(db.database().earlier_logs(&view()).unwrap(), expected);
+    }
 }

@@ -12,7 +12,7 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::groups::healing;
 use crate::groups::placement::{mover, places, survey};
-use crate::groups::recovery::{loss, reconciling};
+use crate::groups::recovery::{adopting, loss, reconciling};
 use crate::groups::transactions::{branch_calls, cut, outcome, settling};
 use crate::groups::whole::{
     administrator, backup, feed, gathering, purging, removed, restoring, sending, timestamps, usage,
@@ -161,6 +161,7 @@ impl Hub {
         }
         one_of! {
             administrator { CreateAdministrator }
+            adopting { Enlist Copies Abandon }
             backup { EndBlocks }
             branch_calls { Write Read Search Count More Check Prepare Confirm Commit End Keep }
             cut { Hold Snap Release }

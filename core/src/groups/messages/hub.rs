@@ -10,7 +10,7 @@ use super::links::{Lead, Links, Message};
 use super::wire::{decode, encode};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
-use crate::groups::recovery::loss::Started;
+use crate::groups::recovery::loss::{Remains, Started};
 use crate::groups::transactions::branches::Branches;
 use crate::groups::transactions::coordinator::Coordinated;
 use crate::groups::whole::usage::Counted;
@@ -44,6 +44,8 @@ pub struct Hub {
     replicas: RwLock<BTreeMap<u32, Arc<Replica>>>,
     /// The replicas whose Raft nodes run, also those that answer no calls yet.
     pub(in crate::groups) started: RwLock<BTreeMap<u32, Arc<Started>>>,
+    /// The content of the stopped replicas that a recovery has examined. Reading it again would replay their logs.
+    pub(in crate::groups) examined: Mutex<BTreeMap<u32, Remains>>,
     /// For each group, the node that is asked next if this one does not know the leader.
     guesses: Mutex<BTreeMap<u32, u64>>,
     pub(in crate::groups) coordinated: Coordinated,
@@ -71,6 +73,7 @@ impl Hub {
             links,
             replicas: RwLock::default(),
             started: RwLock::default(),
+            examined: Mutex::default(),
             guesses: Mutex::default(),
             coordinated: Coordinated::default(),
             counted: Counted::default(),

@@ -222,6 +222,11 @@ impl Hub {
                 self.try_call(to, &Adopt { order, from, departure })?;
                 Some(arrived())
             }
+            // The best remaining replica of the target may lack the collection.
+            Phase::Cleaning if self.directory().groups.get(&to).is_some_and(|it| it.is_waiting) => {
+                let detail = format!("group {to} waits for its recovery");
+                return Err(Error::new(Code::Unavailable, detail));
+            }
             Phase::Cleaning => {
                 self.try_call(from, &Forget { order })?;
                 Some(Placement { moving: None, ..place.clone() })

@@ -14,6 +14,8 @@ use crate::groups::messages::links::Members;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::check_indexes;
 
+/// The number of replicas of a group, unless the operator names another one.
+pub(in crate::groups) const REPLICAS_DEFAULT: u32 = 3;
 /// The most replicas of one group.
 const REPLICAS_MAX: u32 = 7;
 /// The shortest and the longest time without a heartbeat until an election, in milliseconds.
@@ -264,7 +266,7 @@ fn busy(name: &str, to: u32) -> Error {
 fn check_new(new: &NewGroups, layout: &plan::Layout) -> Result<u32> {
     let nodes: Vec<&plan::Node> =
         layout.nodes.values().filter(|node| node.keeps_replicas).collect();
-    let wanted = new.replicas.unwrap_or(3);
+    let wanted = new.replicas.unwrap_or(REPLICAS_DEFAULT);
     let replicas_max = REPLICAS_MAX.min(nodes.len() as u32);
     if new.replicas.is_some_and(|replicas| !(1..=replicas_max).contains(&replicas)) {
         return Err(Error::invalid(format!(

@@ -14,6 +14,7 @@ use crate::cluster::Membership;
 use crate::cluster::data::receiving::{self, ReceivingFolder, remove_within};
 use crate::cluster::membership::{founding, members, recovering};
 use crate::cluster::peer::{Recipient, identity_target};
+use crate::database::erasure::file::AppliedErasures;
 use crate::database::recovery::{SHARD, take_lock};
 use crate::database::{Database, Options};
 use crate::disk::found::{found, list_found};
@@ -108,8 +109,14 @@ impl Hub {
         if is_removed { folder.delete().map(|()| true) } else { Ok(false) }
     }
 
-    /// Prepares the folder for the replica `id`. Founds the group if this is its first replica.
-    pub fn prepare_replica(self: &Arc<Self>, folder: &Folder, id: ReplicaId) -> Result<Needed> {
+    /// Prepares the folder for the replica `id`. Founds the group if this is its first replica. If a recovery applies a file of erasures,
+    /// `note` gets the result.
+    pub fn prepare_replica(
+        self: &Arc<Self>,
+        folder: &Folder,
+        id: ReplicaId,
+        note: &dyn Fn(&AppliedErasures),
+    ) -> Result<Needed> {
         let Folder { group, dir, options } = folder;
         let identity = Identity { node: id, ..members::own(&self.root)?.0 };
         if folder.replica()? != Some(id) {
@@ -124,7 +131,11 @@ impl Hub {
             })?;
             let recovery = listed.recovery.as_ref();
             if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
-                return self.succeed(folder, recovery, &directory).map(|()| Needed::Nothing);
+                let applied = self.succeed(folder, recovery, &directory)?;
+                if recovery.has_erasures {
+                    note(&applied);
+                }
+                return Ok(Needed::Nothing);
             }
             folder.delete()?;
             if !listed.is_founded {
@@ -139,7 +150,12 @@ impl Hub {
     }
 
     /// Turns the replica from which a group is recovered into its successor, the only voter.
-    fn succeed(&self, folder: &Folder, recovery: &Recovery, directory: &Directory) -> Result<()> {
+    fn succeed(
+        &self,
+        folder: &Folder,
+        recovery: &Recovery,
+        directory: &Directory,
+    ) -> Result<AppliedErasures> {
         if folder.replica()? != recovery.from {
             let detail = format!(
                 "{} lacks the data from which group {} was recovered",
@@ -150,12 +166,14 @@ impl Hub {
         }
         let (identity, own) = members::own(&self.root)?;
         let successor = (Identity { node: recovery.to, ..identity }, own);
+        let erasures = recovery.has_erasures.then(|| self.recorded_erasures()).transpose()?;
         recovering::succeed(
             &folder.dir,
             &folder.options,
             successor,
             recovery.incarnation,
             directory,
+            erasures.as_deref(),
         )
     }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::copies::{Choice, CollectionCopy};
 use crate::cluster::RaftLog;
-use crate::cluster::membership::recovering::newest_of_replica;
-use crate::collection::{CollectionId, Status};
+use crate::cluster::membership::recovering::{newest_of_replica, read_replica};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, BRIEF, Call, messages};
@@ -33,8 +33,8 @@ messages! {
         members: Members,
         /// The time of the newest entry that it has applied, in microseconds since 1970.
         time_us: i64,
-        /// Its collections, each with the number of records that it has applied. A dropped one has 0.
-        records: Vec<(CollectionId, u64)>,
+        /// Its collections, as far as it has applied its log.
+        copies: Vec<CollectionCopy>,
     }
 }
 
@@ -54,11 +54,6 @@ impl Remains {
     /// Describes the replica `id`, whose log ends with this term and entry.
     fn of(id: ReplicaId, (term, entry): (u64, u64), members: Members, data: &Database) -> Self {
         let state = data.shard.snapshot();
-        let records = state.collections.iter().filter_map(|(id, view)| {
-            let status = view.descriptor.status;
-            let is_usable = matches!(status, Status::Live | Status::Leaving);
-            status.is_complete().then_some((*id, if is_usable { view.records } else { 0 }))
-        });
         Remains {
             id,
             incarnation: data.incarnation(),
@@ -66,7 +61,7 @@ impl Remains {
             entry,
             members,
             time_us: state.last_time_us,
-            records: records.collect(),
+            copies: CollectionCopy::all(data.shard.env.group, &state),
         }
     }
 }
@@ -121,6 +116,10 @@ pub struct Loss {
     pub transactions: Vec<TxnId>,
     /// The collections whose moves from or to the group would be given up.
     pub moves: Vec<String>,
+    /// Sentences that name the collections which change their group, and the copies which are deleted.
+    pub findings: Vec<String>,
+    /// What happens to the collections of a group that waits after the recovery of group 0.
+    pub(super) choices: Vec<Choice>,
     pub(super) listed: Arc<Group>,
     /// The node on which the group would begin again.
     pub(super) founder: u64,
@@ -132,6 +131,11 @@ impl Loss {
     pub fn best(&self) -> Option<(u64, &Remains)> {
         let found = self.nodes.iter().filter_map(|(node, it)| Some((*node, it.as_ref()?)));
         found.max_by_key(|(_, it)| (it.incarnation, it.term, it.entry, it.time_us))
+    }
+
+    /// Whether the recovery deletes a copy of a collection with records that the kept copy lacks.
+    pub fn deletes_records(&self) -> bool {
+        self.choices.iter().flat_map(|choice| &choice.deleted).any(|it| it.is_unique)
     }
 
     /// Whether the replicas that answer can elect a leader by themselves.
@@ -160,15 +164,22 @@ impl Hub {
             return Ok(None);
         }
         let (dir, options) = (self.root.group_dir(group), self.root.group_options(group)?);
+        let mut examined = self.examined.lock();
         let Some(end) = newest_of_replica(&dir, &options)? else { return Ok(None) };
-        let data = Database::open(&dir, &options.create(false).read_only(true))?;
-        let remains = Remains::of(end.node, (end.term, end.entry), Members::default(), &data);
-        data.close_completely().map(|()| Some(remains))
+        let is_same = |it: &&Remains| (it.id, it.term, it.entry) == (end.node, end.term, end.entry);
+        if let Some(known) = examined.get(&group).filter(is_same) {
+            return Ok(Some(known.clone()));
+        }
+        let read = |data: &Database| {
+            Remains::of(end.node, (end.term, end.entry), Members::default(), data)
+        };
+        let remains = read_replica(&dir, &options, read)?;
+        examined.insert(group, remains.clone());
+        Ok(Some(remains))
     }
 
-    /// Asks all nodes about a group. Fails with `precondition_failed` if it needs no recovery.
-    pub fn examine_group(self: &Arc<Self>, group: u32) -> Result<Loss> {
-        let survey = self.survey()?;
+    /// Asks all nodes for their replicas of a group. The result lists no collections yet.
+    pub(super) fn ask_for_remains(self: &Arc<Self>, survey: &Survey, group: u32) -> Result<Loss> {
         let listed = survey.directory.groups.get(&group).cloned();
         let listed = listed.ok_or_else(|| not_further(group))?;
         let (mut nodes, mut transactions) = (BTreeMap::new(), Vec::new());
@@ -188,30 +199,58 @@ impl Hub {
         }
         transactions.sort_unstable();
         transactions.dedup();
-        let places = || survey.directory.places.iter();
-        let moves = places().filter(|(_, place)| is_moving_with(place, group));
-        let mut loss = Loss {
+        let places = survey.directory.places.iter();
+        let moves = places.filter(|(_, place)| is_moving_with(place, group));
+        Ok(Loss {
             group,
             nodes,
             collections: BTreeMap::new(),
             transactions,
             moves: moves.map(|(name, _)| name.clone()).collect(),
+            findings: Vec::new(),
+            choices: Vec::new(),
             listed,
-            founder: founder(&survey).unwrap_or(self.node),
-        };
+            founder: founder(survey).unwrap_or(self.node),
+        })
+    }
+
+    /// Finds what a recovery of a group would keep and lose. Fails with `precondition_failed` if the group needs none.
+    pub fn examine_group(self: &Arc<Self>, group: u32) -> Result<Loss> {
+        let survey = self.survey()?;
+        let mut loss = self.ask_for_remains(&survey, group)?;
         if survey.works(group) || loss.has_majority() {
             let detail = format!(
                 "group {group} need not be recovered: more than half of its replicas run, and elect a leader by themselves"
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
-        let records: BTreeMap<_, _> =
-            loss.best().into_iter().flat_map(|(_, best)| best.records.iter().copied()).collect();
-        let own = places().filter(|(_, place)| place.group == group);
+        let copies = loss.best().map(|(_, best)| best.copies.clone()).unwrap_or_default();
+        let mut places = survey.directory.places.clone();
+        if loss.listed.is_waiting {
+            loss.choices = self.choose_copies(&survey, group, &copies)?;
+            loss.findings = loss.choices.iter().flat_map(Choice::findings).collect();
+            places.extend(
+                loss.choices.iter().filter_map(|it| Some((it.name.clone(), it.next_place()?))),
+            );
+        } else {
+            let outdated =
+                copies.iter().filter(|it| !it.is_dropped && !it.is_at(places.get(&it.name)));
+            loss.findings = outdated.map(describe_outdated).collect();
+        }
+        let records = |it: &CollectionCopy| (it.id, if it.is_dropped { 0 } else { it.records });
+        let records: BTreeMap<_, _> = copies.iter().map(records).collect();
+        let own = places.iter().filter(|(_, place)| place.group == group);
         loss.collections =
             own.map(|(name, place)| (name.clone(), records.get(&place.id).copied())).collect();
         Ok(loss)
     }
+}
+
+fn describe_outdated(copy: &CollectionCopy) -> String {
+    let CollectionCopy { group, name, records, .. } = copy;
+    format!(
+        "Group {group} deletes its copy of {name:?} with {records} records, because the collection has left the group since."
+    )
 }
 
 /// Whether a collection is on its way from or to `group`.

@@ -11,12 +11,19 @@
 //! continue from them. The plan then adds new ones. The logs of the successor get new origins (`shard/replica/renewal.rs`).
 //!
 //! After a recovery of group 0, all further groups wait for these steps. The nodes that rejoin keep their old replicas for them.
+//! These can be newer than the directory, so it is corrected first.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `loss.rs` | what is left of the group, and what a recovery would lose |
+//! | `copies.rs` | decides which copy of a collection continues after a recovery of group 0 |
+//! | `adopting.rs` | corrects the recovered directory by these choices |
+//! | `erasures.rs` | carries a file of erasures to the successor |
 //! | `reconciling.rs` | makes the successor and the directory agree about its collections |
 
+pub(super) mod adopting;
+pub(super) mod copies;
+mod erasures;
 pub(super) mod loss;
 pub(super) mod reconciling;
 
@@ -30,13 +37,25 @@ use crate::shard::incarnation::incarnation_after;
 use crate::shard::placement::directory::{Group, Recovery};
 
 impl Hub {
-    /// Records that a group continues from its best replica, as `loss` has found it. If `gives_up`, it must have none, and begins again
-    /// without collections. This node must lead group 0.
-    pub fn recover_group(self: &Arc<Self>, loss: &Loss, gives_up: bool) -> Result<()> {
+    /// Records that a group continues from its best replica, as `loss` has found it. This node must lead group 0.
+    ///
+    /// `gives_up` is needed if the group has no replica, and begins again without collections, and if the recovery
+    /// [deletes records](Loss::deletes_records). `erasures` is a file of erasures, whose records the group erases again.
+    pub fn recover_group(
+        self: &Arc<Self>,
+        loss: &Loss,
+        gives_up: bool,
+        erasures: Option<&str>,
+    ) -> Result<()> {
         let (number, best) = (loss.group, loss.best());
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {
-            (Some((node, _)), false) => node,
+            (Some((node, _)), _) if gives_up == loss.deletes_records() => node,
+            (Some(_), false) => {
+                return refused(format!(
+                    "the recovery of group {number} would delete records that only one copy of a collection has: `blockdb cluster recover --group {number}` lists them. Export them, and then add --give-up --yes"
+                ));
+            }
             (None, true) => loss.founder,
             (Some((node, _)), true) => {
                 return refused(format!(
@@ -67,9 +86,12 @@ impl Hub {
             term: best.map_or(0, |best| best.term),
             entry: best.map_or(0, |best| best.entry),
             incarnation: incarnation_after(known, self.root.shard.env.times.now_us()),
+            has_erasures: erasures.is_some(),
             is_done: false,
         });
-        // The moves come first. Otherwise one could take a step with the successor, whose data may be older.
+        erasures.map_or(Ok(()), |text| self.record_erasures(text))?;
+        loss.choices.iter().try_for_each(|choice| self.adopt(choice, gives_up))?;
+        // The moves come before the group. Otherwise one could take a step with the successor, whose data may be older.
         self.cancel_moves_of(number)?;
         self.replace_group(number, Some(&loss.listed), next)
     }

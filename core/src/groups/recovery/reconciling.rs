@@ -1,5 +1,5 @@
 //! Makes a recovered group and the directory agree. The successor may have missed that a collection has arrived or left, and a
-//! collection must never be in two groups. The directory is right:
+//! collection must never be in two groups. The directory is right, because `adopting.rs` has corrected a recovered one:
 //! - The group deletes the collections that the directory places elsewhere.
 //! - The directory frees the names of those that the group lacks.
 
@@ -44,7 +44,7 @@ impl Call for Reconcile {
             match (place.is_some_and(|place| (place.id, place.group) == (*id, group)), status) {
                 (true, Status::Live) => {}
                 (true, Status::Leaving) => source.resume(order)?,
-                _ => source.abandon(order)?,
+                _ => source.abandon(order, u64::MAX)?,
             }
         }
         let state = at.newest(|| Ok(at.shard().snapshot()))?;

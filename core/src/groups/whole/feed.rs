@@ -5,6 +5,9 @@
 //! feed works in rounds. It takes the newest commit time of all its groups, and each group that is behind logs an empty entry with this
 //! time. All later commits of the group get later times, under every leader. So the events up to this time are complete.
 //!
+//! A group refuses a time that is far ahead of its clock (`shard/placement/carried.rs`). The feed then fails, until the clocks have
+//! caught up.
+//!
 //! A collection keeps its times when it moves, so a cursor stays valid.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,10 +22,10 @@ use crate::api::record::Record;
 use crate::api::watch::Stopper;
 use crate::collection::name::is_reserved;
 use crate::document::Timestamp;
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{At, Call, PART_BYTES, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
-use crate::shard::placement::carried::advance_to;
+use crate::shard::placement::carried::{advance_to, is_ahead, times_ahead};
 use crate::shard::placement::directory::Directory;
 
 /// Pause of a feed that has no new events.
@@ -101,11 +104,30 @@ impl Hub {
         self.without_switches(|directory| {
             let groups = groups_of(directory, prefix);
             let until_us = self.last_time(&groups, true)?;
-            self.call_all(
+            self.events(
                 &groups,
                 &Events { prefix: prefix.to_owned(), after: Mark::at_time(until_us), until_us },
             )?;
             Ok(Timestamp::from_micros(until_us))
+        })
+    }
+
+    /// Describes the groups that this node leads, and whose times are too far ahead for the others.
+    pub fn times_ahead(&self) -> Vec<String> {
+        let replicas = self.replicas();
+        let shards = replicas.values().map(|replica| &replica.database.shard);
+        shards.filter(|shard| shard.leads()).filter_map(|shard| times_ahead(shard)).collect()
+    }
+
+    fn events(
+        self: &Arc<Self>,
+        groups: &[u32],
+        call: &Events,
+    ) -> Result<Vec<<Events as Call>::Reply>> {
+        // Consumers take `precondition_failed` for an invalid cursor.
+        self.call_all(groups, call).map_err(|error| match is_ahead(&error) {
+            true => Error::new(Code::Unavailable, error.detail()),
+            false => error,
         })
     }
 
@@ -185,7 +207,7 @@ impl Feed {
         while self.ready.is_empty() && self.after < Mark::at_time(until_us) {
             let call = Events { prefix: self.prefix.clone(), after: self.after, until_us };
             let parts = self.hub.without_switches(|directory| {
-                self.hub.call_all(&groups_of(directory, &self.prefix), &call)
+                self.hub.events(&groups_of(directory, &self.prefix), &call)
             })?;
             // Events after the last one of an incomplete part are fetched again.
             let incomplete = parts.iter().filter(|(_, has_more)| *has_more);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::collection::CollectionId;
 use crate::disk::fields::{Field, fields};
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
@@ -191,13 +192,54 @@ fn unusual(leaf: &Leaf) -> Error {
     Error::new(Code::Unsupported, format!("leaf {} has a form that cannot be moved", leaf.seq))
 }
 
+/// How far a time from another group may be ahead of the leader's clock. Clocks that `cluster status` accepts differ by less.
+const AHEAD_US_MAX: i64 = 10_000_000;
+const AHEAD: &str = "ahead of the clock of its leader";
+
+/// Fails with `precondition_failed` if the time `time_us` of another group is too far ahead. Commit times never go back, so one
+/// wrong clock would otherwise date the records of all groups. Only the leader decides this, before it logs the time.
+pub(in crate::shard) fn check_time(shard: &Shard, time_us: i64) -> Result<()> {
+    let (clock_us, last_us) = (shard.env.times.now_us(), shard.current().last_time_us);
+    // Groups whose times are all ahead already must still be able to follow each other.
+    let own_us = if last_us.saturating_sub(clock_us) > AHEAD_US_MAX { last_us } else { clock_us };
+    if time_us.saturating_sub(own_us) <= AHEAD_US_MAX {
+        return Ok(());
+    }
+    let (group, time) = (shard.env.group, Timestamp::from_micros(time_us));
+    let detail = format!(
+        "group {group} refuses the time {time} of another group, which is {} s {AHEAD}; `blockdb cluster status` names the wrong \
+         clock, or the group whose times are ahead",
+        time_us.saturating_sub(clock_us) / 1_000_000
+    );
+    Err(Error::new(Code::PreconditionFailed, detail))
+}
+
+/// Whether a group has refused a time that is too far ahead.
+pub fn is_ahead(error: &Error) -> bool {
+    error.code() == Code::PreconditionFailed && error.detail().contains(AHEAD)
+}
+
+/// Describes a group whose times are so far ahead of the clock of this node that other groups refuse them.
+pub fn times_ahead(shard: &Shard) -> Option<String> {
+    let last_us = shard.current().last_time_us;
+    (last_us.saturating_sub(shard.env.times.now_us()) > AHEAD_US_MAX).then(|| {
+        format!(
+            "the times of group {} are ahead of the clock, because a leader has written with a wrong one. Until about {}, its \
+             collections cannot move, and feeds over this and other groups fail",
+            shard.env.group,
+            Timestamp::from_micros(last_us)
+        )
+    })
+}
+
 /// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with this
-/// time, unless the shard has reached it.
+/// time, unless the shard has reached it. Fails with `precondition_failed` if it is more than some seconds ahead of the clock.
 pub fn advance_to(shard: &Shard, time_us: i64) -> Result<()> {
     if shard.current().last_time_us >= time_us {
         return Ok(());
     }
     let permit = shard.permit()?;
+    check_time(shard, time_us)?;
     let mut carried = Carried::new(permit);
     carried.add_batch(time_us, BatchBuilder::new(permit, None));
     shard.commit(Work::Carry(carried)).map(drop)

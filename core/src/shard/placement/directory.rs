@@ -98,6 +98,9 @@ pub struct Recovery {
     pub entry: u64,
     /// The number of the new logs of its collections.
     pub incarnation: u64,
+    /// Whether it was given a file of erasures.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_erasures: bool,
     /// Whether the group and the directory agree about its collections again.
     pub is_done: bool,
 }

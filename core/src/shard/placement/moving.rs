@@ -27,7 +27,7 @@ use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::commit::requests::Requests;
 use crate::shard::commit::throttle::throttle;
-use crate::shard::placement::carried::{Carried, CarriedLeaf, advance_to};
+use crate::shard::placement::carried::{Carried, CarriedLeaf, advance_to, check_time};
 use crate::shard::signing::signed::Signed;
 use crate::shard::state::{ShardState, View};
 
@@ -175,12 +175,21 @@ impl MoveSource<'_> {
         change(&act, order, Status::Leaving, Status::Moved)
     }
 
-    /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica.
-    pub fn abandon(self, order: Order) -> Result<()> {
+    /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica. Fails with
+    /// `precondition_failed` if it is live, and has more than `records_max` records.
+    pub fn abandon(self, order: Order, records_max: u64) -> Result<()> {
         let act = begin_step(self.0, order)?;
         if self.0.current().live(order.id).is_some() {
             let core = self.0.core(order.id)?;
             let _gate = core.gate.write();
+            if let Some(view) =
+                self.0.snapshot().live(order.id).filter(|it| it.records > records_max)
+            {
+                let name = &view.descriptor.name;
+                return Err(impossible(format!(
+                    "collection {name:?} has got new records meanwhile; stop its writers, and try again"
+                )));
+            }
             self.0.seal(order.id)?;
             self.0.write_blocks()?;
             change(&act, order, Status::Live, Status::Leaving)?;
@@ -248,6 +257,11 @@ impl MoveTarget<'_> {
         let Some(first) = blocks.first().and_then(|block| block.first()) else { return Ok(()) };
         let view = self.arriving(order.id).ok_or_else(|| outdated(order.id))?;
         let leaves = blocks.iter().copied().flatten();
+        // The blocks keep their times, and later commits of this group follow them.
+        leaves
+            .clone()
+            .next_back()
+            .map_or(Ok(()), |last| check_time(shard, last.decode()?.time_us))?;
         let bytes = leaves.map(CarriedLeaf::logged_bytes).sum::<Result<usize>>()?;
         check_limit(BLOCK_SIZE, bytes, BATCH_BYTES_MAX)?;
         throttle(shard, std::iter::once(&*view.core), || bytes as u64)?;

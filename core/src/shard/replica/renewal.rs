@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::disk::found::remove_found;
 use crate::error::{Result, Storage};
+use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::incarnation::{COLLECTIONS_OF_ENTRY_MAX, Cause, record_incarnations};
@@ -17,8 +18,14 @@ use crate::shard::placement::directory::Directory;
 use crate::shard::signing::{cosigned, note_path};
 use crate::shard::state::{ShardState, View};
 
-/// Begins the incarnation `incarnation` of each log that can still grow. It can be repeated after a crash.
-pub fn renew_logs(shard: &Shard, incarnation: u64, directory: &Directory) -> Result<()> {
+/// Begins the incarnation `incarnation` of each log that can still grow. The same entry erases the records that `missed` returns for
+/// this log. It can be repeated after a crash.
+pub fn renew_logs(
+    shard: &Shard,
+    incarnation: u64,
+    directory: &Directory,
+    missed: &mut dyn FnMut(&View) -> Result<Positions>,
+) -> Result<()> {
     let act = Act::begin(shard)?;
     // The new leaves name the roots of the old logs.
     end_blocks(shard)?;
@@ -31,7 +38,13 @@ pub fn renew_logs(shard: &Shard, incarnation: u64, directory: &Directory) -> Res
     views.retain(|view| view.descriptor.incarnation() < incarnation);
     views.iter().try_for_each(|view| view.core.check_end())?;
     for views in views.chunks(COLLECTIONS_OF_ENTRY_MAX) {
-        record_incarnations(&act, views, incarnation, Cause::Recovery, &BTreeMap::new())?;
+        let mut erased = BTreeMap::new();
+        for &view in views {
+            erased.extend(
+                Some(missed(view)?).filter(|it| !it.is_empty()).map(|it| (view.core.id, it)),
+            );
+        }
+        record_incarnations(&act, views, incarnation, Cause::Recovery, &erased)?;
     }
 
     // The replica may have missed that a collection has left. A signature of its copy would replace the log in the other group.

@@ -138,8 +138,8 @@ impl ClusterService for Admin {
         &self,
         request: Request<RecoverGroupRequest>,
     ) -> Result<Response<RecoverGroupResponse>, Status> {
-        let asked = *request.get_ref();
-        let (object, act) = (format!("group {}", asked.group), self.1.recover(asked));
+        let asked = request.get_ref();
+        let (object, act) = (format!("group {}", asked.group), self.1.recover(asked.clone()));
         let answer = match asked.confirmed {
             true => recorded(&request, "recover_group", object, act).await,
             false => act.await.map_err(|error| refused(&error)),

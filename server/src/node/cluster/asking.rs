@@ -85,10 +85,12 @@ pub fn order(urls: &str, order: &Order, options: &ConnectOptions) -> Result<Grou
 /// Asks the first of `urls` that can be reached what a group has lost, and recovers it if the request is confirmed.
 pub fn recover_group(
     urls: &str,
-    request: RecoverGroupRequest,
+    request: &RecoverGroupRequest,
     options: &ConnectOptions,
 ) -> Result<RecoverGroupResponse> {
-    ask_first(urls, options, ANSWER_WITHIN, async |mut client| client.recover_group(request).await)
+    ask_first(urls, options, ANSWER_WITHIN, async |mut client| {
+        client.recover_group(request.clone()).await
+    })
 }
 
 fn ask_first<T>(

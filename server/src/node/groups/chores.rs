@@ -45,7 +45,7 @@ pub async fn run(groups: Arc<Groups>) {
     };
     let chores = async {
         tokio::select! {
-            _ = async { tokio::join!(chores, heal(&groups)) } => {}
+            _ = async { tokio::join!(chores, heal(&groups), enlist(&groups)) } => {}
             () = groups.stopping() => {}
         }
     };
@@ -87,6 +87,14 @@ async fn supervise(groups: &Arc<Groups>) {
         if task.await.is_err() {
             tracing::error!(group, "a replica panicked");
         }
+    }
+}
+
+/// Reports the replicas that this node has kept of groups which a recovered group 0 lacks.
+async fn enlist(groups: &Groups) {
+    while let Err(error) = groups.blocking(|hub| hub.enlist_unknown_groups()).await {
+        tracing::warn!(%error, "the folders of unknown groups are not reported yet");
+        sleep(SELDOM).await;
     }
 }
 

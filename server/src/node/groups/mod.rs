@@ -218,6 +218,7 @@ impl Groups {
             .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
             .collect();
         problems.extend(self.hub.undecided());
+        problems.extend(self.hub.times_ahead());
         for (group, replica) in self.replicas.load().iter() {
             let unpublished = replica.attesting.published.complaint(Instant::now());
             let own = replica

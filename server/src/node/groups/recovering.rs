@@ -11,18 +11,22 @@ use super::Groups;
 impl Groups {
     /// Returns what a group would lose. If the request is confirmed, records its recovery.
     pub async fn recover(&self, request: RecoverGroupRequest) -> Result<RecoverGroupResponse> {
-        let RecoverGroupRequest { group, confirmed, gives_up } = request;
+        let RecoverGroupRequest { group, confirmed, gives_up, erasures } = request;
         let examined = self.blocking(move |hub| {
+            erasures.iter().try_for_each(|text| hub.check_erasures(text))?;
             let loss = hub.examine_group(group)?;
             if confirmed {
-                hub.recover_group(&loss, gives_up)?;
+                hub.recover_group(&loss, gives_up, erasures.as_deref())?;
             }
             Ok(response_of(&loss))
         });
         let response = examined.await?;
         if confirmed {
-            let RecoverGroupResponse { node, transactions, .. } = &response;
+            let RecoverGroupResponse { node, transactions, findings, .. } = &response;
             tracing::warn!(group, node, ?transactions, "a group is recovered; writes may be lost");
+            for finding in findings {
+                tracing::warn!(group, "{finding}");
+            }
             self.ordered.notify_waiters();
         }
         Ok(response)
@@ -46,5 +50,7 @@ fn response_of(loss: &Loss) -> RecoverGroupResponse {
         collections: loss.collections.iter().map(kept).collect(),
         transactions: loss.transactions.iter().map(ToString::to_string).collect(),
         moves: loss.moves.clone(),
+        findings: loss.findings.clone(),
+        deletes_records: loss.deletes_records(),
     }
 }

@@ -11,6 +11,7 @@ use blockdb::cluster::data::receiving::ReceivingFolder;
 use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::Wanted;
 use blockdb::database::Database;
+use blockdb::database::erasure::file::AppliedErasures;
 use blockdb::groups::placement::replicas::{Folder, Needed};
 use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::{Code, Db, Error, RestoreReport, RestoredCollection, Result};
@@ -35,8 +36,9 @@ pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
         if !life.is_wanted() {
             break;
         }
-        let before = locked(&life.groups.failures).insert(group, error.detail().to_owned());
-        if before.as_deref() != Some(error.detail()) {
+        // The detail alone would lack the name of a damaged file or object.
+        let failure = error.to_string();
+        if locked(&life.groups.failures).insert(group, failure.clone()) != Some(failure) {
             tracing::error!(group, %error, "a replica has failed, and starts again");
         }
         life.unless_ended(sleep(START_AGAIN)).await;
@@ -81,7 +83,7 @@ impl Life {
         let prepare = groups.blocking(move |hub| {
             let folder = hub.folder(group)?;
             hub.restore_replica(&folder, id, &|report| log_restore(group, report))?;
-            Ok((hub.prepare_replica(&folder, id)?, folder))
+            Ok((hub.prepare_replica(&folder, id, &|applied| log_erasures(group, applied))?, folder))
         });
         let (needed, folder) = prepare.await?;
         if let Needed::Copy(receiving, target) = needed {
@@ -209,11 +211,13 @@ fn log_restore(group: u32, report: &RestoreReport) {
     for RestoredCollection { name, records, root, .. } in &report.collections {
         tracing::info!(group, collection = %name, records, %root, "a collection was restored");
     }
-    if let Some(applied) = &report.erasures {
-        tracing::info!(group, records = applied.records, "records were erased again");
-        for sentence in &applied.not_applied {
-            tracing::warn!(group, "{sentence}");
-        }
+    report.erasures.iter().for_each(|applied| log_erasures(group, applied));
+}
+
+fn log_erasures(group: u32, applied: &AppliedErasures) {
+    tracing::info!(group, records = applied.records, "records were erased again");
+    for sentence in &applied.not_applied {
+        tracing::warn!(group, "{sentence}");
     }
 }
 

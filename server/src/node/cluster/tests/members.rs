@@ -184,7 +184,7 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
     assert!(!problems.iter().any(|it| it.contains("cluster remove")), "{problems:?}");
     node.runtime.block_on(server.stop()).unwrap();
 
-    recovering::continue_alone(&node.folder.path().join("data"), &Options::new()).unwrap();
+    recovering::continue_alone(&node.folder.path().join("data"), &Options::new(), None).unwrap();
     let db = node.open();
     let server = node.serve(db.clone(), "127.0.0.1:0").unwrap();
     let cluster = server.running().cluster.clone().unwrap();
@@ -207,7 +207,8 @@ fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_reco
         founding::found(&data, &Options::new(), number, [7; 16], &membership).unwrap();
         Alone { folder, peer_address, runtime: Runtime::new().unwrap() }
     });
-    recovering::continue_alone(&recovered.folder.path().join("data"), &Options::new()).unwrap();
+    recovering::continue_alone(&recovered.folder.path().join("data"), &Options::new(), None)
+        .unwrap();
     let (db, server) = old.lead();
     let cluster = server.running().cluster.clone().unwrap();
     let begun = Instant::now();

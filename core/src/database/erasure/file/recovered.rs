@@ -1,0 +1,72 @@
+//! Applies a file of erasures to a replica that continues without the majority of its group, and may have missed some of them.
+//!
+//! Only completed erasures are repeated. A postponed one may wait for a hold that the replica has missed too.
+
+use super::{AppliedErasures, ErasureFile, has_rules, with_documents};
+use crate::collection::{CollectionId, Status};
+use crate::error::{Error, Result};
+use crate::proof::Positions;
+use crate::shard::erasure::postponed::postponed_positions;
+use crate::shard::state::View;
+
+impl ErasureFile {
+    /// Reads a file for a recovery in the database `database_id`.
+    pub fn for_recovery(text: &str, database_id: CollectionId) -> Result<ErasureFile> {
+        let file = ErasureFile::parse(text)?;
+        if file.database_id != database_id {
+            return Err(Error::invalid(format!(
+                "the file of erasures belongs to the database {}, and this is {database_id}; use the file that `blockdb \
+                 erasures` has printed for this cluster",
+                file.database_id
+            )));
+        }
+        Ok(file)
+    }
+
+    /// Returns the records of `view` whose erasure the replica has missed. All its leaves must be in blocks. Adds the result to
+    /// `applied`.
+    pub fn missed(&self, view: &View, applied: &mut AppliedErasures) -> Result<Positions> {
+        let (descriptor, name) = (&*view.descriptor, &view.descriptor.name);
+        let Some(listed) = self.listed(descriptor.id) else { return Ok(Positions::default()) };
+        let mut other_blocks = 0;
+        let mut find = |blocks| {
+            with_documents(blocks, descriptor, &view.core.ledger, view.end_seq, &mut other_blocks)
+        };
+        let (mut erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
+        let known = view.core.erasures.load_full();
+        erased.remove(&known.positions);
+        for done in [&known.positions, &erased, &postponed_positions(view)?] {
+            postponed.remove(done);
+        }
+        let mut note = |what: String| applied.not_applied.push(format!("{name}: {what}"));
+        if other_blocks > 0 {
+            note(format!(
+                "{other_blocks} blocks in the file of erasures differ from those of this replica, so their records were kept. \
+                 Repeat these erasures"
+            ));
+        }
+        if !postponed.is_empty() {
+            note(format!(
+                "the postponed erasure of {} records is lost. Set the holds again, and then repeat it",
+                postponed.count()
+            ));
+        }
+        if listed.status != Status::Live {
+            note(format!(
+                "the collection was dropped, and is back. Run `blockdb drop {name}` again"
+            ));
+        }
+        let is_doubted = other_blocks > 0 && has_rules(descriptor)
+            || !listed.lineage.may_override(descriptor, view.end_seq);
+        if is_doubted && !erased.is_empty() {
+            note(format!(
+                "{} listed records were kept, because the collection has a minimum age or a hold, and the file is from a log \
+                 that does not continue this replica. Repeat these erasures",
+                erased.count()
+            ));
+            return Ok(Positions::default());
+        }
+        applied.records += erased.count();
+        Ok(erased)
+    }
+}
