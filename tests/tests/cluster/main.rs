@@ -1,6 +1,7 @@
 //! Simulates three nodes of a cluster: real Raft and real storage code on simulated disks, clocks and a simulated
-//! network. One seed determines all faults.
+//! network. One seed determines all faults. The module `fleet` has larger clusters with several groups, which lose nodes for good.
 
+mod fleet;
 mod network;
 mod runtime;
 mod world;

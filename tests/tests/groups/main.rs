@@ -9,6 +9,7 @@ mod backups;
 mod bucket;
 mod chores;
 mod clients;
+mod clocks;
 mod direct_backups;
 mod faults;
 mod feeds;
@@ -97,10 +98,11 @@ fn round_trip(world: &Arc<World>) -> Checked {
     check_after_moves(world, &transfers, &observations)
 }
 
-/// Moves a collection under load, while the clocks of the nodes differ by up to 40 s and jump in both directions.
+/// Moves a collection under load, while the clocks of the nodes differ by up to 8 s and jump in both directions. Groups
+/// refuse the times of clocks that differ by more (`clocks.rs`).
 fn wrong_clocks(world: &Arc<World>) -> Checked {
     let jump =
-        |world: &World, node| world.shift_clock(node, (world.below(21) as i64 - 10) * 1_000_000);
+        |world: &World, node| world.shift_clock(node, (world.below(21) as i64 - 10) * 200_000);
     for node in NODES {
         jump(world, node);
         world.spawn("clock", world.below(3_000_000), move |world| {

@@ -34,7 +34,10 @@ fn write_until(db: &Db, is_stopped: &AtomicBool) -> Vec<(&'static str, String)> 
     let write = |(number, name): (usize, &'static str)| {
         std::thread::sleep(std::time::Duration::from_millis(50));
         let key = format!("k-{number}");
-        db.collection(name).insert((key.as_str(), doc! {})).ok().map(|_| (name, key))
+        db.collection(name).insert((key.as_str(), doc! {})).ok()?;
+        // A read can fail while a node is lost, but it must not miss an acknowledged write.
+        assert_ne!(db.collection(name).get(&key).ok(), Some(None), "{name} {key}");
+        Some((name, key))
     };
     names.enumerate().filter_map(write).collect()
 }

@@ -1,6 +1,8 @@
 //! Tests clusters with several groups.
 
 mod access;
+#[cfg(target_os = "linux")]
+mod clocks;
 mod erasing;
 mod healing;
 mod isolation;

@@ -1,0 +1,48 @@
+//! Tests a node whose clock is wrong. It needs libfaketime.
+
+use std::io::Write;
+
+use blockdb::{ConnectOptions, Event, Result, doc};
+use blockdb_server::node::cluster::full_status;
+
+use super::Stage;
+
+/// The path of libfaketime in Debian's package.
+fn faketime() -> Option<String> {
+    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
+    let mut paths = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
+    paths.find(|path| path.exists()).map(|path| path.display().to_string())
+}
+
+#[test]
+fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread() {
+    let Some(library) = faketime() else {
+        // Unlike `eprintln!`, this is also shown for a test that passes.
+        return std::io::stderr().write_all(b"skipped: wrong clocks need libfaketime\n").unwrap();
+    };
+    let mut stage = Stage::start(&["a", "b"]);
+    stage.await_groups(|status| status.groups.iter().all(|group| group.is_complete));
+    stage.cluster.kill(3);
+    // A node that is more than a minute ahead would use the time of the majority.
+    let variables =
+        [("LD_PRELOAD", &*library), ("FAKETIME", "+55"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    stage.cluster.variables.extend(variables.map(|(name, value)| (name, value.to_owned())));
+    stage.cluster.start_node(3);
+    stage.await_groups(|_| {
+        let status = full_status(&stage.cluster.urls(), &stage.cluster.options);
+        status.is_ok_and(|it| it.problems.iter().any(|it| it.contains("the clock of node 3")))
+    });
+    stage.await_groups(|_| stage.run("cluster transfer-leader 3").status == 0);
+    stage.await_groups(|status| {
+        let has_right_leaders = status.groups[1..].iter().all(|it| ![0, 3].contains(&it.leader));
+        status.groups[0].leader == 3 && has_right_leaders && status.plan.is_empty()
+    });
+
+    let time_us = |name| stage.db.collection(name).insert(doc! {}).unwrap().timestamp.micros();
+    let ahead_us = time_us("a");
+    let impatient = ConnectOptions::new().timeout_ms(2000).connect(&stage.cluster.url(1)).unwrap();
+    let feed = impatient.changes("", None).and_then(Iterator::collect::<Result<Vec<Event>>>);
+    let refused = feed.unwrap_err();
+    assert!(refused.detail().contains("group 1 refuses the time"), "{refused}");
+    assert!(time_us("b") < ahead_us - 10_000_000);
+}
