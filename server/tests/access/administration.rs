@@ -65,7 +65,7 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         "balance" => return Some(groups(Order::Balance(true))),
         "spread" => return Some(groups(Order::Spread(true))),
         "recover_group" => {
-            let answered = recover_group(&served.url, Default::default(), &options);
+            let answered = recover_group(&served.url, &Default::default(), &options);
             return Some(allowed(answered.map(drop)));
         }
         "tokens" => AccessRequest::Tokens {},

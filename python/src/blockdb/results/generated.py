@@ -744,3 +744,5 @@ class ScheduledBackups:
     """Whether one is being made."""
     failure: str | None
     """Why the last attempt failed. `None` after a good backup."""
+    place: str | None = None
+    """The folder or bucket, as in the setting `backup.place`."""
