@@ -2,6 +2,8 @@
 
 mod access;
 mod archive;
+#[cfg(target_os = "linux")]
+mod clocks;
 mod erasing;
 mod healing;
 mod isolation;
