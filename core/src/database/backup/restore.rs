@@ -8,30 +8,29 @@
 //! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
 //! folder of an interrupted restore, which is right at every step.
 
+mod ledgers;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
-use crate::database::backup::copy::{Archived, Copy, check_folder, take_folder};
+use self::ledgers::{check_name, check_new};
+use crate::collection::{CollectionId, Descriptor};
+use crate::database::Options;
+use crate::database::backup::copy::check_folder;
 use crate::database::backup::original::Original;
-use crate::database::backup::{partial, spread, states};
-use crate::database::erasure::file::{AppliedErasures, ErasureFile};
-use crate::database::folder_lock::{is_url, refuse_no_folder};
-use crate::database::recovery::{FOLDERS, SHARD, make_folders, take_lock};
-use crate::database::{Database, Options};
+use crate::database::backup::{partial, states};
+use crate::database::erasure::file::AppliedErasures;
+use crate::database::recovery::SHARD;
 use crate::disk::Vfs;
 use crate::disk::encryption::folder::id_in;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{Destination, Ledger, Slot, StoredLeaf};
+use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::background::restart::{Copied, RestartPoint};
-use crate::shard::commit::acts::Act;
-use crate::shard::placement::directory::{Awaited, Directory};
-use crate::shard::state::collection_not_found;
-use crate::text::hex;
+use crate::shard::placement::directory::Awaited;
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -248,211 +247,6 @@ impl Options {
         let source = Source { dir: backup, database_id, whole, promised, elsewhere: Vec::new() };
         self.restore_source(source, dir, blocks, &Scope::Whole)
     }
-
-    /// Restores the part `scope` of a state.
-    pub(super) fn restore_source(
-        &self,
-        source: Source<'_>,
-        dir: &Path,
-        blocks: &[(&str, u64)],
-        scope: &Scope,
-    ) -> Result<RestoreReport> {
-        let Source { dir: backup, database_id, whole, mut promised, elsewhere } = source;
-        let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
-        let file = file.transpose()?;
-        let segment_bytes = self.tuning.ledger_segment_bytes;
-        let archive = self.archive_of(dir)?;
-        let source = Copy::new(&self.host, backup, segment_bytes).with_archive(&archive);
-        let stored = |id: &CollectionId| {
-            source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
-        };
-        // The ledgers that can have archived segments, and what the archive lacks of them by now.
-        let mut followed = BTreeMap::new();
-        for id in promised.collections.keys() {
-            let ledger = stored(id);
-            if ledger.position().segment > 1 {
-                let lacking = ledger.follow_archive()?;
-                followed.insert(*id, (ledger, lacking));
-            }
-        }
-        let ledger = |id: &CollectionId| {
-            followed.get(id).map_or_else(|| stored(id), |(ledger, _)| ledger.for_reading())
-        };
-        let system_end = |point: &RestartPoint| {
-            point.collections.get(&database_id).map_or(0, |system| system.end_seq)
-        };
-        let system_seq = system_end(&promised);
-        let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
-        let mut descriptors = match system_seq == system_end(&whole) {
-            true => newest.clone(),
-            false => descriptors(&ledger(&database_id), system_seq)?,
-        };
-        whole.describe(&mut newest);
-        promised.describe(&mut descriptors);
-        let is_purged = |descriptors: &BTreeMap<CollectionId, Descriptor>, id: &CollectionId| {
-            descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
-        };
-        let ends = ends(&descriptors, blocks, ledger)?;
-
-        let vfs = &*self.host.vfs;
-        let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
-        let (lock, system_id, incarnation, abandoned) = match scope {
-            Scope::Group { incarnation } => {
-                // The caller has emptied the folder, and its keys are those of the node.
-                let lock = take_lock(vfs, dir, true)?;
-                make_folders(vfs, dir, &FOLDERS)?;
-                next.part_of = self.parent.as_ref().map(|parent| parent.part(self.group));
-                promised.collections.remove(&database_id);
-                (lock, CollectionId::random(&*self.host.random), *incarnation, Vec::new())
-            }
-            Scope::Whole | Scope::Root(_) => {
-                check_name(dir)?;
-                let (lock, ()) = take_folder(vfs, dir, |found| check_new(found, dir))?;
-                if let Some(encryption) = vfs.encryption() {
-                    encryption.begin(dir, false)?;
-                }
-                let absent = descriptors.values();
-                let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
-                (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
-            }
-        };
-        if self.parent.is_none() {
-            archive.set_lineage(incarnation);
-        }
-        let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
-        target.store(&next, system_id)?;
-
-        let time = Timestamp::from_micros(promised.last_time_us).to_string();
-        let lacks = promised.partial.as_ref().map(partial::lacking);
-        let (mut report, mut requested) =
-            (RestoreReport { time, lacks, ..RestoreReport::default() }, Vec::new());
-        for (id, promised) in &promised.collections {
-            let from = ledger(id);
-            // The log of a purged collection does not grow, and its last checkpoint stays valid.
-            let is_dropped = descriptors.get(id).is_some_and(|each| each.status == Status::Dropped);
-            let is_purged_by_file =
-                is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
-            let lacking = followed.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
-            let is_purged_since =
-                (is_purged(&newest, id) || is_purged_by_file || lacking.is_purged)
-                    && !is_purged(&descriptors, id);
-            let end_seq = match is_purged_since {
-                true => from.position().end_seq,
-                false => ends.get(id).copied().unwrap_or(promised.end_seq),
-            };
-            let descriptor = descriptors.get(id).filter(|_| *id != database_id);
-            let mut listed = Positions::default();
-            if let Some(file) = &file {
-                let applied = report.erasures.get_or_insert_default();
-                if is_purged_by_file {
-                    applied.records += from.position().records;
-                } else if let Some(descriptor) = descriptor.filter(|_| !is_purged_since) {
-                    let mut due = file.due(descriptor, &from, end_seq, applied)?;
-                    listed = std::mem::take(&mut due.now);
-                    requested.push((*id, due));
-                    // Documents of hidden records are not copied.
-                    from.hide(&listed);
-                }
-            }
-            let place = archive.own_place().filter(|_| archive.settings().moves_segments());
-            let to =
-                place.map(|place| Destination { place, folder: archive.folder(database_id, id) });
-            let archived = to.as_ref().map_or(Archived::Copied, Archived::Sent);
-            let copied = target.grow(*id, Default::default(), &from, end_seq, archived)?;
-            from.release();
-            let status = match is_purged_since {
-                true => Some(Status::Purged),
-                false => descriptor.map(|each| each.status),
-            };
-            // The backup may have been interrupted before it erased the documents of purged
-            // collections.
-            let end = match status {
-                Some(Status::Purged) => target.purge(*id, copied.end)?,
-                _ => copied.end,
-            };
-            next.collections.insert(*id, end);
-            if is_purged_since {
-                next.removed.insert(*id, 0);
-                next.lost_erasures.insert(*id, Positions::all());
-            } else if let Some(removed_seq) = whole.removed.get(id) {
-                next.removed.insert(*id, *removed_seq);
-                let lost = erasures_after(&from, end_seq)?;
-                if !lost.is_empty() {
-                    next.lost_erasures.insert(*id, lost);
-                }
-            }
-            if from.archived_end()? > 0 && status != Some(Status::Purged) {
-                // The objects may have documents that the log has erased, and lack some that it has not.
-                next.removed.insert(*id, 0);
-                listed.add(&lacking.missing.within(0, end_seq));
-            }
-            if !listed.is_empty() {
-                next.removed.entry(*id).or_insert(0);
-                next.lost_erasures.entry(*id).or_default().add(&listed);
-            }
-            if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
-                report.collections.push(RestoredCollection {
-                    name: descriptor.name.clone(),
-                    records: copied.end.records,
-                    blocks: copied.end.blocks,
-                    leaves: copied.end.end_seq,
-                    root: hex(&target.ledger(*id, copied.end).root()?),
-                });
-            }
-        }
-        report.collections.sort_by(|a, b| a.name.cmp(&b.name));
-        for (id, signed) in &whole.signed {
-            // Of the others, the log continues under a new origin.
-            if promised.signed.contains_key(id)
-                || next.lost_erasures.get(id).is_some_and(Positions::is_all)
-            {
-                target.take_note(*id, &source.note_folder(*id))?;
-                next.signed.insert(*id, *signed);
-            }
-        }
-        // Computed from the restored blocks, because blocks that a wrong clock dated in the future
-        // may have been left out.
-        next.last_time_us =
-            next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
-        next.clock = promised.clock;
-        next.described = promised.described;
-        next.described.extend(abandoned.iter().cloned());
-        next.copied = Some(Copied::Whole { incarnation });
-        target.store(&next, system_id)?;
-        drop((lock, target));
-
-        let options = Options { create: false, read_only: false, repair: None, ..self.clone() };
-        let database = Database::open(dir, &options)?;
-        for descriptor in &abandoned {
-            Act::begin(&database.shard)?.record(descriptor, None)?;
-        }
-        if let Scope::Root(awaited) = scope {
-            let live = elsewhere.iter().filter(|it| it.descriptor.status == Status::Live);
-            spread::note_logs(&database, live.filter(|it| !is_purged(&newest, &it.descriptor.id)))?;
-            let before = Directory::of_ledger(&ledger(&database_id), system_seq)?;
-            let lacks = promised.partial.map(|partial| partial.groups).unwrap_or_default();
-            spread::await_groups(&database, &before, &lacks, awaited, self.erasures.as_deref())?;
-        }
-        if let (Some(file), Some(applied)) = (&file, &mut report.erasures) {
-            for (id, due) in &requested {
-                database.postpone_listed(*id, due, applied)?;
-            }
-            let blocks = next.collections.iter().map(|(id, end)| (*id, end.blocks));
-            let others = elsewhere.iter().map(|it| (it.descriptor.id, u64::MAX));
-            file.note_later(&blocks.chain(others).collect(), applied);
-        }
-        database.close()?;
-        Ok(report)
-    }
-
-    /// An incarnation that no log of this database has had, here or in copies that continued after
-    /// the backup. Other copies add one per dropped collection, while the clock in milliseconds
-    /// grows much faster.
-    fn next_incarnation(&self, descriptors: &BTreeMap<CollectionId, Descriptor>) -> u64 {
-        let newest = descriptors.values().map(Descriptor::incarnation).max().unwrap_or(1);
-        let now_ms = self.host.clock.wall_us() / 1000;
-        u64::try_from(now_ms).unwrap_or(0).max(newest.saturating_add(1))
-    }
 }
 
 pub(in crate::database) fn load_backup(
@@ -508,29 +302,6 @@ fn check_choice(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
     }
 }
 
-/// Refuses a name for the new database that is not that of a folder.
-fn check_name(dir: &Path) -> Result<()> {
-    if is_url(dir) {
-        return Err(Error::invalid(format!(
-            "{dir:?} is not a folder; restore into a new folder, and start a server with this folder"
-        )));
-    }
-    refuse_no_folder(dir)
-}
-
-/// Accepts an empty folder and one with a partial copy.
-fn check_new(found: Option<(CollectionId, RestartPoint)>, dir: &Path) -> Result<()> {
-    match found {
-        None => Ok(()),
-        Some((_, point)) if point.copied == Some(Copied::Unfinished) => Ok(()),
-        Some((_, RestartPoint { copied: Some(Copied::Whole { .. }), .. })) => Err(unfinished(dir)),
-        Some(_) => Err(Error::invalid(format!(
-            "there is a database in {} already; restore the backup into a new folder",
-            dir.display()
-        ))),
-    }
-}
-
 /// The newest descriptor of each collection, read from the leaves of the system collection before
 /// `end_seq`.
 pub(in crate::database) fn descriptors(
@@ -553,11 +324,6 @@ pub(in crate::database) fn descriptors(
     Ok(newest)
 }
 
-/// The records before `end_seq` that are erased by later leaves. Their documents are missing in the backup, too.
-fn erasures_after(ledger: &Ledger, end_seq: u64) -> Result<Positions> {
-    Ok(erasures_from(ledger, end_seq)?.within(0, end_seq))
-}
-
 /// The records that the leaves from `first_seq` on erase.
 pub(in crate::database) fn erasures_from(ledger: &Ledger, first_seq: u64) -> Result<Positions> {
     let mut erased = Positions::default();
@@ -571,36 +337,4 @@ pub(in crate::database) fn erasures_from(ledger: &Ledger, first_seq: u64) -> Res
         }
     }
     Ok(erased)
-}
-
-/// The ends of the ledgers of the collections in `blocks`.
-fn ends(
-    descriptors: &BTreeMap<CollectionId, Descriptor>,
-    blocks: &[(&str, u64)],
-    ledger: impl Fn(&CollectionId) -> Ledger,
-) -> Result<BTreeMap<CollectionId, u64>> {
-    let mut ends = BTreeMap::new();
-    for (name, block) in blocks {
-        if *name == SYSTEM_NAME {
-            return Err(Error::invalid(
-                "the system collection cannot be restored to an earlier block, because it \
-                 describes all other collections",
-            ));
-        }
-        let mut live = descriptors.iter().filter(|(_, each)| each.status == Status::Live);
-        let found = live.find(|(_, each)| each.name == *name);
-        let (id, _) = found.ok_or_else(|| collection_not_found(name))?;
-        let from = ledger(id);
-        let Some((header, _)) = from.header(*block)? else {
-            let blocks = from.position().blocks;
-            return Err(Error::invalid(format!(
-                "block {block} of {name} does not exist: the backup has {blocks} blocks of it, \
-                 numbered from 0"
-            )));
-        };
-        if ends.insert(*id, header.first_seq + header.count + 1).is_some() {
-            return Err(Error::invalid(format!("two blocks are given for {name}")));
-        }
-    }
-    Ok(ends)
 }

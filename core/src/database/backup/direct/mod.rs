@@ -40,7 +40,7 @@ pub trait Bucket: Debug {
     /// The address with which other nodes open it.
     fn address(&self) -> &str;
 
-    /// The head of the newest backup. `not_found` if there is none.
+    /// The head of the newest backup. Fails with `not_found` if the place has no backup.
     fn head(&self) -> Result<Head>;
 
     /// The content of each of these objects. `None` for one that does not exist.
