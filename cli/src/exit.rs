@@ -260,8 +260,8 @@ fn advice(code: Code, cli: &Cli) -> Option<String> {
             )
         }
         Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Restore(_)) => {
-            "put an intact copy of this file or object into the backup, or restore another backup; an earlier state (--at TIME) \
-             may not need it"
+            "put an intact copy of this file or object back, or restore another backup; an earlier state (--at TIME) or an earlier \
+             block of its collection (--block NAME=N) may not need it"
                 .to_owned()
         }
         Code::Corrupt | Code::IntegrityViolation => {

@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ArchiveInfo {
-    /// The bucket or folder to which its newest segment was sent.
+    /// The bucket or folder with its oldest segment.
     pub place: String,
     /// Number of archived leaves. Records with a lower sequence number are in the archive.
     pub size: u64,
@@ -151,8 +151,8 @@ impl Database {
         if !is_plain || !env.archive.settings().moves_segments() && !self.shard.has_archived() {
             return Ok(());
         }
-        let detail = "the archive of this database would stay unencrypted; bring it back, encrypt the database, and then archive \
-                      to a new place";
+        let detail = "the archive of this database would stay unencrypted; bring it back, encrypt the database, make a backup, \
+                      delete the old objects, and then archive again";
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 }

@@ -124,6 +124,9 @@ pub fn verify(
     progress: &dyn Fn(u64),
 ) -> Result<VerifySummary> {
     let store: &Store = &ledger.store;
+    if scope.from_block == 0 {
+        ledger.forget_chunks();
+    }
     let end = walk::check_files(store, fault)?;
     let start = Start::find(store, scope.from_block, fault)?;
     let mut walker = Walker::new(store, end, start.segment, start.block);

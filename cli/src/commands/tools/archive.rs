@@ -72,7 +72,13 @@ impl Archive {
             return Err(Error::invalid(detail).into());
         }
         if has_flags {
-            self.store(cli.folder()?, cli.has_database())?;
+            if let Some(former) = self.store(cli.folder()?, cli.has_database())? {
+                let text = format!(
+                    "erasures no longer reach the objects in {former}, unless their segments are still read there. When this \
+                     command lists only the new place, make a backup, and delete them"
+                );
+                note(cli.output, &text);
+            }
             if !cli.has_database() {
                 let text = "the folder has no database yet; the settings apply to the one that is created or restored there";
                 note(cli.output, text);
@@ -97,7 +103,7 @@ impl Archive {
                          backup, and then delete them"
                 }
                 false => {
-                    "no segment is archived. A segment closes at 8 MiB or more, and the last one always stays local"
+                    "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
                 }
             };
             note(cli.output, text);
@@ -133,9 +139,10 @@ impl Archive {
         })
     }
 
-    /// Changes the settings in the folder `dir`, if their place answers.
-    fn store(&self, dir: &Path, has_database: bool) -> Outcome {
-        let settings = self.changed(ArchiveSettings::load(&RealVfs, dir)?)?;
+    /// Changes the settings in the folder `dir`, if their place answers. Returns the former place if it was another one.
+    fn store(&self, dir: &Path, has_database: bool) -> Outcome<Option<String>> {
+        let before = ArchiveSettings::load(&RealVfs, dir)?;
+        let settings = self.changed(before.clone())?;
         let in_flags = |error: Error| {
             let names = [
                 ("archive.place", "--to"),
@@ -158,7 +165,8 @@ impl Archive {
         if !has_database {
             Options::new().make_private_folder(dir)?;
         }
-        Ok(settings.store(&RealVfs, dir)?)
+        settings.store(&RealVfs, dir)?;
+        Ok(Some(before.place).filter(|it| has_database && !it.is_empty() && *it != settings.place))
     }
 }
 

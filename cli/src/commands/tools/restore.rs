@@ -94,7 +94,10 @@ impl Restore {
             applied.not_applied.iter().for_each(|sentence| note(cli.output, sentence));
         }
         if report.collections.is_empty() && self.nodes.is_none() {
-            note(cli.output, "the backup has no collections of this time");
+            note(
+                cli.output,
+                "the backup has no collections of this time, or they were purged since",
+            );
         }
         let headings = ["collection", "records", "blocks", "leaves", "root"];
         Ok(output.list(&report.collections, &headings, |each| {

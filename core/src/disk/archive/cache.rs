@@ -52,7 +52,7 @@ impl ChunkCache {
         chunks.truncate(kept.clamp(1, CHUNKS_MAX));
     }
 
-    /// Removes all chunks, because some have erased documents.
+    /// Removes all chunks.
     pub fn clear(&self) {
         self.chunks.lock().clear();
     }

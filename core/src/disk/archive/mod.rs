@@ -23,7 +23,7 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::{Clock, Host, Random, quick};
 
 pub(crate) use cache::ChunkCache;
-pub use place::{Place, Traffic};
+pub use place::{Place, Traffic, is_outage};
 pub use settings::{ArchiveSettings, SETTINGS_FILE};
 
 /// A file in the folder of the database that is deleted if the disk is too full for the step that frees it.
@@ -49,6 +49,13 @@ pub trait ObjectStore: Send + Sync + Debug {
 
     /// Deletes an object with all its versions. This succeeds if it does not exist.
     fn delete(&self, name: &str) -> Result<()>;
+}
+
+/// Whether the file that a fault names is an object in an archive. Its name has two positions with 20 digits, which no local file has.
+pub fn is_object(file: &Path) -> bool {
+    let is_position = |text: &str| text.len() == 20 && text.bytes().all(|it| it.is_ascii_digit());
+    let positions = file.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
+    positions.is_some_and(|(first, end)| is_position(first) && is_position(end))
 }
 
 /// Opens places by their addresses.
@@ -144,6 +151,13 @@ impl Archive {
             Arc::new(Place::new(address, store, self.clock.clone()))
         };
         self.places.lock().entry(address.to_owned()).or_insert_with(open).clone()
+    }
+
+    /// Asks each place again whose last request has failed. So an outage that a reader has met is known until it ends.
+    pub(crate) fn probe(&self) -> Result<()> {
+        let places: Vec<Arc<Place>> = self.places.lock().values().cloned().collect();
+        let mut away = places.iter().filter(|place| place.is_away());
+        away.try_for_each(|place| place.list("probe").map(drop))
     }
 
     pub(crate) fn cache(&self) -> &ChunkCache {

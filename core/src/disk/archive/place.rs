@@ -19,6 +19,10 @@ const PAUSE_US: u64 = 500_000;
 /// After this time, another request is sent although the last attempt has not ended.
 const ATTEMPT_US: u64 = 60_000_000;
 
+/// The error for an outage has the address between these, and then the cause.
+const OUTAGE_BEGINS: &str = "the archive ";
+const OUTAGE_CONTINUES: &str = " is not available: ";
+
 /// The reads of one thread from all archives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
@@ -75,6 +79,11 @@ impl Place {
     /// The address of an object, for errors.
     pub fn path(&self, name: &str) -> PathBuf {
         format!("{}/{name}", self.address.trim_end_matches('/')).into()
+    }
+
+    /// Whether its last request got no answer.
+    pub fn is_away(&self) -> bool {
+        self.outage.lock().is_some()
     }
 
     /// See [`ObjectStore::prepare`].
@@ -137,7 +146,13 @@ impl Place {
     }
 
     fn failure(&self, cause: &str) -> Error {
-        let detail = format!("the archive {} is not available: {cause}", self.address);
+        let detail = format!("{OUTAGE_BEGINS}{}{OUTAGE_CONTINUES}{cause}", self.address);
         Error::new(Code::Unavailable, detail)
     }
+}
+
+/// Whether `error` says that a place has not answered. The error may come from a server.
+pub fn is_outage(error: &Error) -> bool {
+    let rest = error.detail().split_once(OUTAGE_BEGINS).map(|(_, rest)| rest);
+    error.code() == Code::Unavailable && rest.is_some_and(|rest| rest.contains(OUTAGE_CONTINUES))
 }

@@ -19,7 +19,8 @@ use crate::ledger::format::footer::{TRAILER_BYTES, Trailer};
 use crate::ledger::store::Store;
 use crate::ledger::write::recover::segment_number;
 
-const CHANGED: &str = "the object in the archive differs from the one that was sent";
+const CHANGED: &str =
+    "the object in the archive differs from the one that was sent; put it back from a copy";
 
 /// An open archived segment.
 #[derive(Debug)]

@@ -33,7 +33,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Ledger;
-use super::format::footer::Wanted;
+use super::format::footer::{Trailer, Wanted};
 use super::store::Store;
 use super::view::{Segment, View};
 use crate::disk::archive::{Archive, Place};
@@ -44,6 +44,7 @@ use crate::proof::Hash;
 pub use moving::Sending;
 pub use reference::Reference;
 pub use removal::Followed;
+pub(super) use removal::REPLACED;
 pub(super) use stub::{STUB_DAMAGED, Summary};
 
 /// The state of a ledger's archived segments in memory.
@@ -67,7 +68,7 @@ pub struct Destination {
 /// The archived segments of a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedPart {
-    /// The address to which the newest one was sent.
+    /// The address of the oldest one.
     pub place: String,
     /// Their number.
     pub segments: u32,
@@ -97,9 +98,16 @@ pub struct OldestLocal {
 impl Ledger {
     /// The number of leaves in archived segments.
     pub fn archived_end(&self) -> Result<u64> {
-        self.store.retrying_unloaded(|view| {
-            Ok(self.store.last_archived(view)?.map_or(0, |last| last.trailer.end_seq))
-        })
+        Ok(self.store.archived_trailer()?.map_or(0, |last| last.end_seq))
+    }
+
+    /// Empties the cache of the archive if this ledger uses it. So a verification that begins now fetches each object again.
+    pub(super) fn forget_chunks(&self) {
+        // The verification itself reports an error.
+        let has_chunks = self.archived_end().map_or(true, |end_seq| end_seq > 0);
+        if let Some(archive) = self.store.pool().archive().filter(|_| has_chunks) {
+            archive.cache().clear();
+        }
     }
 
     /// The archived segments. `None` if the ledger has none.
@@ -109,7 +117,7 @@ impl Ledger {
             let Some(last) = store.last_archived(view)? else { return Ok(None) };
             let outline = store.outline(last.number)?;
             let mut part = ArchivedPart {
-                place: outline.place,
+                place: store.outline(1)?.place,
                 segments: last.number,
                 end_seq: last.trailer.end_seq,
                 bytes: 0,
@@ -244,6 +252,11 @@ impl Store {
         let mut hashes = self.outline(segment.number)?.last_hashes;
         let first = hashes.len().checked_sub((end_seq - seq) as usize);
         Ok(first.map(|first| hashes.split_off(first)))
+    }
+
+    /// The trailer of the last archived segment.
+    pub(super) fn archived_trailer(&self) -> Result<Option<Trailer>> {
+        self.retrying_unloaded(|view| Ok(self.last_archived(view)?.map(|last| last.trailer)))
     }
 
     /// The hash of the block that ends with `end_seq`, if it is the last one of an archived segment.

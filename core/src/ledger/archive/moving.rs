@@ -17,6 +17,7 @@ use super::object::{Block, Facts, Header, Object};
 use super::shelf::{Demand, Listing, Shelf, newest};
 use super::stub::{Outline, Stub, first_kept_hash};
 use crate::disk::Access;
+use crate::disk::archive::Place;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Ledger;
@@ -100,6 +101,35 @@ impl Ledger {
         let view = store.current();
         let Some(last) = store.last_archived(&view)? else { return Ok(false) };
         store.bring_back(last.number, store.stub(last.number)?, proceed)
+    }
+
+    /// Names `place` in the stubs of the segments whose objects the operator has copied there. The first stub changes last, so an
+    /// interrupted call continues.
+    pub fn readdress(&self, place: &Arc<Place>, proceed: &dyn Fn() -> Result<()>) -> Result<()> {
+        let store = &*self.store;
+        let Some(last) = store.last_archived(&store.current())?.map(|last| last.number) else {
+            return Ok(());
+        };
+        if store.outline(1)?.place == place.address() {
+            return Ok(());
+        }
+        place.prepare()?;
+        for number in (1..=last).rev() {
+            proceed()?;
+            let _turn = store.stubs.turn.lock();
+            let Stub { mut outline, objects } = store.stub(number)?;
+            if outline.place == place.address() {
+                continue;
+            }
+            let listing = Shelf { place: place.clone(), folder: outline.shelf.clone() }.list()?;
+            if objects.iter().any(|it| newest(&listing, &it.seqs()) < Some(it.generation)) {
+                break;
+            }
+            place.address().clone_into(&mut outline.place);
+            let _rewriting = store.rewriting.lock();
+            store.put_stub(number, &Stub::new(outline, objects))?;
+        }
+        Ok(())
     }
 }
 
@@ -206,7 +236,8 @@ impl Move<'_> {
             })?;
         if object.key.is_some() != self.header.key.is_some() {
             let detail = format!(
-                "{} and this node differ in whether they are encrypted; an archive needs the same master keys on all nodes",
+                "{} and this database differ in whether they are encrypted; delete the objects from before the encryption, \
+                 or give all nodes the same master keys",
                 shelf.path(&object).display()
             );
             return Err(Error::new(Code::PreconditionFailed, detail));

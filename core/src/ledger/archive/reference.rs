@@ -6,7 +6,7 @@ use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hashes_at};
-use crate::ledger::view::View;
+use crate::ledger::view::{Segment, View};
 use crate::proof::Hash;
 
 /// An archived segment, as another ledger can add it.
@@ -121,6 +121,25 @@ impl Ledger {
                 let stub = store.stub(segment.number)?;
                 let stub = store.newer_stub(&stub)?.unwrap_or(stub);
                 store.bring_back(segment.number, stub, &|| Ok(()))?;
+            }
+        }
+        // The source has moved its objects to another place. The first stub changes last.
+        let readdressed = |segment: &Segment| -> Result<Option<Stub>> {
+            let (own, is_archived) = (&segment.trailer, segment.archived.is_some());
+            let found = is_archived.then(|| reference_at(own.first_seq)).transpose()?.flatten();
+            let Some(Reference { stub, .. }) = found else { return Ok(None) };
+            let Stub { mut outline, objects } = store.stub(segment.number)?;
+            if outline.shelf != stub.outline.shelf || outline.place == stub.outline.place {
+                return Ok(None);
+            }
+            outline.place = stub.outline.place;
+            Ok(Some(Stub::new(outline, objects)))
+        };
+        if count > 0 && readdressed(&*segment(0)?)?.is_some() {
+            for place in (0..count).rev() {
+                if let Some(stub) = readdressed(&*segment(place)?)? {
+                    store.put_stub(place as u32 + 1, &stub)?;
+                }
             }
         }
         for place in 0..count {

@@ -3,6 +3,7 @@
 //! A segment that is still local can have objects too: those of another replica, of a move that was given up, or from before
 //! it was brought back. They lose their documents in the same way.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Destination;
@@ -14,6 +15,9 @@ use crate::ledger::Ledger;
 use crate::ledger::store::Store;
 use crate::ledger::view::Segment;
 use crate::proof::Positions;
+
+pub(in crate::ledger) const REPLACED: &str =
+    "an erasure has replaced this object, and it has the erased documents; delete it";
 
 /// What the newest objects of a ledger lack.
 #[derive(Clone, Debug, Default)]
@@ -195,6 +199,23 @@ impl Store {
             }
         }
         Ok((shelf, listing, objects))
+    }
+
+    /// The objects of the archived segment `number` that completed erasures have deleted, and that are there again. Each opening
+    /// deletes those of a purge.
+    pub(in crate::ledger) fn replaced_objects(&self, number: u32) -> Result<Vec<PathBuf>> {
+        let Stub { outline, mut objects } = self.stub(number)?;
+        // In this order, because records are shown again after their older objects were deleted.
+        objects.retain(|it| {
+            it.generation > 1 && !it.is_purged() && !self.hidden.meets(it.first_seq, it.end_seq)
+        });
+        if objects.is_empty() {
+            return Ok(Vec::new());
+        }
+        let archive = self.archive()?;
+        let shelf = archive.noting(Shelf::of_stub(archive, &outline))?;
+        let listing = archive.noting(shelf.list())?;
+        Ok(objects.iter().flat_map(|object| shelf.older_paths(&listing, object)).collect())
     }
 
     /// A stub that names the newest generations of the objects in `stub`. `None` if `stub` does.

@@ -22,7 +22,7 @@ use crate::ledger::store::Store;
 use crate::proof::{Hash, Positions};
 use crate::text::hex;
 
-const MISSING: &str = "the object is missing in the archive";
+const MISSING: &str = "the object is missing in the archive; check that the place is mounted, or put the object back from a copy";
 /// Limit of the generations that one replica reads before it has one that it can use.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -72,6 +72,11 @@ impl Shelf {
     /// The address of an object, for errors.
     pub fn path(&self, object: &Object) -> PathBuf {
         self.place.path(&self.name(&object.seqs(), object.generation))
+    }
+
+    /// The addresses of the generations in `listing` that are older than `object`.
+    pub fn older_paths(&self, listing: &Listing, object: &Object) -> Vec<PathBuf> {
+        older(listing, object).map(|it| self.place.path(&self.name(&object.seqs(), it))).collect()
     }
 
     /// Lists the objects. Other names are ignored.

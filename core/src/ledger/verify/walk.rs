@@ -8,7 +8,7 @@ use super::{Fault, FaultKind, Report};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
-use crate::ledger::archive::STUB_DAMAGED;
+use crate::ledger::archive::{REPLACED, STUB_DAMAGED};
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{
     IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole,
@@ -132,10 +132,14 @@ fn open(
     if let Err(error) = store.check_segment(number, &mut window) {
         report(&error, &path, fault)?;
     }
-    if window.is_archived()
-        && let Err(error) = store.check_stub(number)
-    {
-        report(&error, &path, fault)?;
+    if window.is_archived() {
+        match store.check_stub(number).and_then(|()| store.replaced_objects(number)) {
+            Ok(replaced) => replaced.into_iter().for_each(|path| {
+                let (kind, what) = (FaultKind::Damaged, REPLACED.to_owned());
+                fault(Fault { kind, path, offset: 0, block: None, seq: None, what });
+            }),
+            Err(error) => report(&error, &path, fault)?,
+        }
     }
     let purged = if number == end.segment { purged_trailer(&mut window, end)? } else { None };
     let (limit, footer) = if number == end.segment && purged.is_none() {
@@ -431,6 +435,7 @@ fn place_of(error: &Error, otherwise: u64) -> Result<u64> {
         Code::Corrupt | Code::Unsupported => {
             Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(otherwise))
         }
+        Code::Unavailable => Err(Error::new(Code::Unavailable, error.detail())),
         code => Err(Error::new(code, error.to_string())),
     }
 }

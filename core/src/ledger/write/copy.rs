@@ -65,8 +65,11 @@ impl Ledger {
             Error::corrupt(self.store.dir(), 0, what)
         };
         let (first, head) = self.header_of_seq(end_seq - 1)?.ok_or_else(|| broken(end.blocks))?;
-        let mut last = head;
-        for id in first.id + 1..end.blocks {
+        // The stubs have the hashes of archived blocks, so the chain continues after them.
+        let archived = self.store.archived_trailer()?.filter(|it| end_seq <= it.end_seq);
+        let (next, mut last) =
+            archived.map_or((first.id + 1, head), |it| (it.first_block + it.blocks, it.head));
+        for id in next..end.blocks {
             let (header, hash) = self.header(id)?.ok_or_else(|| broken(id))?;
             let own = header.hash(collection, header.first_seq + header.count);
             if header.previous_hash != last || hash != own {

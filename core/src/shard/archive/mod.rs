@@ -38,6 +38,8 @@ pub struct Archiving {
     waiting_us: Mutex<BTreeMap<CollectionId, u64>>,
     /// The purged collections whose objects are known to have no documents.
     purged: Mutex<BTreeSet<CollectionId>>,
+    /// The collections whose stubs name the place of the settings, as far as this has their objects.
+    readdressed: Mutex<BTreeSet<CollectionId>>,
     /// The removals that only have to delete older objects.
     graces: Mutex<BTreeMap<CollectionId, Grace>>,
 }
@@ -104,7 +106,7 @@ impl Shard {
         let others = state.collections.values().filter(|view| view.core.id != state.system);
         let mut views: Vec<&View> = others.filter(is_closed).collect();
         views.sort_by_key(|view| view.core.id);
-        let (mut round, mut outcome) = (Round::Idle, Ok(()));
+        let (mut round, mut outcome) = (Round::Idle, self.env.archive.probe());
         for view in views {
             let proceed = || {
                 proceed()?;
@@ -144,6 +146,12 @@ impl Shard {
                 false if view.core.ledger.archived_end()? > 0 => Round::Waiting,
                 false => Round::Idle,
             });
+        }
+        if let Some(place) = self.env.archive.own_place().filter(|_| status != Status::Moved)
+            && !self.archiving.readdressed.lock().contains(&view.core.id)
+        {
+            view.core.ledger.readdress(&place, proceed)?;
+            self.archiving.readdressed.lock().insert(view.core.id);
         }
         let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
         match destination(&self.env, view.core.id).filter(|_| may_grow && !settings.bring_back) {

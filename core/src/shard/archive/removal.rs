@@ -29,6 +29,12 @@ impl Shard {
         self.archiving.graces.lock().get(&id).copied()
     }
 
+    /// By how many milliseconds a grace can delay the end of a removal.
+    pub fn removal_grace_ms(&self) -> u64 {
+        let has_archive = self.env.archive.own_place().is_some() || self.has_archived();
+        if self.is_replica() && has_archive { GRACE_US / 1000 } else { 0 }
+    }
+
     /// Removes the documents `due` from the archive. They are those of the first `erasures` waiting erasures. `local` is the result
     /// for the local segments: their damage is returned, but does not keep the documents of others. Returns when to call this again if
     /// it has begun a grace.
@@ -78,7 +84,15 @@ impl Shard {
         let state = self.snapshot();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
         let explain = |error: Error| {
-            error.note("the collection is purged, but the archive still has documents of it; the database keeps trying")
+            let text = match error.code() {
+                Code::Corrupt => {
+                    "the collection is purged, except for this object; the database keeps trying"
+                }
+                _ => {
+                    "the collection is purged, but the archive still has documents of it; the database keeps trying"
+                }
+            };
+            error.note(text)
         };
         self.purge_archived(view, &|| self.env.check_not_stopping()).map_err(explain)
     }

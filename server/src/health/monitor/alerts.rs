@@ -79,7 +79,7 @@ pub enum Alert {
     Publish,
     /// The next backup is late.
     Backup,
-    /// Segments cannot move to the archive or back, or it keeps the documents of a purged collection.
+    /// The archive does not answer, segments cannot move to it or back, or it keeps the documents of a purged collection.
     Archive,
     /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
     Source,

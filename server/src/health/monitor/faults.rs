@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use blockdb::collection::CollectionId;
 use blockdb::database::Database;
+use blockdb::disk::archive::is_object;
 use blockdb::disk::damage::Damage;
 use blockdb::{Db, Fault};
 
@@ -130,6 +131,12 @@ impl Faults {
             repaired().count(),
             last.file.display()
         ))
+    }
+
+    /// Whether all open faults are those of objects in an archive.
+    pub fn are_archived(&self) -> bool {
+        let damaged = self.damages.iter().filter(|it| !it.is_repaired).map(|it| &it.file);
+        self.faults.iter().map(|fault| &fault.file).chain(damaged).all(|file| is_object(file))
     }
 
     /// The text of the alert about open faults.

@@ -71,8 +71,8 @@ impl Monitor {
             self.sampler.take(running).await;
         }
         let mut report = self.checks.run(running).await;
-        report.is_alone = running.cluster.is_none();
         self.sampler.follow(&running.databases());
+        report.bears_damage = running.cluster.is_none() || self.sampler.has_only_archived_faults();
         report.add(VERIFICATION, self.sampler.check());
         report.repaired = self.sampler.repaired();
         report.oldest_check = self.sampler.oldest().cloned();

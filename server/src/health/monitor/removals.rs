@@ -17,7 +17,8 @@ pub fn waiting(databases: &[Db]) -> WaitingRemovals {
 /// Describes removals that take unusually long.
 pub fn problem(databases: &[Db], config: &Config) -> Option<String> {
     let oldest_ms = waiting(databases).oldest_ms;
-    (oldest_ms > USUAL_MS_MAX).then(|| {
+    let grace_ms = || databases.iter().map(|db| db.database().shard.removal_grace_ms()).max();
+    (oldest_ms > USUAL_MS_MAX && oldest_ms > USUAL_MS_MAX + grace_ms().unwrap_or(0)).then(|| {
         format!(
             "erased documents have been waiting for their removal from the files for {} s: if a node does not answer, start \
              or remove it. The leader keeps its log for such a node for {} s (`cluster.erasure_wait_s`)",

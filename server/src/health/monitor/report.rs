@@ -22,9 +22,9 @@ pub struct Report {
     /// What was repaired since the start.
     #[serde(skip)]
     pub repaired: Option<String>,
-    /// Whether the server belongs to no cluster. No other server could take over its requests.
+    /// Whether no other server could avoid the damage: this one belongs to no cluster, or only the shared archive is damaged.
     #[serde(skip)]
-    pub is_alone: bool,
+    pub bears_damage: bool,
     /// When the checks ended.
     #[serde(skip)]
     pub at: Instant,
@@ -48,7 +48,7 @@ impl Default for Report {
             alerts: Vec::new(),
             oldest_check: None,
             repaired: None,
-            is_alone: false,
+            bears_damage: false,
             at: Instant::now(),
         }
     }
@@ -74,8 +74,9 @@ impl Report {
     /// Whether requests can be sent to this server. Damage of one collection does not stop a single server, because the
     /// others would be unavailable too. A node of a cluster is not ready then, so that undamaged nodes answer.
     pub fn is_ready(&self) -> bool {
-        let passes =
-            |(name, check): (&&str, &Check)| check.ok || (self.is_alone && *name == VERIFICATION);
+        let passes = |(name, check): (&&str, &Check)| {
+            check.ok || (self.bears_damage && *name == VERIFICATION)
+        };
         !self.checks.is_empty() && self.checks.iter().all(passes)
     }
 }

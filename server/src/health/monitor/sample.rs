@@ -138,6 +138,11 @@ impl Sampler {
         self.faults.repaired()
     }
 
+    /// Whether the check of the samples fails for nothing but objects in the archive.
+    pub fn has_only_archived_faults(&self) -> bool {
+        self.failure.is_none() && self.faults.are_archived()
+    }
+
     /// The result of all samples so far.
     pub fn check(&self) -> Check {
         let Sample { collection, records, seconds, .. } = &self.last;

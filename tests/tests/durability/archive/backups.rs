@@ -1,9 +1,11 @@
 //! Backups refer to archived segments. A restored database never shares objects with its original.
 
-use blockdb::{Code, Db};
+use blockdb::{ArchiveSettings, Code, Db};
 
 use super::erasing::erase;
-use super::{Site, add, archive, assert_clean, at_once, back, create, part, records, text_of};
+use super::{
+    PLACE, Site, add, archive, assert_clean, at_once, back, create, part, records, text_of,
+};
 use crate::backup::{images, moments};
 
 const BACKUP: &str = "/backup";
@@ -116,4 +118,36 @@ fn a_crash_at_every_step_of_a_backup_with_references_leaves_a_whole_one() {
         left.open().backup(BACKUP).unwrap();
         assert_eq!(records(&restored(&left, "/next")).unwrap().len(), 120, "moment {at}");
     }
+}
+
+#[test]
+fn the_blocks_before_a_lost_object_are_restored() {
+    let site = Site::new(11);
+    let db = site.archived(200);
+    erase(&db, "k5");
+    db.backup(BACKUP).unwrap();
+    let name = site.names().remove(6);
+    site.stores.held().objects.remove(&name);
+    let error = site.options().restore(BACKUP, "/whole", &[]).unwrap_err();
+    assert!(error.to_string().contains(&name), "{error}");
+    site.options().restore(BACKUP, "/early", &[("things", 2)]).unwrap();
+    let early = site.options().open("/early").unwrap();
+    assert_clean(&early);
+    assert_eq!(early.collection("things").get("k5").unwrap_err().code(), Code::Erased);
+}
+
+#[test]
+fn the_database_and_its_next_backup_follow_objects_to_another_place() {
+    let site = Site::new(12);
+    let db = site.archived(150);
+    db.backup(BACKUP).unwrap();
+    db.close().unwrap();
+    let objects = std::mem::take(&mut site.stores.held().objects).into_iter();
+    site.stores.held().objects =
+        objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
+    let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+    archive(&db);
+    assert_eq!(part(&db).unwrap().place, "s3://new");
+    db.backup(BACKUP).unwrap();
+    assert_eq!(records(&restored(&site, "/restored")).unwrap(), records(&db).unwrap());
 }

@@ -19,6 +19,21 @@ fn twin(site: &Site) -> Site {
 }
 
 #[test]
+fn an_object_that_comes_back_with_an_erased_document_is_named() {
+    let site = Site::new(11);
+    let db = site.archived(100);
+    let copy = site.stores.held().objects.clone();
+    erase(&db, "k17");
+    let names = site.names();
+    let old = copy.keys().find(|name| !names.contains(name)).unwrap().clone();
+    site.stores.held().objects.extend(copy);
+    let faults = super::verify(&db).unwrap().faults;
+    assert!(faults.len() == 1 && faults[0].file.to_str() == Some(&old), "{faults:?}");
+    site.stores.held().objects.remove(&old);
+    assert_clean(&db);
+}
+
+#[test]
 fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
     for site in [Site::new(1), Site::encrypted(2)] {
         let db = site.archived(200);

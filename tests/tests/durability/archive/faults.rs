@@ -1,5 +1,6 @@
 //! Crashes, outages, full disks and damage.
 
+use blockdb::disk::archive::{is_object, is_outage};
 use blockdb::{Code, EraseOptions, IndexOptions, doc};
 use blockdb_tests::simulation::FOLDER;
 use bytes::Bytes;
@@ -149,6 +150,37 @@ fn a_changed_swapped_or_missing_object_is_named() {
             db.collection("things").get("k120").unwrap().unwrap();
         }
     }
+}
+
+#[test]
+fn an_open_database_finds_the_loss_of_an_object_that_it_has_read() {
+    let site = Site::new(8);
+    let db = site.archived(150);
+    assert_clean(&db);
+    let name = site.names().remove(2);
+    site.stores.held().objects.remove(&name);
+    let faults = verify(&db).unwrap().faults;
+    assert!(faults.iter().any(|fault| fault.file.to_str() == Some(&name)), "{faults:?}");
+    // A node of a cluster stays ready only then.
+    assert!(faults.iter().all(|fault| is_object(&fault.file)), "{faults:?}");
+}
+
+#[test]
+fn an_outage_that_only_a_reader_has_met_is_a_problem_until_it_ends() {
+    let site = Site::new(9);
+    site.archived(100).close().unwrap();
+    let db = site.open();
+    archive(&db);
+    site.stores.held().away_from = Some(0);
+    assert!(is_outage(&db.collection("things").get("k17").unwrap_err()));
+    let error = verify(&db).unwrap_err();
+    assert_eq!(error.to_string().matches("unavailable").count(), 1, "{error}");
+    let shard = &db.database().shard;
+    shard.archive_round(&|| Ok(())).unwrap_err();
+    assert!(shard.archive_problem().unwrap().1.contains(PLACE));
+    site.reconnect();
+    shard.archive_round(&|| Ok(())).unwrap();
+    assert_eq!(shard.archive_problem(), None);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use super::{Act, Client, Line, PAUSES, Repeat, is_passing};
 use crate::api::remote::reads::{GROUP, GROUP_LEADER, LEADER};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unsent};
+use crate::disk::archive::is_outage;
 use crate::error::{Error, Result};
 
 impl Line {
@@ -85,7 +86,8 @@ impl Line {
                 }
                 Ok(Err(status)) => {
                     let error = error_of(&status);
-                    if !is_passing(&error) {
+                    // All nodes share an archive, and its outage outlasts a call.
+                    if !is_passing(&error) || is_outage(&error) {
                         // A refusal such as `duplicate_key` depends on data that later reads must see.
                         self.note(to, status.metadata());
                         return Err(error);

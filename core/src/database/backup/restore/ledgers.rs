@@ -255,7 +255,8 @@ pub(super) fn check_new(found: Option<(CollectionId, RestartPoint)>, dir: &Path)
 
 /// The records before `end_seq` that are erased by later leaves. Their documents are missing in the backup, too.
 fn erasures_after(ledger: &Ledger, end_seq: u64) -> Result<Positions> {
-    Ok(erasures_from(ledger, end_seq)?.within(0, end_seq))
+    // The erasures in archived segments are complete, so the objects show them.
+    Ok(erasures_from(ledger, end_seq.max(ledger.archived_end()?))?.within(0, end_seq))
 }
 
 /// The ends of the ledgers of the collections in `blocks`.
