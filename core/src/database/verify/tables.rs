@@ -11,6 +11,7 @@ use crate::collection::Status;
 use crate::database::Database;
 use crate::database::verify::indexes;
 use crate::database::verify::{Fault, VerifyReport, is_damage, of_error};
+use crate::disk::archive::is_object;
 use crate::error::Result;
 use crate::host::supervision;
 use crate::host::sync::atomic::Ordering;
@@ -254,6 +255,10 @@ fn name_faults<R: Rules>(
     tables: &TableSet,
     faults: &mut Vec<Fault>,
 ) -> Result<()> {
+    // The sum lacks the leaves of a lost object, and each entry would cost a request.
+    if faults.iter().any(|fault| is_object(&fault.file)) {
+        return Ok(());
+    }
     let before = faults.len();
     let (mut has_damaged_leaf, mut is_explained) = (false, false);
     for table in tables.tables() {
