@@ -8,8 +8,10 @@
 //!
 //! ```console
 //! $ ETCD=/usr/bin/etcd cargo run --release --manifest-path tests/benchmarks/Cargo.toml --no-default-features \
-//!     --features server --bin cluster [SECONDS]
+//!     --features server --bin cluster [SECONDS [WORKLOAD…]]
 //! ```
+//!
+//! A workload is named as in the table, for example `"writes, 256 clients"`. By default, all of them run.
 //!
 //! With the first argument `groups`, the program measures clusters with several Raft groups instead (`groups/mod.rs`).
 
@@ -17,6 +19,7 @@ mod etcd;
 mod groups;
 mod process;
 mod separate;
+mod workload;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -30,6 +33,7 @@ use blockdb::{ConnectOptions, Db, Options, Reads, doc};
 use blockdb_server::{NodeFolder, Sources};
 use process::{Process, Used, free_ports};
 use tokio::runtime::Runtime;
+use workload::{Calls, WORKLOADS, Workload};
 
 /// The allocator of the command, whose server this measures.
 #[global_allocator]
@@ -45,10 +49,13 @@ const CLUSTER: usize = 0;
 const SINGLE: usize = 1;
 /// Number of keys that are read.
 const READ: usize = 1000;
+/// The variable that gives a node the setting `read_leases`.
+const LEASES: &str = "BLOCKDB_CLUSTER_READ_LEASES";
 
 /// Runs a node in this process. Without a cluster it is a single server.
 fn serve(folder: &str, listen: &str) -> Result<()> {
-    let sources = Sources { listen: Some(listen.to_owned()), ..Sources::default() };
+    let environment = vec![(LEASES.to_owned(), std::env::var(LEASES).context(LEASES)?)];
+    let sources = Sources { listen: Some(listen.to_owned()), environment, ..Sources::default() };
     let mut config = sources.load()?;
     config.limits.connections_per_address_max = 1000;
     let (dir, options) = (PathBuf::from(folder), Options::new().memory_mb(256));
@@ -68,8 +75,9 @@ fn serve(folder: &str, listen: &str) -> Result<()> {
     }
 }
 
-fn start(folder: &Path, listen: &str, program: &Path) -> Result<Process> {
+fn start(folder: &Path, listen: &str, program: &Path, has_leases: bool) -> Result<Process> {
     let mut command = Command::new(program);
+    command.env(LEASES, has_leases.to_string());
     command.arg("node").arg(folder).arg(listen).stdout(Stdio::null()).stderr(Stdio::null());
     Process::start(&mut command, listen, "blockdb_log_sync_seconds_total ")
 }
@@ -87,14 +95,6 @@ struct Peer {
     read: ReadCall,
     /// Reads data that may be a second old. `None` for etcd, which has no such limit.
     read_recent: Option<ReadCall>,
-}
-
-/// The calls of a workload.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Calls {
-    Writes,
-    Reads,
-    RecentReads,
 }
 
 /// Opens the connections for `clients` clients.
@@ -147,6 +147,7 @@ fn start_cluster(
     folder: &Path,
     ports: &[String],
     program: &Path,
+    has_leases: bool,
 ) -> Result<(Vec<Process>, Vec<String>)> {
     let dir = |node: usize| folder.join(format!("node-{node}"));
     let (clients, peers) = ports.split_at(ports.len() / 2);
@@ -154,7 +155,8 @@ fn start_cluster(
     let member = |node: usize| Ok((dir(node), Member::new(&peers[node], &clients[node])?));
     let members = (0..clients.len()).map(member).collect::<Result<Vec<_>>>()?;
     founding::found_together(&Options::new(), &members)?;
-    let nodes = (0..clients.len()).map(|node| start(&dir(node), &clients[node], program));
+    let nodes =
+        (0..clients.len()).map(|node| start(&dir(node), &clients[node], program, has_leases));
     let urls = clients.iter().map(|port| format!("http://{port}"));
     Ok((nodes.collect::<Result<_>>()?, urls.collect()))
 }
@@ -167,13 +169,29 @@ fn cluster_and_single(
 ) -> Result<Vec<Peer>> {
     std::fs::create_dir(folder)?;
     let (ports, dir) = (free_ports(7)?, folder.join("single"));
-    let (nodes, urls) = start_cluster(folder, &ports[..6], program)?;
+    let (nodes, urls) = start_cluster(folder, &ports[..6], program, false)?;
     create(&dir)?;
-    let single = vec![start(&dir, &ports[6], program)?];
+    let single = vec![start(&dir, &ports[6], program, false)?];
     Ok(vec![
         blockdb(names[CLUSTER], nodes, &urls.join(","))?,
         blockdb(names[SINGLE], single, &format!("http://{}", ports[6]))?,
     ])
+}
+
+/// Starts a cluster whose nodes use leases.
+fn cluster_with_leases(folder: &Path) -> Result<Peer> {
+    std::fs::create_dir(folder)?;
+    let (nodes, urls) = start_cluster(folder, &free_ports(6)?, &std::env::current_exe()?, true)?;
+    blockdb("BlockDB", nodes, &urls.join(","))
+}
+
+/// Returns the workloads with these names, or all if `names` is empty.
+fn chosen(names: &[String]) -> Result<Vec<Workload>> {
+    let find = |name: &String| {
+        let found = WORKLOADS.into_iter().find(|workload| workload.name() == *name);
+        found.with_context(|| format!("unknown workload {name:?}; see workload.rs"))
+    };
+    if names.is_empty() { Ok(WORKLOADS.to_vec()) } else { names.iter().map(find).collect() }
 }
 
 fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
@@ -283,12 +301,14 @@ fn main() -> Result<()> {
     }
     let seconds = arguments.first().map_or(Ok(4.0), |word| word.parse())?;
     let length = Duration::from_secs_f64(seconds);
+    let workloads = chosen(arguments.get(1..).unwrap_or_default())?;
     let folder = tempfile::tempdir_in(".")?;
     // The etcd clients use the runtime until the program ends.
     let runtime: &'static Runtime = Box::leak(Box::new(Runtime::new()?));
     let peers = peers(folder.path(), runtime)?;
+    let leased = cluster_with_leases(&folder.path().join("leases"))?;
     let (value, next) = ("x".repeat(VALUE_BYTES), AtomicUsize::new(0));
-    for peer in &peers {
+    for peer in peers.iter().chain([&leased]) {
         (0..READ)
             .try_for_each(|key| (peer.write)(key % CLIENTS_MAX, &format!("r-{key}"), &value))?;
     }
@@ -301,26 +321,26 @@ fn main() -> Result<()> {
         read(client, &format!("r-{key}"))
     };
     let mut rows = Vec::new();
-    for (name, clients, calls) in [
-        ("writes, 1 client", 1, Calls::Writes),
-        ("writes, 16 clients", 16, Calls::Writes),
-        ("writes, 64 clients", 64, Calls::Writes),
-        ("writes, 256 clients", 256, Calls::Writes),
-        ("reads, 64 clients", 64, Calls::Reads),
-        ("reads, 256 clients", 256, Calls::Reads),
-        ("1 s reads, 64 clients", 64, Calls::RecentReads),
-    ] {
+    for workload in workloads {
+        let (name, calls) = (workload.name(), workload.calls);
         let can_run = |peer: &&Peer| calls != Calls::RecentReads || peer.read_recent.is_some();
-        let peers: Vec<&Peer> = peers.iter().filter(can_run).collect();
+        let peers: Vec<&Peer> = match workload.has_leases {
+            true => vec![&leased, &peers[SINGLE]],
+            false => peers.iter().filter(can_run).collect(),
+        };
         let mut rates = vec![Vec::new(); peers.len()];
         let mut used = vec![Vec::new(); peers.len()];
         for _ in 0..ROUNDS {
+            if workload.has_leases {
+                leased.nodes.iter().try_for_each(Process::wait_for_lease)?;
+            }
             for (at, peer) in peers.iter().enumerate() {
                 let call = |client| match (calls, &peer.read_recent) {
                     (Calls::Writes, _) => write(peer, client),
                     (Calls::RecentReads, Some(recent)) => read(recent, client),
                     _ => read(&peer.read, client),
                 };
+                let clients = workload.clients(peer.nodes.len());
                 let (rate, each) = rate(length, &peer.nodes, clients, call)?;
                 rates[at].push(rate);
                 used[at].push(each);
@@ -328,7 +348,7 @@ fn main() -> Result<()> {
         }
         let calculated = separate::ratio(&used[CLUSTER], &used[SINGLE]);
         let first = median(rates[0].clone());
-        rows.push(row(name, &peers, &rates, calculated.ratio));
+        rows.push(row(&name, &peers, &rates, calculated.ratio));
         for ((peer, rates), used) in peers.iter().zip(rates).zip(used) {
             let last = used.last().context("there is a round")?;
             let each: Vec<String> = last

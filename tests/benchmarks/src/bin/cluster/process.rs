@@ -56,6 +56,16 @@ impl Process {
         Ok(text)
     }
 
+    /// Waits until this node of BlockDB has a lease for reads.
+    pub fn wait_for_lease(&self) -> Result<()> {
+        let begun = Instant::now();
+        while !self.metrics()?.lines().any(|line| line == "blockdb_cluster_lease 1.0") {
+            anyhow::ensure!(begun.elapsed() < PATIENCE, "the node {} gets no lease", self.address);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        Ok(())
+    }
+
     /// Reads one of the files in which Linux describes the process.
     fn read(&self, name: &str) -> Result<String> {
         Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.child.id()))?)

@@ -46,8 +46,12 @@ impl Cluster {
     /// [`Cluster::start`] with `count` nodes.
     pub fn of_nodes(count: usize) -> Result<Cluster> {
         let (folder, runtime) = (tempfile::tempdir_in(".")?, Runtime::new()?);
-        let (nodes, urls) =
-            start_cluster(folder.path(), &free_ports(2 * count)?, &std::env::current_exe()?)?;
+        let (nodes, urls) = start_cluster(
+            folder.path(),
+            &free_ports(2 * count)?,
+            &std::env::current_exe()?,
+            false,
+        )?;
         let db = connections(&urls.join(","), 1, Reads::Linearizable)?.remove(0);
         let security = ConnectOptions::new().security()?;
         let channel = {
