@@ -21,8 +21,8 @@
 //!   ends with the next entry that changes the members. Its holder gets this entry like any other.
 //! - **A paused process** finds its lease over when it continues. The time is checked after the read has begun.
 //!
-//! **Clocks** need not agree, but their rates must, within a tenth. A holder whose monotonic clock stands still while the others
-//! go on can give an old answer. This is why leases are an option, and only for reads that ask for `linearizable`.
+//! **Clocks** need not agree, but their rates must, within a tenth. If the monotonic clock of a holder stops while the other clocks
+//! run, the holder can give an old answer. So leases are an option, and only for reads that ask for `linearizable`.
 
 mod grants;
 

@@ -33,7 +33,7 @@ use blockdb::{ConnectOptions, Db, Options, Reads, doc};
 use blockdb_server::{NodeFolder, Sources};
 use process::{Process, Used, free_ports};
 use tokio::runtime::Runtime;
-use workload::{Calls, WORKLOADS, Workload};
+use workload::{Calls, Clients, WORKLOADS, Workload};
 
 /// The allocator of the command, whose server this measures.
 #[global_allocator]
@@ -95,6 +95,8 @@ struct Peer {
     read: ReadCall,
     /// Reads data that may be a second old. `None` for etcd, which has no such limit.
     read_recent: Option<ReadCall>,
+    /// The URL of each node. Empty for etcd.
+    urls: Vec<String>,
 }
 
 /// Opens the connections for `clients` clients.
@@ -113,13 +115,14 @@ fn connections(urls: &str, clients: usize, reads: Reads) -> Result<Vec<Db>> {
     (0..clients.div_ceil(SHARING)).map(|_| connect()).collect()
 }
 
+fn reading(readers: Vec<Db>) -> ReadCall {
+    Box::new(move |client, key| {
+        let found = readers[client / SHARING].collection("values").get(key)?;
+        found.map(drop).context("the key is there")
+    })
+}
+
 fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
-    let reading = |readers: Vec<Db>| -> ReadCall {
-        Box::new(move |client, key| {
-            let found = readers[client / SHARING].collection("values").get(key)?;
-            found.map(drop).context("the key is there")
-        })
-    };
     let clients = connections(urls, CLIENTS_MAX, Reads::Linearizable)?;
     let recent = connections(urls, CLIENTS_MAX, Reads::Within(Duration::from_secs(1)))?;
     Ok(Peer {
@@ -127,6 +130,7 @@ fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> 
         nodes,
         read: reading(clients.clone()),
         read_recent: Some(reading(recent)),
+        urls: urls.split(',').map(str::to_owned).collect(),
         write: Box::new(move |client, key, value| {
             let values = clients[client / SHARING].collection("values");
             Ok(values.insert((key, doc! { "v": value })).map(drop)?)
@@ -225,6 +229,7 @@ fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
                 runtime.block_on(readers[client / SHARING].clone().get(key))
             }),
             read_recent: None,
+            urls: Vec::new(),
         });
     }
     Ok(peers)
@@ -271,6 +276,29 @@ fn rate(
     };
     let used = nodes.iter().zip(&before).map(each).collect::<Result<_>>()?;
     Ok((done as f64 / seconds, used))
+}
+
+/// Like [`rate`], but the clients read from one node of `peer` after the other. The result is for equally many calls to each
+/// node, and includes the work of a node during the turns of the others.
+fn rate_in_turn(
+    length: Duration,
+    peer: &Peer,
+    clients: usize,
+    read: impl Fn(&ReadCall, usize) -> Result<()> + Sync,
+) -> Result<(f64, Vec<Used>)> {
+    let turns = peer.urls.len() as f64;
+    let (mut seconds_per_call, mut mean) = (0.0, vec![Used::default(); peer.nodes.len()]);
+    for url in &peer.urls {
+        let call = reading(connections(url, clients, Reads::Linearizable)?);
+        let (rate, used) = rate(length, &peer.nodes, clients, |client| read(&call, client))?;
+        seconds_per_call += 1.0 / rate / turns;
+        for (mean, used) in mean.iter_mut().zip(used) {
+            mean.processor_us += used.processor_us / turns;
+            mean.disk_us += used.disk_us / turns;
+            mean.disk_bytes += used.disk_bytes / turns;
+        }
+    }
+    Ok((1.0 / seconds_per_call, mean))
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -341,7 +369,10 @@ fn main() -> Result<()> {
                     _ => read(&peer.read, client),
                 };
                 let clients = workload.clients(peer.nodes.len());
-                let (rate, each) = rate(length, &peer.nodes, clients, call)?;
+                let (rate, each) = match workload.clients {
+                    Clients::InTurn(_) => rate_in_turn(length, peer, clients, read)?,
+                    _ => rate(length, &peer.nodes, clients, call)?,
+                };
                 rates[at].push(rate);
                 used[at].push(each);
             }

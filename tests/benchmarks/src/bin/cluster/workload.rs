@@ -15,6 +15,8 @@ pub enum Clients {
     InAll(usize),
     /// A cluster has three times as many as a single server. Each client uses all nodes.
     PerNode(usize),
+    /// They read from one node after the other. Each node then shares this machine with as many threads as a single server does.
+    InTurn(usize),
 }
 
 /// A row of the table.
@@ -23,10 +25,10 @@ pub struct Workload {
     pub calls: Calls,
     /// Whether the cluster has the setting `read_leases`.
     pub has_leases: bool,
-    clients: Clients,
+    pub clients: Clients,
 }
 
-pub const WORKLOADS: [Workload; 11] = [
+pub const WORKLOADS: [Workload; 13] = [
     Workload::of(Calls::Writes, Clients::InAll(1)),
     Workload::of(Calls::Writes, Clients::InAll(16)),
     Workload::of(Calls::Writes, Clients::InAll(64)),
@@ -36,7 +38,9 @@ pub const WORKLOADS: [Workload; 11] = [
     Workload::of(Calls::Reads, Clients::InAll(256)),
     Workload::of(Calls::Reads, Clients::PerNode(64)),
     Workload::of(Calls::Reads, Clients::InAll(64)).with_leases(),
+    Workload::of(Calls::Reads, Clients::InAll(192)).with_leases(),
     Workload::of(Calls::Reads, Clients::PerNode(64)).with_leases(),
+    Workload::of(Calls::Reads, Clients::InTurn(64)).with_leases(),
     Workload::of(Calls::RecentReads, Clients::InAll(64)),
 ];
 
@@ -52,7 +56,7 @@ impl Workload {
     /// Returns the number of clients of a system with so many `nodes`.
     pub fn clients(&self, nodes: usize) -> usize {
         match self.clients {
-            Clients::InAll(clients) => clients,
+            Clients::InAll(clients) | Clients::InTurn(clients) => clients,
             Clients::PerNode(clients) => clients * nodes,
         }
     }
@@ -69,6 +73,7 @@ impl Workload {
             Clients::InAll(1) => "1 client".to_owned(),
             Clients::InAll(clients) => format!("{clients} clients"),
             Clients::PerNode(clients) => format!("{clients} clients per node"),
+            Clients::InTurn(clients) => format!("{clients} clients per node, in turn"),
         };
         format!("{calls}{leases}, {clients}")
     }
