@@ -133,6 +133,20 @@ impl Ledger {
         })
     }
 
+    /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.
+    pub fn mend_stubs(&self) -> Result<()> {
+        let store = &*self.store;
+        for number in 1..self.position().segment {
+            let is_archived = store.is_archived(&store.current(), number);
+            match is_archived.and_then(|it| it.then(|| store.mend_stub(number)).transpose()) {
+                Err(error) if error.code() != Code::Corrupt => return Err(error),
+                // If both halves are damaged, the reads of this segment report it.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// The segment that moves to the archive next.
     pub fn oldest_local(&self) -> Result<Option<OldestLocal>> {
         let store = &*self.store;

@@ -189,6 +189,7 @@ impl Opening {
     ) -> Result<()> {
         core.remove_columns()?;
         if shard.env.repair != Some(RepairScope::Restored) {
+            core.ledger.mend_stubs()?;
             let mut rebuilt = core.ledger.rebuild_tiles();
             while let Err(error) = &rebuilt
                 && error.code() == Code::Corrupt

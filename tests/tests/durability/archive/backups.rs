@@ -126,7 +126,7 @@ fn the_blocks_before_a_lost_object_are_restored() {
     let db = site.archived(200);
     erase(&db, "k5");
     db.backup(BACKUP).unwrap();
-    let name = site.names().remove(6);
+    let name = site.names().remove(3);
     site.stores.held().objects.remove(&name);
     let error = site.options().restore(BACKUP, "/whole", &[]).unwrap_err();
     assert!(error.to_string().contains(&name), "{error}");

@@ -1,5 +1,8 @@
 //! Erasures and purges. A copy of the disk is a second replica: it has the same stubs, and shares the objects.
 
+use std::sync::{Arc, mpsc};
+
+use blockdb::disk::simulated::SimDisk;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 
 use super::{Site, add, archive, assert_clean, back, create, part, records, text_of};
@@ -62,12 +65,18 @@ fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
 fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
     let site = Site::new(3);
     let db = site.archived(80);
-    let before = site.with_own_archive();
-    let all = moments(&site.machine, || erase(&db, "k17"));
-    for (at, machine) in images(&site.machine, all) {
+    let (sender, moments) = mpsc::channel();
+    let stores = site.stores.clone();
+    site.machine.disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
+        sender.send((disk.process_crash_image(), stores.held().objects.clone())).unwrap();
+    })));
+    erase(&db, "k17");
+    site.machine.disk.observe(None);
+    let (disks, objects): (Vec<_>, Vec<_>) = moments.try_iter().unzip();
+    for (at, machine) in images(&site.machine, disks) {
         // Both generations exist between the upload and the deletion.
-        let left = Site { machine, ..before.with_own_archive() };
-        left.stores.held().objects.extend(site.stores.held().objects.clone());
+        let left = Site { machine, stores: Default::default() };
+        left.stores.held().objects = objects[at..].iter().take(2).flat_map(Clone::clone).collect();
         let db = left.open();
         if db.collection("things").get("k17").is_err() {
             assert_eq!(left.traces_of(&text_of(17)), [""; 0], "moment {at}");
