@@ -45,6 +45,7 @@ pub const REPORTS: &[Row] = &[
         Added("last_changed_at"),
         Added("created_by"),
         Added("holds"),
+        Added("archive"),
         Type("holds", Swift, "Int64"),
         Type("settings", TypeScript,
             "Required<Omit<Settings, 'personalKeys' | 'endedField' | 'columns'>> &\n    Pick<Settings, 'personalKeys' | 'endedField' | 'columns'>"),
@@ -59,6 +60,7 @@ pub const REPORTS: &[Row] = &[
         Type("retain_max_days", Swift, "Int64"),
     ]),
     ("SchemaInfo", "Collection.schema", &[INLINE, Doc("A version of a collection's schema.")]),
+    ("ArchiveInfo", "Collection.archive", &[Doc("The part of a collection that is in an archive.")]),
     ("IndexInfo", "Index", &[]),
     // TypeScript and Swift declare this type with their errors.
     ("Violation", "Violation", &[Only(&[Python, Kotlin]), Name(Python, "ViolationInfo")]),
