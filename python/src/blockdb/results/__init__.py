@@ -8,6 +8,7 @@ group them by topic, and add methods and the remaining classes.
 from __future__ import annotations
 
 from blockdb.results.collections import (
+    ArchiveInfo,
     BlockInfo,
     CollectionInfo,
     IndexInfo,
@@ -83,6 +84,7 @@ from blockdb.results.verification import (
 __all__ = [
     "AgainstReport",
     "AppliedErasures",
+    "ArchiveInfo",
     "BackupReport",
     "BlockInfo",
     "BulkCause",

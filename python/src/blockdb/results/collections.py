@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from blockdb.results.generated import (
+    ArchiveInfo,
     BlockInfo,
     CollectionInfo,
     IndexInfo,
@@ -15,6 +16,7 @@ from blockdb.results.generated import (
 )
 
 __all__ = [
+    "ArchiveInfo",
     "BlockInfo",
     "CollectionInfo",
     "IndexInfo",

@@ -162,7 +162,7 @@ fn an_open_database_finds_the_loss_of_an_object_that_it_has_read() {
     let before = site.requests();
     let faults = verify(&db).unwrap().faults;
     let requests = site.requests() - before;
-    assert!(requests < 4 * site.names().len() as u64, "{requests}");
+    assert!(requests < 40, "{requests} requests for 150 records");
     assert!(faults.iter().any(|fault| fault.file.to_str() == Some(&name)), "{faults:?}");
     // A node of a cluster stays ready only then.
     assert!(faults.iter().all(|fault| is_object(&fault.file)), "{faults:?}");
