@@ -47,6 +47,24 @@ export interface CollectionInfo {
   createdBy?: string | null
   /** Number of legal holds. */
   holds: number
+  /** Its oldest part, if that is in an archive. */
+  archive?: ArchiveInfo | null
+}
+
+/** The part of a collection that is in an archive. */
+export interface ArchiveInfo {
+  /** The bucket or folder with its oldest segment. */
+  place: string
+  /** Number of archived leaves. Records with a lower sequence number are in the archive. */
+  size: number
+  /** When the last archived block ended. */
+  until: Timestamp
+  /** Number of archived segments. */
+  segments: number
+  /** Bytes in the archive. */
+  bytes: number
+  /** Bytes of the ledger on the local disk, without tables and indexes. */
+  localBytes: number
 }
 
 /** A secondary index. */
@@ -417,6 +435,7 @@ export const TIMES = new Set([
   'set_at',
   'time',
   'timestamp',
+  'until',
 ])
 
 /** @internal Fields with data of the user or the query planner, whose names are not converted. */

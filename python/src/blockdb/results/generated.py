@@ -43,6 +43,8 @@ class CollectionInfo:
     """The authenticated user who created it."""
     holds: int = 0
     """Number of legal holds."""
+    archive: ArchiveInfo | None = None
+    """Its oldest part, if that is in an archive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +88,24 @@ class SchemaInfo:
     """When it was set."""
     source: Any
     """The JSON Schema as it was set."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ArchiveInfo:
+    """The part of a collection that is in an archive."""
+
+    place: str
+    """The bucket or folder with its oldest segment."""
+    size: int
+    """Number of archived leaves. Records with a lower sequence number are in the archive."""
+    until: datetime
+    """When the last archived block ended."""
+    segments: int
+    """Number of archived segments."""
+    bytes: int
+    """Bytes in the archive."""
+    local_bytes: int
+    """Bytes of the ledger on the local disk, without tables and indexes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

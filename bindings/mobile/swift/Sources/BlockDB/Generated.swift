@@ -33,6 +33,8 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let createdBy: String?
     /// Number of legal holds.
     public let holds: Int64
+    /// Its oldest part, if that is in an archive.
+    public let archive: ArchiveInfo?
 }
 
 /// The settings of a collection.
@@ -71,6 +73,22 @@ public struct SchemaInfo: Codable, Hashable, Sendable {
     public let setAt: String
     /// The JSON Schema as it was set.
     public let source: Value
+}
+
+/// The part of a collection that is in an archive.
+public struct ArchiveInfo: Codable, Hashable, Sendable {
+    /// The bucket or folder with its oldest segment.
+    public let place: String
+    /// Number of archived leaves. Records with a lower sequence number are in the archive.
+    public let size: Int64
+    /// When the last archived block ended, RFC 3339.
+    public let until: String
+    /// Number of archived segments.
+    public let segments: Int64
+    /// Bytes in the archive.
+    public let bytes: Int64
+    /// Bytes of the ledger on the local disk, without tables and indexes.
+    public let localBytes: Int64
 }
 
 /// A secondary index.

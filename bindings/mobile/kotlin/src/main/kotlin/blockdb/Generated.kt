@@ -41,6 +41,8 @@ data class CollectionInfo(
     val createdBy: String? = null,
     /** Number of legal holds. */
     val holds: Long = 0,
+    /** Its oldest part, if that is in an archive. */
+    val archive: ArchiveInfo? = null,
 )
 
 /** The settings of a collection. */
@@ -81,6 +83,23 @@ data class SchemaInfo(
     val setAt: String,
     /** The JSON Schema as it was set. */
     val source: JsonElement,
+)
+
+/** The part of a collection that is in an archive. */
+@Serializable
+data class ArchiveInfo(
+    /** The bucket or folder with its oldest segment. */
+    val place: String,
+    /** Number of archived leaves. Records with a lower sequence number are in the archive. */
+    val size: Long,
+    /** When the last archived block ended, RFC 3339. */
+    val until: String,
+    /** Number of archived segments. */
+    val segments: Long,
+    /** Bytes in the archive. */
+    val bytes: Long,
+    /** Bytes of the ledger on the local disk, without tables and indexes. */
+    val localBytes: Long,
 )
 
 /** A secondary index. */
