@@ -24,7 +24,7 @@ fn round(
     length: Duration,
 ) -> blockdb::Result<(f64, u64)> {
     let db = options.open(dir)?;
-    let (events, begun) = (db.collection("default"), Instant::now());
+    let (events, begun) = (db.collection("events"), Instant::now());
     let before = events.count()?;
     let random = blockdb::host::Host::real().random;
     let write = || {
@@ -56,6 +56,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     blockdb_storage::reach_archive(&settings)?;
     let both = [Options::new(), blockdb_storage::options().archive(settings)];
     let folder = tempfile::tempdir_in(".")?;
+    for (side, options) in both.iter().enumerate() {
+        let db = options.open(folder.path().join(side.to_string()))?;
+        db.create_collection("events", Default::default())?;
+        db.close()?;
+    }
     let (mut ratios, mut sums, mut archived) = (Vec::new(), [0.0; 2], 0);
     for number in 0..ROUNDS {
         let mut rates = [0.0; 2];
