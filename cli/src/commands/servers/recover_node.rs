@@ -111,6 +111,9 @@ pub fn rejoin(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
          {address}`, and with its --listen and --peer-listen"
     );
     note(output.format(), &text);
+    let text = "the join replaces its group 0. If this is newer than that of the recovered node, it has records and collections that \
+                the cluster lacks: to keep them, copy the folder first";
+    note(output.format(), text);
     Ok(())
 }
 

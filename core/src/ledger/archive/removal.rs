@@ -24,6 +24,8 @@ pub(in crate::ledger) const REPLACED: &str =
 pub struct Followed {
     /// The leaves without a document.
     pub missing: Positions,
+    /// Those of them that had one in the objects which the stubs name.
+    pub missing_since: Positions,
     /// Whether the collection was purged.
     pub is_purged: bool,
 }
@@ -64,8 +66,8 @@ impl Ledger {
         archive.noting(Shelf::of_stub(archive, &outline).and_then(|shelf| shelf.list())).map(drop)
     }
 
-    /// Lets this handle read the newest objects, for a ledger in a backup. The database may have replaced those in the stubs. No
-    /// file changes.
+    /// Lets this handle read the newest objects, for a ledger in a backup or in a recovered replica. The database may have
+    /// replaced those in the stubs. No file changes.
     pub fn follow_archive(&self) -> Result<Followed> {
         let (store, mut followed) = (&*self.store, Followed::default());
         let (view, mut is_changed) = (store.current(), false);
@@ -82,6 +84,9 @@ impl Ledger {
             followed.missing.add(&stub.missing());
             followed.is_purged |= stub.objects.iter().any(Object::is_purged);
             if let Some(newer) = newer {
+                let mut since = newer.missing();
+                since.remove(&stored.missing());
+                followed.missing_since.add(&since);
                 store.stubs.followed.lock().insert(number, Arc::new(newer));
                 store.pool().forget(&store.segment_path(number));
                 is_changed = true;

@@ -254,6 +254,7 @@ impl Store {
 
     /// Replaces the file of the finished segment `number` by `stub`.
     pub(super) fn put_stub(&self, number: u32, stub: &Stub) -> Result<()> {
+        self.stubs.followed.lock().remove(&number);
         self.replace_finished(number, |temporary| self.write_stub(temporary, number, stub))
     }
 

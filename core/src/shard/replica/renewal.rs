@@ -19,7 +19,7 @@ use crate::shard::signing::{cosigned, note_path};
 use crate::shard::state::{ShardState, View};
 
 /// Begins the incarnation `incarnation` of each log that can still grow. The same entry erases the records that `missed` returns for
-/// this log. It can be repeated after a crash.
+/// this log, and those whose documents have left the archive. It can be repeated after a crash.
 pub fn renew_logs(
     shard: &Shard,
     incarnation: u64,
@@ -40,9 +40,10 @@ pub fn renew_logs(
     for views in views.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         let mut erased = BTreeMap::new();
         for &view in views {
-            erased.extend(
-                Some(missed(view)?).filter(|it| !it.is_empty()).map(|it| (view.core.id, it)),
-            );
+            // The lost replicas may have removed documents from the archive. Their objects are unreadable until the log explains it.
+            let mut lost = view.core.ledger.follow_archive()?.missing_since;
+            lost.add(&missed(view)?);
+            erased.extend((!lost.is_empty()).then_some((view.core.id, lost)));
         }
         record_incarnations(&act, views, incarnation, Cause::Recovery, &erased)?;
     }

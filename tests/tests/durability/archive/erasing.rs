@@ -3,6 +3,10 @@
 use std::sync::{Arc, mpsc};
 
 use blockdb::disk::simulated::SimDisk;
+use blockdb::proof::Positions;
+use blockdb::shard::placement::directory::Directory;
+use blockdb::shard::replica::renewal::renew_logs;
+use blockdb::shard::state::View;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 
 use super::{Site, add, archive, assert_clean, back, create, part, records, text_of};
@@ -82,6 +86,27 @@ fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
             assert_eq!(left.traces_of(&text_of(17)), [""; 0], "moment {at}");
         }
         assert_clean(&db);
+    }
+}
+
+#[test]
+fn a_recovered_replica_logs_the_erasures_that_the_lost_ones_have_made_in_the_archive() {
+    for site in [Site::new(12), Site::encrypted(13)] {
+        site.archived(100).close().unwrap();
+        let stale = twin(&site);
+        erase(&site.open(), "k17");
+        let db = stale.open();
+        let things = db.collection("things");
+        assert_eq!(things.get("k16").unwrap_err().code(), Code::Unavailable);
+        let (shard, none) = (&db.database().shard, &mut |_: &View| Ok(Positions::default()));
+        renew_logs(shard, 5, &Directory::default(), none).unwrap();
+        assert_eq!(things.get("k17").unwrap_err().code(), Code::Erased);
+        things.get("k16").unwrap().unwrap();
+        erase(&db, "k18");
+        assert_eq!(records(&db).unwrap().len(), 98);
+        db.close().unwrap();
+        assert_clean(&stale.open());
+        assert_eq!(stale.traces_of(&text_of(17)), [""; 0]);
     }
 }
 

@@ -53,7 +53,9 @@ impl ErasureFile {
         }
         if listed.status != Status::Live {
             note(format!(
-                "the collection was dropped, and is back. Run `blockdb drop {name}` again"
+                "the collection was dropped, and is back. When all groups are recovered, and `describe` shows the id {}, run \
+                 `blockdb drop {name}` again",
+                descriptor.id
             ));
         }
         let is_doubted = other_blocks > 0 && has_rules(descriptor)
