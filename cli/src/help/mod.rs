@@ -23,7 +23,7 @@ pub const OPTIONS_TOPIC: &str = "options";
 
 /// The headings of the overview and their commands. Each heading has a folder under `commands`. A build without the
 /// server lacks some of the commands.
-const HEADINGS: [(&str, &str); 6] = [
+const HEADINGS: [(&str, &str); 5] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
@@ -34,8 +34,10 @@ const HEADINGS: [(&str, &str); 6] = [
         "verify prove evidence check verifier-key receipt checkpoint seal export-tlog witness monitor",
     ),
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
-    ("Servers", "serve ui health cluster dev"),
-    ("Tools", "backup restore archive repair stats top bench demo completions man"),
+    (
+        "Servers and tools",
+        "serve ui health cluster dev backup restore archive repair stats top bench demo completions man",
+    ),
 ];
 
 /// Columns for the name of a command in the overview.

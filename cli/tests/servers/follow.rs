@@ -91,7 +91,12 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         "{compared:?}"
     );
     let asking = start(&shell, &format!("follow {url} --resync"));
-    wait(&shell, || log(&shell).contains("has stored the differences"));
+    // The asking one can get the slot while the other one connects again. Then it stores the differences itself.
+    let has_taken_over = || {
+        log(&shell).matches("another follower has the slot").count() > 1
+            && shell.run(&format!("blockdb {compare}")).status == 0
+    };
+    wait(&shell, || log(&shell).contains("has stored the differences") || has_taken_over());
     shell.ok(&format!("blockdb {compare}"));
     assert!(asking.terminate().success() && follower.terminate().success());
 

@@ -20,9 +20,11 @@ fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread(
         // Unlike `eprintln!`, this is also shown for a test that passes.
         return std::io::stderr().write_all(b"skipped: wrong clocks need libfaketime\n").unwrap();
     };
-    let mut stage = Stage::start(&["a", "b"]);
+    let mut stage = Stage::start(&["a"]);
     stage.await_groups(|status| status.groups.iter().all(|group| group.is_complete));
     stage.cluster.kill(3);
+    // Otherwise the node could win an election before its clock is known.
+    stage.await_groups(|status| status.groups.iter().all(|it| ![0, 3].contains(&it.leader)));
     // A node that is more than a minute ahead would use the time of the majority.
     let variables =
         [("LD_PRELOAD", &*library), ("FAKETIME", "+55"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
@@ -32,6 +34,9 @@ fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread(
         let status = full_status(&stage.cluster.urls(), &stage.cluster.options);
         status.is_ok_and(|it| it.problems.iter().any(|it| it.contains("the clock of node 3")))
     });
+    // It may have led the other groups until then.
+    stage.ok("cluster add-groups 1");
+    stage.ok("create b --group 3");
     stage.await_groups(|_| stage.run("cluster transfer-leader 3").status == 0);
     stage.await_groups(|status| {
         let has_right_leaders = status.groups[1..].iter().all(|it| ![0, 3].contains(&it.leader));
@@ -43,6 +48,6 @@ fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread(
     let impatient = ConnectOptions::new().timeout_ms(2000).connect(&stage.cluster.url(1)).unwrap();
     let feed = impatient.changes("", None).and_then(Iterator::collect::<Result<Vec<Event>>>);
     let refused = feed.unwrap_err();
-    assert!(refused.detail().contains("group 1 refuses the time"), "{refused}");
+    assert!(refused.detail().contains("group 3 refuses the time"), "{refused}");
     assert!(time_us("b") < ahead_us - 10_000_000);
 }
