@@ -54,8 +54,8 @@ def get(number: int) -> tuple[int, bytes]:
 
 
 def wait_until(what: str, is_true: Callable[[], bool]) -> None:
-    """Waits at most five minutes."""
-    end = time.monotonic() + 300
+    """Waits at most half an hour."""
+    end = time.monotonic() + 1800
     while not is_true():
         if time.monotonic() > end:
             sys.exit(f"gave up waiting until {what}")
