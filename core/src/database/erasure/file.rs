@@ -1,4 +1,4 @@
-//! The file of erasures: a list of erased records that names nobody. A restore of an older backup erases them again, and so
+//! The file of erasures: a list of erased records that names no person. A restore of an older backup erases them again, and so
 //! does the recovery from an older replica (`erasure/file/recovered.rs`).
 //!
 //! The file names collections and positions. Each line of positions also has the hash of their block, which commits to all

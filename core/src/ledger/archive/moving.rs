@@ -242,7 +242,7 @@ impl Move<'_> {
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
-        // This replica may have completed an erasure before it had an archive. Then nobody else would delete them.
+        // This replica may have completed an erasure before it had an archive. Then the older objects would stay.
         if !self.sending.awaits_erasures {
             shelf.delete_older(&self.listing, &object)?;
         }
