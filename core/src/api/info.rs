@@ -191,7 +191,7 @@ impl CollectionInfo {
             blocks: position.blocks,
             head: (position.blocks > 0).then(|| hex(&position.head)),
             holds: descriptor.holds.len() as u64,
-            archive: ArchiveInfo::of(view).unwrap_or_default(),
+            archive: ArchiveInfo::or_problem(view),
             settings: SettingsInfo {
                 block_records: settings.block_records,
                 seal_interval_ms: settings.seal_interval_ms,

@@ -21,7 +21,7 @@ const WAITS_MAX: usize = 240;
 const WAIT: Duration = Duration::from_millis(250);
 
 /// The part of a collection that is in an archive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ArchiveInfo {
     /// The bucket or folder with its oldest segment.
@@ -37,6 +37,9 @@ pub struct ArchiveInfo {
     pub bytes: u64,
     /// Bytes of the ledger on the local disk, without tables and indexes.
     pub local_bytes: u64,
+    /// Why the other fields are empty: the local files that name the objects cannot be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 impl ArchiveInfo {
@@ -50,7 +53,16 @@ impl ArchiveInfo {
             segments: part.segments.into(),
             bytes: part.bytes,
             local_bytes: ledger.bytes_on_disk(),
+            problem: None,
         }))
+    }
+
+    /// Like [`ArchiveInfo::of`], for a description, which a damaged collection needs too.
+    pub(crate) fn or_problem(view: &View) -> Option<ArchiveInfo> {
+        ArchiveInfo::of(view).unwrap_or_else(|error| {
+            let until = Timestamp::from_micros(0).to_string();
+            Some(ArchiveInfo { until, problem: Some(error.to_string()), ..ArchiveInfo::default() })
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 //! and its erasure leaves are complete. The leader creates the objects. Each other replica compares them with its own blocks.
 
 mod removal;
+mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,7 @@ use crate::shard::environment::{Environment, Signal};
 use crate::shard::state::View;
 
 use removal::Grace;
+use room::Room;
 
 /// After this time, a follower creates the objects of a due segment itself. Its leader may have other settings.
 const LEADER_WITHIN_US: u64 = 120_000_000;
@@ -28,6 +30,8 @@ const LEADER_WITHIN_US: u64 = 120_000_000;
 pub struct Archiving {
     /// Wakes the thread when the workers stop.
     pub(crate) wake: Signal,
+    /// The space that writers must leave.
+    pub(in crate::shard) room: Room,
     /// Locked during a round.
     turn: Mutex<()>,
     /// Since when rounds fail, in monotonic microseconds, and the last error.
@@ -128,6 +132,12 @@ impl Shard {
                 }
             }
         }
+        self.archiving
+            .room
+            .set_growing(round == Round::Moved || round == Round::Waiting && outcome.is_ok());
+        if round == Round::Moved {
+            self.env.progress.notify();
+        }
         let mut problem = self.archiving.problem.lock();
         let since_us = problem.take().map_or_else(|| self.env.host.clock.monotonic_us(), |it| it.0);
         *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
@@ -174,11 +184,11 @@ impl Shard {
                 return Ok(Round::Idle);
             }
         };
-        env.archive.keep_spare(&*env.host.vfs)?;
         // In this order. A copy that begins after the look has a restart point after this segment.
         if let Some(round) = self.release(view, &oldest)? {
             return Ok(round);
         }
+        env.archive.keep_spare(&*env.host.vfs)?;
         if self.archiving.pauses.load(Ordering::Acquire) > 0 {
             return Ok(Round::Waiting);
         }
@@ -191,6 +201,9 @@ impl Shard {
             awaits_erasures: view.descriptor.status == Status::Arriving,
             proceed,
         };
+        if self.archiving.problem.lock().is_none() {
+            self.archiving.room.set_growing(true);
+        }
         if !core.ledger.send_segment(oldest.number, &sending)? {
             return Ok(Round::Waiting);
         }
@@ -206,6 +219,12 @@ impl Shard {
         let is_flushing = !core.flushing.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
         if core.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
+            let now_us = self.env.host.clock.monotonic_us();
+            if let Some(error) = self.env.workers.full_disk(now_us).filter(|_| is_flushing) {
+                // Another program has taken the space that writers leave.
+                self.env.archive.use_spare(&*self.env.host.vfs)?;
+                return Err(error.note("no segment can move until you free some space"));
+            }
             let has_keys = core.memtable_since_us.load(Ordering::Relaxed) > 0;
             if has_keys && !is_flushing {
                 self.rotate(core.id)?;

@@ -17,6 +17,8 @@ use crate::shard::environment::Environment;
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// How long a caller still waits after all workers have ended, because closing the database does their remaining work.
 const CLOSING_US: u64 = 1_000_000;
+/// A worker repeats a failed step within this time.
+const FAILURE_IS_NEW_US: u64 = 1_000_000;
 
 /// State of all worker threads.
 #[derive(Debug, Default)]
@@ -58,6 +60,16 @@ impl WorkerHealth {
     pub fn failed(&self, worker: usize, now_us: u64, error: &Error) {
         let failure = (now_us, error.code(), error.detail().to_owned());
         self.workers.lock()[worker].failure = Some(failure);
+    }
+
+    /// The error of a worker that has met a full disk a moment ago.
+    pub fn full_disk(&self, now_us: u64) -> Option<Error> {
+        let workers = self.workers.lock();
+        let mut failures = workers.iter().filter_map(|worker| worker.failure.as_ref());
+        let found = failures.find(|(at_us, code, _)| {
+            *code == Code::StorageFull && now_us < at_us + FAILURE_IS_NEW_US
+        });
+        found.map(|(_, code, detail)| Error::new(*code, detail.clone()))
     }
 
     /// Notes that the thread of a worker has ended.

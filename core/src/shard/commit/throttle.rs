@@ -21,11 +21,16 @@ use crate::table::Pressure;
 pub fn throttle<'c>(
     shard: &Shard,
     cores: impl Iterator<Item = &'c Core> + Clone,
-    bytes: impl FnOnce() -> u64,
+    bytes: impl Fn() -> u64,
 ) -> Result<()> {
     cores.clone().try_for_each(Core::check_end)?;
     if shard.is_replica() {
         wait_for_unique_indexes(shard, cores.clone())?;
+    }
+    // The system collection has the tokens and the audit log, without which no operator could help.
+    let is_data = |core: &Core| core.id != shard.env.database_id;
+    if shard.env.archive.settings().moves_segments() && cores.clone().any(is_data) {
+        shard.archiving.room.take(&shard.env, bytes())?;
     }
     let pressure = shard.env.compaction_pressure(cores.clone());
     if pressure == Pressure::Stop || over_budget(shard) {

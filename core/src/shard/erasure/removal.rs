@@ -16,26 +16,17 @@
 //! one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
-use std::sync::Arc;
 
-use bytes::Bytes;
-
+use super::tables::clean_tables;
 use crate::collection::CollectionId;
-use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
-use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::ledger::{Slot, StoredLeaf};
-use crate::proof::{Erasure, Erasures, LeafKind, Positions};
+use crate::host::sync::atomic::AtomicBool;
+use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::flusher::compact;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
-use crate::shard::index::{ARRAY_MARK, Index, record_keys};
 use crate::shard::state::{ShardState, View};
-use crate::table::{Job, Table};
 
 /// Time between an erasure and the removal of the documents from the files.
 const GATHER_US: u64 = 5_000_000;
@@ -144,109 +135,6 @@ impl Removals {
     }
 }
 
-impl Core {
-    /// Applies an erasure leaf: from now on, readers do not find the documents that it names.
-    pub(in crate::shard) fn erase(&self, seq: u64, body: Bytes) -> Result<()> {
-        let erasure = Erasure::from_document(&Document::from_canonical(body)?, seq)?;
-        // A table worker waits for this lock, so it cannot miss an erasure that a new block already contains.
-        let mut removals = self.removals.lock();
-        // In this order: a restart point that is made at the same time must not name this erasure as complete.
-        self.ledger.hide(&erasure.positions);
-        removals.push_back((seq, erasure.positions.clone()));
-        self.note_erasure(seq, &erasure);
-        Ok(())
-    }
-
-    /// Returns the erasures that a new table has to leave out: at least those of records whose documents are missing in
-    /// the ledger. Nothing could find the entries of such a record later.
-    pub(crate) fn erasures_for_table(&self) -> Arc<Erasures> {
-        let _no_erasure_begins = self.removals.lock();
-        self.erasures.load_full()
-    }
-
-    /// Whether a leaf after the `copied` ones may have erased one of them.
-    pub fn is_erased_later(&self, copied: Range<u64>) -> bool {
-        let erasures = self.erasures_for_table();
-        let mut later = erasures.leaves.iter().rev().take_while(|leaf| leaf.seq >= copied.end);
-        later.any(|leaf| leaf.first.max(copied.start) < copied.end.min(leaf.last + 1))
-    }
-
-    fn note_erasure(&self, seq: u64, erasure: &Erasure) {
-        let mut erasures = Erasures::clone(&self.erasures.load());
-        erasures.add(seq, erasure);
-        self.erasures.store(Arc::new(erasures));
-    }
-
-    fn hide(&self, seq: u64, positions: Positions) {
-        self.ledger.hide(&positions);
-        self.removals.lock().push_back((seq, positions));
-    }
-
-    /// Notes a new revision of a key whose previous one is at `prev_seq`.
-    pub(in crate::shard) fn note_revision(&self, prev_seq: u64) {
-        let erasures = self.erasures.load();
-        if erasures.contains(prev_seq) {
-            let mut erasures = Erasures::clone(&erasures);
-            erasures.note_revision(prev_seq);
-            self.erasures.store(Arc::new(erasures));
-        }
-    }
-
-    /// Whether the record at `seq` is erased.
-    pub fn is_erased(&self, seq: u64) -> bool {
-        self.erasures.load().contains(seq)
-    }
-
-    /// Begins with the erasures that a manifest contains, when the collection is loaded. The documents of those from
-    /// `removed_seq` on may still be in files.
-    pub(in crate::shard) fn load_erasures(
-        &self,
-        stored: Arc<Erasures>,
-        removed_seq: u64,
-    ) -> Result<()> {
-        self.removals.lock().clear();
-        for leaf in stored.leaves.iter().filter(|leaf| leaf.seq >= removed_seq) {
-            let erasure = self.erasure_at(leaf.seq)?;
-            self.hide(leaf.seq, erasure.positions);
-        }
-        self.erasures.store(stored);
-        Ok(())
-    }
-
-    /// Applies a leaf of the ledger while the collection is loaded, as [`Core::erase`] and [`Core::note_revision`] do.
-    pub(in crate::shard) fn load_leaf(&self, leaf: &StoredLeaf, removed_seq: u64) -> Result<()> {
-        match (leaf.kind, leaf.prev_seq) {
-            (LeafKind::Erasure, _) => {
-                let erasure = self.erasure_at(leaf.seq)?;
-                self.note_erasure(leaf.seq, &erasure);
-                if leaf.seq >= removed_seq {
-                    self.hide(leaf.seq, erasure.positions);
-                }
-            }
-            (LeafKind::Record, Some(prev_seq)) => self.note_revision(prev_seq),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Reads the erasure leaf `seq`.
-    pub fn erasure_at(&self, seq: u64) -> Result<Erasure> {
-        match self.read(seq)? {
-            StoredLeaf { kind: LeafKind::Erasure, slot: Slot::Live { body, .. }, .. } => {
-                Erasure::from_document(&Document::from_trusted(body), seq)
-            }
-            _ => Err(Error::corrupt(&self.dir, 0, format!("leaf {seq} is not an erasure"))),
-        }
-    }
-
-    /// Returns the first erasure leaf whose documents may still be in files, for the restart point. `None` if the
-    /// collection has no erased records.
-    pub(in crate::shard) fn removed_seq(&self) -> Option<u64> {
-        let last = self.erasures.load().leaves.last()?.seq;
-        Some(self.removals.lock().front().map_or(last + 1, |(seq, _)| *seq))
-    }
-}
-
 /// The result of an attempt to remove documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::shard) enum Removed {
@@ -259,9 +147,6 @@ pub(in crate::shard) enum Removed {
     /// Only older objects in the archive have them. They are deleted at this time, in monotonic microseconds.
     From(u64),
 }
-
-/// The index of a table, its level, and its number. Tables without an index map personal keys.
-type FoundTable = (Option<Arc<Index>>, u8, u32);
 
 /// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
 /// false if the log may still contain them, as that of a cluster does. Then they are removed later, in the background.
@@ -387,167 +272,6 @@ fn clean_ledger(shard: &Shard, view: &View, due: &Positions) -> Result<()> {
     shard.sealer.note_dirty([view.core.id]);
     forget_requests(shard, view.core.id, due);
     erased
-}
-
-/// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
-/// Returns false if this has to wait for other work.
-fn clean_tables(shard: &Shard, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
-    let core = &view.core;
-    let indexes = core.indexes.load_full();
-    if indexes.is_empty() && !core.has_personal_keys || bug!("index_keeps_erased") {
-        return Ok(true);
-    }
-    // A flush or a build step that began before the erasure can still add entries.
-    let is_building = indexes.iter().any(|index| index.building.try_lock().is_none());
-    if is_building || core.flushing.lock().running {
-        return Ok(false);
-    }
-    loop {
-        // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
-        core.check_keys()?;
-        // Indexes may have been dropped since the last look.
-        let indexes = core.indexes.load_full();
-        let found = match tables_with(core, &indexes, due, cancel) {
-            // A table is damaged. It is rebuilt without the entries.
-            Err(error) if error.code() == Code::Corrupt => {
-                shard.heals.note_tables(&shard.env, core);
-                return Ok(false);
-            }
-            found => found?,
-        };
-        if found.is_empty() {
-            return Ok(true);
-        }
-        for (index, level, number) in found {
-            let mut work = core.table_work.lock();
-            if work.are_damaged || !work.busy.insert(number) {
-                return Ok(false);
-            }
-            drop(work);
-            // A compaction may have replaced or moved the table since it was found.
-            let tables = index.as_ref().map_or(&core.tables, |index| &index.tables).load_full();
-            let mut on_level = tables.level(usize::from(level)).iter();
-            if !on_level.any(|table| table.meta().number == number) {
-                core.table_work.lock().busy.remove(&number);
-                continue;
-            }
-            drop(tables);
-            let job = Job {
-                level_from: level,
-                level_to: level,
-                inputs: vec![number],
-                trivial_move: false,
-            };
-            let cleaned = compact(&shard.env, view, index.as_deref(), &job, cancel);
-            core.table_work.lock().busy.remove(&number);
-            match cleaned {
-                // The tables are rebuilt from the ledger, where the documents are hidden.
-                Err(error) if error.code() == Code::Corrupt => {
-                    shard.heals.note_tables(&shard.env, core);
-                    return Ok(false);
-                }
-                cleaned => cleaned?,
-            }
-            shard.env.workers.advance();
-        }
-    }
-}
-
-/// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
-/// personal keys.
-fn tables_with(
-    core: &Core,
-    indexes: &[Arc<Index>],
-    due: &Positions,
-    cancel: &AtomicBool,
-) -> Result<Vec<FoundTable>> {
-    let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
-    sets.push(core.tables.load_full());
-    let mut found = BTreeSet::new();
-    let mut reader = core.ledger.reader_of_hidden();
-    // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
-    let archived_end = core.ledger.archived_end()?;
-    let mut unknown = Positions::default();
-    for seq in due.iter() {
-        check_not_cancelled(cancel)?;
-        if unknown.contains(seq) {
-            continue;
-        }
-        let leaf = match reader.read(seq) {
-            Err(error) if seq < archived_end && error.code() != Code::StorageFailed => {
-                // The search is slow, so it is not repeated during an outage.
-                core.ledger.reach_archive(seq)?;
-                unknown.add(&due.within(seq, archived_end));
-                reader = core.ledger.reader_of_hidden();
-                continue;
-            }
-            Ok(Some(StoredLeaf { slot: Slot::Erased(_), .. })) if seq < archived_end => {
-                unknown.push_last(seq);
-                continue;
-            }
-            // The entries of a damaged document cannot be found.
-            Err(error) if error.code() == Code::Corrupt => continue,
-            leaf => leaf?,
-        };
-        let Some(StoredLeaf { key, actor, slot: Slot::Live { body, .. }, .. }) = leaf else {
-            continue;
-        };
-        // A record without valid index keys has no entries in indexes.
-        let document = Document::from_trusted(body);
-        let mut keys = record_keys(indexes, &document, actor.as_deref()).unwrap_or_default();
-        for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
-            keys.keys.extend(index.outdated_keys(&document)?);
-        }
-        let mut entries: Vec<(usize, &[u8])> = Vec::new();
-        for (at, (_, keys)) in keys.iter().enumerate() {
-            entries.extend(keys.keys.iter().map(|key| (at, &key[..])));
-        }
-        if let Some(key) = key.as_deref().filter(|_| core.has_personal_keys) {
-            entries.push((indexes.len(), key));
-        }
-        for (at, key) in entries {
-            for level in 0..sets[at].level_count() {
-                for table in sets[at].level(level) {
-                    let place = (at, level as u8, table.meta().number);
-                    if !found.contains(&place) && table.has_entry(key, seq)? {
-                        found.insert(place);
-                    }
-                }
-            }
-        }
-    }
-    let searched = sets.len() - usize::from(!core.has_personal_keys);
-    for (at, set) in sets.iter().enumerate().take(if unknown.is_empty() { 0 } else { searched }) {
-        for level in 0..set.level_count() {
-            for table in set.level(level) {
-                if has_any_entry(table, &unknown, cancel)? {
-                    found.insert((at, level as u8, table.meta().number));
-                }
-            }
-        }
-    }
-    let found = found.into_iter();
-    Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
-}
-
-/// Whether a table has an entry of one of the `records`. This reads all of it.
-fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &AtomicBool) -> Result<bool> {
-    let (meta, mut is_found) = (table.meta(), false);
-    if records.meets(meta.min_seq, meta.max_seq + 1) {
-        check_not_cancelled(cancel)?;
-        table.verify(&mut |entry| {
-            is_found |= records.contains(entry.seq) && entry.key != ARRAY_MARK;
-            Ok(())
-        })?;
-    }
-    Ok(is_found)
-}
-
-fn check_not_cancelled(cancel: &AtomicBool) -> Result<()> {
-    match cancel.load(Ordering::Relaxed) {
-        true => Err(Error::new(Code::Unavailable, "removing documents was cancelled")),
-        false => Ok(()),
-    }
 }
 
 /// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.

@@ -116,6 +116,24 @@ fn a_full_disk_is_freed_when_the_archive_is_back() {
 }
 
 #[test]
+fn writers_leave_the_space_that_a_move_needs() {
+    let site = Site::new(7);
+    let db = site.open();
+    create(&db);
+    site.machine.disk.set_free_bytes(Some(5 << 20));
+    add(&db, 0..200);
+    site.machine.disk.set_free_bytes(Some(1 << 20));
+    let things = db.collection("things");
+    let refused = (0..2000).find_map(|n| things.put("k1", doc! { "n": n }, None).err()).unwrap();
+    assert_eq!(refused.code(), Code::StorageFull, "{refused}");
+    assert!(refused.detail().contains(PLACE), "{refused}");
+    archive(&db);
+    assert!(part(&db).unwrap().segments > 5);
+    site.machine.disk.set_free_bytes(Some(5 << 20));
+    add(&db, 200..210);
+}
+
+#[test]
 fn a_changed_swapped_or_missing_object_is_named() {
     for site in [Site::new(5), Site::encrypted(6)] {
         site.archived(150).close().unwrap();

@@ -1,0 +1,182 @@
+//! Removes the entries of erased records from the tables of indexes, and from those of personal keys.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::Positions;
+use crate::shard::Shard;
+use crate::shard::background::flusher::compact;
+use crate::shard::core::Core;
+use crate::shard::index::{ARRAY_MARK, Index, record_keys};
+use crate::shard::state::View;
+use crate::table::{Job, Table};
+
+/// The index of a table, its level, and its number. Tables without an index map personal keys.
+type FoundTable = (Option<Arc<Index>>, u8, u32);
+
+/// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
+/// Returns false if this has to wait for other work.
+pub(super) fn clean_tables(shard: &Shard, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
+    let core = &view.core;
+    let indexes = core.indexes.load_full();
+    if indexes.is_empty() && !core.has_personal_keys || bug!("index_keeps_erased") {
+        return Ok(true);
+    }
+    // A flush or a build step that began before the erasure can still add entries.
+    let is_building = indexes.iter().any(|index| index.building.try_lock().is_none());
+    if is_building || core.flushing.lock().running {
+        return Ok(false);
+    }
+    loop {
+        // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
+        core.check_keys()?;
+        // Indexes may have been dropped since the last look.
+        let indexes = core.indexes.load_full();
+        let found = match tables_with(core, &indexes, due, cancel) {
+            // A table is damaged. It is rebuilt without the entries.
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.heals.note_tables(&shard.env, core);
+                return Ok(false);
+            }
+            found => found?,
+        };
+        if found.is_empty() {
+            return Ok(true);
+        }
+        for (index, level, number) in found {
+            let mut work = core.table_work.lock();
+            if work.are_damaged || !work.busy.insert(number) {
+                return Ok(false);
+            }
+            drop(work);
+            // A compaction may have replaced or moved the table since it was found.
+            let tables = index.as_ref().map_or(&core.tables, |index| &index.tables).load_full();
+            let mut on_level = tables.level(usize::from(level)).iter();
+            if !on_level.any(|table| table.meta().number == number) {
+                core.table_work.lock().busy.remove(&number);
+                continue;
+            }
+            drop(tables);
+            let job = Job {
+                level_from: level,
+                level_to: level,
+                inputs: vec![number],
+                trivial_move: false,
+            };
+            let cleaned = compact(&shard.env, view, index.as_deref(), &job, cancel);
+            core.table_work.lock().busy.remove(&number);
+            match cleaned {
+                // The tables are rebuilt from the ledger, where the documents are hidden.
+                Err(error) if error.code() == Code::Corrupt => {
+                    shard.heals.note_tables(&shard.env, core);
+                    return Ok(false);
+                }
+                cleaned => cleaned?,
+            }
+            shard.env.workers.advance();
+        }
+    }
+}
+
+/// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
+/// personal keys.
+fn tables_with(
+    core: &Core,
+    indexes: &[Arc<Index>],
+    due: &Positions,
+    cancel: &AtomicBool,
+) -> Result<Vec<FoundTable>> {
+    let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
+    sets.push(core.tables.load_full());
+    let mut found = BTreeSet::new();
+    let mut reader = core.ledger.reader_of_hidden();
+    // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
+    let archived_end = core.ledger.archived_end()?;
+    let mut unknown = Positions::default();
+    for seq in due.iter() {
+        check_not_cancelled(cancel)?;
+        if unknown.contains(seq) {
+            continue;
+        }
+        let leaf = match reader.read(seq) {
+            Err(error) if seq < archived_end && error.code() != Code::StorageFailed => {
+                // The search is slow, so it is not repeated during an outage.
+                core.ledger.reach_archive(seq)?;
+                unknown.add(&due.within(seq, archived_end));
+                reader = core.ledger.reader_of_hidden();
+                continue;
+            }
+            Ok(Some(StoredLeaf { slot: Slot::Erased(_), .. })) if seq < archived_end => {
+                unknown.push_last(seq);
+                continue;
+            }
+            // The entries of a damaged document cannot be found.
+            Err(error) if error.code() == Code::Corrupt => continue,
+            leaf => leaf?,
+        };
+        let Some(StoredLeaf { key, actor, slot: Slot::Live { body, .. }, .. }) = leaf else {
+            continue;
+        };
+        // A record without valid index keys has no entries in indexes.
+        let document = Document::from_trusted(body);
+        let mut keys = record_keys(indexes, &document, actor.as_deref()).unwrap_or_default();
+        for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
+            keys.keys.extend(index.outdated_keys(&document)?);
+        }
+        let mut entries: Vec<(usize, &[u8])> = Vec::new();
+        for (at, (_, keys)) in keys.iter().enumerate() {
+            entries.extend(keys.keys.iter().map(|key| (at, &key[..])));
+        }
+        if let Some(key) = key.as_deref().filter(|_| core.has_personal_keys) {
+            entries.push((indexes.len(), key));
+        }
+        for (at, key) in entries {
+            for level in 0..sets[at].level_count() {
+                for table in sets[at].level(level) {
+                    let place = (at, level as u8, table.meta().number);
+                    if !found.contains(&place) && table.has_entry(key, seq)? {
+                        found.insert(place);
+                    }
+                }
+            }
+        }
+    }
+    let searched = sets.len() - usize::from(!core.has_personal_keys);
+    for (at, set) in sets.iter().enumerate().take(if unknown.is_empty() { 0 } else { searched }) {
+        for level in 0..set.level_count() {
+            for table in set.level(level) {
+                if has_any_entry(table, &unknown, cancel)? {
+                    found.insert((at, level as u8, table.meta().number));
+                }
+            }
+        }
+    }
+    let found = found.into_iter();
+    Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
+}
+
+/// Whether a table has an entry of one of the `records`. This reads all of it.
+fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &AtomicBool) -> Result<bool> {
+    let (meta, mut is_found) = (table.meta(), false);
+    if records.meets(meta.min_seq, meta.max_seq + 1) {
+        check_not_cancelled(cancel)?;
+        table.verify(&mut |entry| {
+            is_found |= records.contains(entry.seq) && entry.key != ARRAY_MARK;
+            Ok(())
+        })?;
+    }
+    Ok(is_found)
+}
+
+fn check_not_cancelled(cancel: &AtomicBool) -> Result<()> {
+    match cancel.load(Ordering::Relaxed) {
+        true => Err(Error::new(Code::Unavailable, "removing documents was cancelled")),
+        false => Ok(()),
+    }
+}
+
