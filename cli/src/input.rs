@@ -9,7 +9,7 @@ use blockdb_transfer::files;
 use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, source_name};
 
 /// Reads the whole file `name`, or standard input for `-`. The length is limited to that of a document.
-fn read_whole(name: &Path) -> Result<Vec<u8>> {
+pub fn read_whole(name: &Path) -> Result<Vec<u8>> {
     let mut source: Box<dyn Read> = match name == Path::new("-") {
         true => Box::new(std::io::stdin().lock()),
         false => Box::new(files::open(name)?),

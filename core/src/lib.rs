@@ -56,6 +56,8 @@ pub mod ledger;
 pub mod limits;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod log;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub mod maps;
 pub mod proof;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod shard;
@@ -69,7 +71,12 @@ pub mod transaction;
 #[cfg(all(test, explored))]
 mod schedules;
 
+pub use api::answers::{
+    CheckedAnswer, ErasedRevision, FindVerifiedOptions, ProveFindOptions, VerifiedCount,
+    check_answer,
+};
 pub use api::diff::{Change, ChangeKind, Diff, FieldChange};
+pub use api::info::MapInfo;
 pub use api::operation::erased::ErasureInfo;
 pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
@@ -112,6 +119,7 @@ pub use disk::archive::ArchiveSettings;
 pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
 pub use error::{Code, Error, Result, Violation};
+pub use proof::answer::{AnswerOptions, Auditor};
 pub use shard::environment::{Durability, Tuning};
 pub use shard::read::KeyRange;
 pub use transaction::{ErasedRevisions, OnError, TransactionOptions, TransactionState};

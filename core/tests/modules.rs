@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 /// The modules of `core/src` in order. All of them may use the files `error.rs` and `limits.rs`.
-const ENGINE: [&str; 17] = [
+const ENGINE: [&str; 18] = [
     "text",
     "document",
     "proof",
@@ -15,6 +15,7 @@ const ENGINE: [&str; 17] = [
     "log",
     "table",
     "ledger",
+    "maps",
     "collection",
     "shard",
     "transaction",

@@ -9,7 +9,9 @@ use crate::database::archive::ArchiveInfo;
 use crate::database::model::{IndexProgress, progress_of};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
+use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
+use crate::shard::maps::MapProgress;
 use crate::shard::state::View;
 use crate::text::hex;
 
@@ -56,6 +58,40 @@ pub struct CollectionInfo {
     /// Its oldest part, if that is in an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveInfo>,
+    /// Its maps on this node, if it is provable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maps: Vec<MapInfo>,
+}
+
+/// A map, with which a collection proves that an answer is complete.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, JsonSchema)]
+#[schemars(inline)]
+pub struct MapInfo {
+    /// The fields of its index, or `$key`.
+    pub fields: Vec<String>,
+    /// The field that it sums up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sum: Option<String>,
+    /// Progress of the build, 0 to 1. An answer waits for the rest.
+    pub built: f64,
+    /// Size of its files in bytes.
+    pub bytes: u64,
+    /// Why its build has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+impl MapInfo {
+    fn of(view: &View) -> Vec<MapInfo> {
+        let info = |map: &Definition| {
+            let MapProgress { built, bytes, problem } = view.core.map_progress(map);
+            let fields =
+                map.fields().chain(map.is_of_keys().then_some("$key")).map(str::to_owned).collect();
+            MapInfo { fields, sum: map.sum().map(str::to_owned), built, bytes, problem }
+        };
+        // The collection could not have been loaded with an invalid definition.
+        view.descriptor.maps().iter().flatten().map(info).collect()
+    }
 }
 
 /// A version of a collection's schema.
@@ -101,6 +137,12 @@ pub struct IndexInfo {
     /// Why the build failed, with the offending keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<Violation>,
+    /// True if its answers can be proven.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provable: bool,
+    /// The field that its proven totals add up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sum: Option<String>,
 }
 
 impl SchemaInfo {
@@ -133,6 +175,8 @@ impl IndexInfo {
             uses: progress.uses,
             created_at: Timestamp::from_micros(index.created_us).to_string(),
             errors,
+            provable: index.provable,
+            sum: index.sum,
         }
     }
 }
@@ -170,6 +214,9 @@ pub struct SettingsInfo {
     /// Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub columns: Option<String>,
+    /// True if it can prove that an answer is complete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provable: bool,
 }
 
 impl CollectionInfo {
@@ -192,6 +239,7 @@ impl CollectionInfo {
             head: (position.blocks > 0).then(|| hex(&position.head)),
             holds: descriptor.holds.len() as u64,
             archive: ArchiveInfo::or_problem(view),
+            maps: MapInfo::of(view),
             settings: SettingsInfo {
                 block_records: settings.block_records,
                 seal_interval_ms: settings.seal_interval_ms,
@@ -205,6 +253,7 @@ impl CollectionInfo {
                 ended_field: settings.ended_field.clone(),
                 personal_keys: settings.personal_keys,
                 columns: settings.columns.clone(),
+                provable: settings.provable,
             },
             schema: descriptor.schema.as_ref().and_then(SchemaInfo::of),
             indexes: descriptor

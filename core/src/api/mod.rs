@@ -8,6 +8,7 @@
 pub mod access;
 #[cfg(feature = "client")]
 pub mod aio;
+pub mod answers;
 pub mod calls;
 pub mod catalogue;
 pub mod collection;

@@ -9,7 +9,7 @@ use crate::api::Db;
 use crate::api::record::Record;
 use crate::database::Database;
 use crate::database::proofs::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
-use crate::document::{Document, Object, Timestamp};
+use crate::document::{Document, Object};
 use crate::error::{Error, Result};
 use crate::proof::{
     self, CheckOptions, CoseStanding, Progress, Receipt, Replacement, Verdict, VerifierKeys,
@@ -54,17 +54,7 @@ impl Checked {
         };
         Ok(Checked {
             collection: verdict.collection.clone(),
-            record: Record {
-                collection: verdict.collection,
-                key: verdict.key,
-                seq: leaf.seq,
-                revision: leaf.revision.unwrap_or(1),
-                timestamp: Timestamp::from_micros(leaf.time_us),
-                schema: leaf.schema.filter(|version| *version > 0),
-                transaction: leaf.txn.as_deref().map(crate::api::record::transaction_id),
-                actor: leaf.actor.clone(),
-                document,
-            },
+            record: Record::of_proven(&verdict.collection, verdict.key, leaf, document),
             origin: verdict.origin,
             size: verdict.size,
             witnesses: verdict.witnesses.len(),
@@ -75,11 +65,7 @@ impl Checked {
                 CoseStanding::Signed => "signed",
             },
             block: verdict.block.map(|header| header.id),
-            since: verdict.since.map(|progress| match progress {
-                Progress::Same => "same",
-                Progress::Ahead => "ahead",
-                Progress::Behind => "behind",
-            }),
+            since: verdict.since.map(progress_word),
             replaces: verdict.replaces,
         })
     }
@@ -122,6 +108,15 @@ impl Checked {
             record,
         };
         serde_json::to_string(&shown).expect("strings and numbers always serialize")
+    }
+}
+
+/// The name of a relation between two checkpoints in reports.
+pub fn progress_word(progress: Progress) -> &'static str {
+    match progress {
+        Progress::Same => "same",
+        Progress::Ahead => "ahead",
+        Progress::Behind => "behind",
     }
 }
 

@@ -9,7 +9,7 @@ use crate::collection::query::{Encoded, Projection, Provenance, TransactionId};
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf};
-use crate::proof::LeafKind;
+use crate::proof::{Leaf, LeafKind};
 use crate::transaction::PROVISIONAL_SEQ;
 
 /// A committed document with its key and its position in the collection's log.
@@ -48,6 +48,26 @@ impl Record {
             _ => None,
         };
         Record::with_body(collection, &leaf.borrowed(), body).map(Some)
+    }
+
+    /// The record of a leaf that a proof has shown.
+    pub(crate) fn of_proven(
+        collection: &str,
+        key: String,
+        leaf: &Leaf,
+        document: Document,
+    ) -> Record {
+        Record {
+            collection: collection.to_owned(),
+            key,
+            seq: leaf.seq,
+            revision: leaf.revision.unwrap_or(1),
+            timestamp: Timestamp::from_micros(leaf.time_us),
+            schema: leaf.schema.filter(|version| *version > 0),
+            transaction: leaf.txn.as_deref().map(transaction_id),
+            actor: leaf.actor.clone(),
+            document,
+        }
     }
 
     /// [`Record::from_leaf`] for the leaf that a lookup of `key` has found. Its key need not be checked as a text then.

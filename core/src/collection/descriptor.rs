@@ -6,6 +6,7 @@ use crate::collection::{CollectionId, IndexDescriptor, Settings};
 use crate::disk::fields::Field;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
+use crate::proof::answer::Definition;
 
 /// The lifecycle state of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,6 +215,9 @@ impl Descriptor {
             object.insert("created_by", Value::String(by.clone()));
         }
         object.insert("settings", Value::Object(self.rules()));
+        if self.settings.provable {
+            object.insert("provable", true);
+        }
         if let Some(schema) = &self.schema {
             object.insert("schema", Value::Object(schema.to_object()));
         }
@@ -266,7 +270,10 @@ impl Descriptor {
                 None => None,
                 Some(_) => Some(text(&object, "created_by")?.to_owned()),
             },
-            settings,
+            settings: Settings {
+                provable: object.get("provable") == Some(&Value::Bool(true)),
+                ..settings
+            },
             tombstone: match status {
                 Status::Dropped | Status::Purged => Some(tombstone(&object)?),
                 _ => None,
@@ -332,6 +339,19 @@ impl Descriptor {
         for index in &mut self.indexes {
             index.since_seq = index.since_seq.min(end_seq);
         }
+    }
+
+    /// The maps that the collection must have: that of its keys, and those of its provable indexes.
+    pub fn maps(&self) -> Result<Vec<Definition>> {
+        if !self.settings.provable || self.status != Status::Live {
+            return Ok(Vec::new());
+        }
+        let mut maps = vec![Definition::default()];
+        for index in self.indexes.iter().filter(|index| index.is_ready()) {
+            let new = index.definition()?.filter(|map| !maps.contains(map));
+            maps.extend(new);
+        }
+        Ok(maps)
     }
 
     /// The index with this name.

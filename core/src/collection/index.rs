@@ -5,6 +5,7 @@
 use crate::collection::descriptor::{malformed, time};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
+use crate::proof::answer::Definition;
 
 /// The lifecycle state of an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +50,10 @@ pub struct IndexDescriptor {
     pub since_seq: u64,
     /// The lifecycle state.
     pub state: IndexState,
+    /// Whether it has a map.
+    pub provable: bool,
+    /// The field that this map sums up.
+    pub sum: Option<String>,
 }
 
 impl IndexDescriptor {
@@ -60,6 +65,13 @@ impl IndexDescriptor {
     /// Whether queries may use it.
     pub fn is_ready(&self) -> bool {
         self.state == IndexState::Ready
+    }
+
+    /// Its map, if it is provable. A map has no directions.
+    pub fn definition(&self) -> Result<Option<Definition>> {
+        let fields: Vec<&str> =
+            self.fields.iter().map(|it| it.strip_prefix('-').unwrap_or(it)).collect();
+        self.provable.then(|| Definition::new(&fields, self.sum.as_deref())).transpose()
     }
 
     /// The object in a collection's descriptor.
@@ -74,6 +86,10 @@ impl IndexDescriptor {
         object.insert("created_at", Value::Timestamp(Timestamp::from_micros(self.created_us)));
         object.insert("since_seq", Value::Int(self.since_seq as i64));
         object.insert("state", Value::String(self.state.as_str().to_owned()));
+        if self.provable {
+            object.insert("provable", true);
+            object.insert("sum", self.sum.clone());
+        }
         if let IndexState::Failed(violations) = &self.state {
             let errors = violations.iter().map(|violation| {
                 let mut error = Object::new();
@@ -122,6 +138,8 @@ impl IndexDescriptor {
             created_us: time(object, "created_at")?,
             since_seq: number("since_seq")?,
             state,
+            provable: object.contains("provable") && truth("provable")?,
+            sum: object.get("sum").and_then(Value::as_str).map(str::to_owned),
         })
     }
 }
@@ -159,6 +177,8 @@ mod tests {
             created_us: 1_700_000_000_000_000,
             since_seq: 42,
             state: IndexState::Ready,
+            provable: true,
+            sum: Some("amount".to_owned()),
         };
         for state in [
             IndexState::Building,

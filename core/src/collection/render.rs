@@ -63,6 +63,9 @@ fn push_descriptor(text: &mut String, descriptor: &Descriptor, parent: &str) {
     if let Some(list) = &settings.columns {
         line("columns", quoted(list));
     }
+    if settings.provable {
+        line("provable", "true".to_owned());
+    }
     line("compression", quoted(settings.compression.as_str()));
     line("flush_bytes", settings.flush_bytes.to_string());
     line("flush_interval_ms", settings.flush_interval_ms.to_string());

@@ -44,6 +44,9 @@ pub struct Settings {
     pub ended_field: Option<String>,
     /// The fields that always or never have columns ([`ColumnChoice`]).
     pub columns: Option<String>,
+    /// Whether the collection has maps, which prove that an answer is complete (default no). It is stored outside the other settings,
+    /// because earlier monitors refuse a setting that they do not know.
+    pub provable: bool,
 }
 
 /// The name of a flag among the changes of settings. It is not stored. It confirms a change that erases records at once,
@@ -87,6 +90,7 @@ impl Default for Settings {
             personal_keys: false,
             ended_field: None,
             columns: None,
+            provable: false,
         }
     }
 }
@@ -199,6 +203,7 @@ impl Settings {
                 self.flush_interval_ms = number(key, value, default.flush_interval_ms, 0)?;
             }
             CONFIRM => _ = flag(key, value)?,
+            "provable" => self.provable = flag(key, value)?,
             "revisions" => self.revisions = flag(key, value)?,
             "personal_keys" => self.personal_keys = flag(key, value)?,
             "retain_min_days" => self.retain_min_days = number(key, value, 0, 0)?,
@@ -231,7 +236,7 @@ impl Settings {
                 return Err(Error::invalid(format!(
                     "there is no setting {key:?}; settings are block_records, seal_interval_ms, \
                      revisions, key_field, compression, flush_bytes, flush_interval_ms, description, \
-                     retain_min_days, retain_max_days, personal_keys, ended_field, columns"
+                     retain_min_days, retain_max_days, personal_keys, ended_field, columns, provable"
                 )));
             }
         }

@@ -101,6 +101,12 @@ impl Database {
             let detail = "personal_keys can only be set when a collection is created; copy the records to a new one";
             return Err(Error::new(Code::Unsupported, detail));
         }
+        if !descriptor.settings.provable {
+            descriptor
+                .indexes
+                .iter_mut()
+                .for_each(|index| (index.provable, index.sum) = (false, None));
+        }
         let before_days = view.descriptor.settings.retain_min_days;
         check_minimum(before_days, &descriptor.settings, is_confirmed(changes))?;
         if !is_confirmed(changes) {
@@ -224,7 +230,10 @@ fn existing(view: &View, options: &CollectionOptions, settings: &Settings) -> Re
     }
     // An operator may have changed other settings since the program first ran.
     let (has, wanted) = (view.descriptor.settings.to_object(), settings.to_object());
-    let is_different = |key: &&str| has.get(key) != wanted.get(key);
+    let is_different = |key: &&str| match *key {
+        "provable" => view.descriptor.settings.provable != settings.provable,
+        _ => has.get(key) != wanted.get(key),
+    };
     let named = options.changes().iter().map(|(key, _)| key.as_str());
     let mut different: Vec<&str> = named.filter(is_different).collect();
     let schema = view.descriptor.schema.as_ref().map(|schema| &schema.source);

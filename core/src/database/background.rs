@@ -329,7 +329,7 @@ fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
     let purge_us = shard.purges.purge_due(shard)?;
     let expire_us = shard.sessions.expire_due(&shard.env);
     let due_us = [seal_us, sign_us, rotate_us, remove_us, erase_us, render_us, purge_us, expire_us];
-    Ok(due_us.into_iter().chain([delete_us, shard.env.columns.end_rest()]).flatten().min())
+    Ok(due_us.into_iter().chain([delete_us, shard.env.end_rests()]).flatten().min())
 }
 
 /// Moves due segments. A failure changes no file, so it does not disable writes. The shard keeps it for health checks.

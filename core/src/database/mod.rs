@@ -27,6 +27,7 @@ pub mod opening;
 mod options;
 pub mod others;
 pub mod proofs;
+mod provable;
 pub mod recovery;
 pub mod repair;
 mod spent;

@@ -188,6 +188,8 @@ impl Database {
             created_us: self.shard.env.times.now_us(),
             since_seq: view.end_seq,
             state: IndexState::Building,
+            provable: false,
+            sum: None,
         };
         let body = Document::from_value(&index.to_object())?;
         descriptor.indexes.push(index);
@@ -361,6 +363,6 @@ fn failed(index: &IndexDescriptor, errors: &[Violation]) -> Error {
     Error::new(code, detail).with_errors(errors.to_vec())
 }
 
-fn no_index(name: &str, index_name: &str) -> Error {
+pub(super) fn no_index(name: &str, index_name: &str) -> Error {
     Error::new(Code::NotFound, format!("collection {name:?} has no index {index_name:?}"))
 }

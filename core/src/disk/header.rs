@@ -40,6 +40,10 @@ pub enum FileKind {
     Encrypted = 8,
     /// The values of one field in some leaves; number: low 32 bits of the field's id.
     Column = 9,
+    /// The sorted entries of some leaves in one map.
+    Run = 10,
+    /// How far an audit of statements has come.
+    Audit = 11,
 }
 
 /// The identity of a file: kind, owner (collection or database id) and number.

@@ -24,6 +24,7 @@ mod canonical;
 mod decode;
 mod deserialize;
 mod encode;
+pub(crate) mod fields;
 mod from_json;
 mod key;
 pub mod mistake;

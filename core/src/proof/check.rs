@@ -111,6 +111,11 @@ pub enum CoseStanding {
 /// ```
 pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Verdict> {
     Receipt::refuse_checkpoint(receipt)?;
+    if super::answer::is_answer(receipt) {
+        return Err(Error::invalid(
+            "this is an answer, and not a receipt of one record; use `check_answer`",
+        ));
+    }
     refuse_file_name("the receipt", receipt)?;
     refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
     let receipt = Receipt::read(receipt).map_err(|error| in_part("receipt", error))?;
@@ -157,7 +162,7 @@ fn judge(receipt: &Receipt, keys: &VerifierKeys, options: CheckOptions<'_>) -> R
     let block = block.transpose().map_err(|error| in_part("block", error))?;
     let replaces = Replacement::of(&proof.checkpoint, checkpoint);
     let replaces = replaces.map_err(|error| in_part("checkpoint", error))?;
-    let since = check_since(options, receipt, checkpoint, replaces.as_ref(), keys);
+    let since = check_since(options, receipt.since.as_ref(), checkpoint, replaces.as_ref(), keys);
     let since = since.map_err(|error| in_part("since", error))?;
     check_witnesses(verified, options.witnesses_min.max(keys.witnesses_min()))?;
     Ok(Verdict {
@@ -191,7 +196,7 @@ fn read_proof(text: &str) -> Result<TlogProof> {
     Ok(proof)
 }
 
-fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -> Result<()> {
+pub(super) fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -> Result<()> {
     let origin = &checkpoint.origin;
     match options.origin.filter(|expected| expected != origin) {
         Some(expected) => {
@@ -203,7 +208,7 @@ fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -> Result<()
 
 /// Missing signatures are not evidence against the log, because witnesses sign a new record some seconds later. This is
 /// checked last, so that it hides no invalid part.
-fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) -> Result<()> {
+pub(super) fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) -> Result<()> {
     let found = verified.witnesses().len();
     if found >= required {
         return Ok(());
@@ -319,14 +324,14 @@ fn check_block(
 /// Compares the receipt with the checkpoint that the caller holds. That checkpoint is verified as
 /// strictly as the one in the receipt, because its file may have been changed. Without one, only
 /// the length of the `since` path can be checked, and the verdict does not mention it.
-fn check_since(
+pub(super) fn check_since(
     options: CheckOptions<'_>,
-    receipt: &Receipt,
+    proof: Option<&ConsistencyProof>,
     checkpoint: &Checkpoint,
     replaces: Option<&Replacement>,
     keys: &VerifierKeys,
 ) -> Result<Option<Progress>> {
-    if let Some(since) = &receipt.since {
+    if let Some(since) = proof {
         check_length(since, checkpoint.size)?;
     }
     let Some(held) = options.since else { return Ok(None) };
@@ -351,7 +356,7 @@ fn check_since(
     let is_needed = |since: &&ConsistencyProof| {
         held.size != checkpoint.size || since.held_size == checkpoint.size
     };
-    compare_in_history(held, checkpoint, receipt.since.as_ref().filter(is_needed)).map(Some)
+    compare_in_history(held, checkpoint, proof.filter(is_needed)).map(Some)
 }
 
 /// Checks that the path has the length that its two sizes require.
@@ -369,7 +374,7 @@ fn check_length(since: &ConsistencyProof, size: u64) -> Result<()> {
 /// Adds the name of the failed part of the receipt to the error. All codes become
 /// `integrity_violation`, except `unverified`, and `unsupported`, because a newer version may
 /// accept the receipt.
-fn in_part(part: &str, error: Error) -> Error {
+pub(super) fn in_part(part: &str, error: Error) -> Error {
     let code = match error.code() {
         Code::Unsupported => Code::Unsupported,
         Code::Unverified => Code::Unverified,

@@ -28,13 +28,14 @@
 //! - The chain of headers is not used for proofs. A header is an ordinary leaf.
 //! - Verification hashes the stored bytes. Re-encoded data is only compared with them, to ensure
 //!   the canonical encoding.
-//! - Only the caller's [`VerifierKeys`] are trusted, and a verdict never claims that a record is
-//!   the latest.
+//! - Only the caller's [`VerifierKeys`] are trusted, and the verdict about a receipt never claims that a record is
+//!   the latest. That needs an [`answer`].
 //! - Random bytes, times and earlier checkpoints are passed as arguments. Secrets are wiped when
 //!   dropped.
 //!
 //! `docs/internals/format/proof.md` describes every byte, with examples that the tests check.
 
+pub mod answer;
 pub(crate) mod batch;
 pub mod check;
 pub mod checkpoint;
@@ -47,6 +48,7 @@ pub mod history;
 pub mod keys;
 pub mod leaf;
 pub mod merkle;
+pub mod multi;
 pub mod note;
 pub mod positions;
 pub mod range;

@@ -24,6 +24,7 @@ use crate::shard::environment::Environment;
 use crate::shard::erasure::removal::Waiting;
 use crate::shard::incarnation::Beginning;
 use crate::shard::index::Index;
+use crate::shard::maps::Maps;
 use crate::shard::operations::Operations;
 use crate::shard::pending::Pending;
 use crate::shard::signing::SignedNote;
@@ -132,6 +133,8 @@ pub struct Core {
     pub indexes: ArcSwap<Vec<Arc<Index>>>,
     /// The column files, and the fields that queries use.
     pub columns: Columns,
+    /// The runs and statements that prove answers.
+    pub maps: Maps,
     /// The compiled schema that new records are checked against.
     pub schema: ArcSwapOption<CompiledSchema>,
     /// The erasures in the leaves that were applied.
@@ -227,6 +230,7 @@ impl Core {
             unmerged_tables: AtomicUsize::new(0),
             indexes: ArcSwap::default(),
             columns: Columns::new(&env.columns),
+            maps: Maps::new(env, id),
             schema: ArcSwapOption::empty(),
             erasures: ArcSwap::default(),
             removals: Mutex::default(),

@@ -21,6 +21,7 @@ use crate::host::suspension::{self, Resumable};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::trusted::TrustedClock;
+use crate::shard::background::paced::PacedQueue;
 use crate::shard::background::workers::WorkerHealth;
 use crate::shard::columns::ColumnWork;
 use crate::shard::operations::Efforts;
@@ -130,6 +131,8 @@ pub struct Environment {
     pub cache: Arc<BlockCache>,
     /// The collections whose columns have to be made or deleted.
     pub columns: Arc<ColumnWork>,
+    /// The collections whose maps need a step.
+    pub maps: PacedQueue,
     /// Sizes and limits.
     pub tuning: Tuning,
     /// When acknowledged writes are durable.
@@ -210,6 +213,8 @@ impl Environment {
         let work = Arc::new(work);
         let (files, signal) = ((pool.clone(), cache.clone()), (!read_only).then(|| work.clone()));
         let env = Environment {
+            // Maps take at most half of the time of one worker.
+            maps: PacedQueue::new(host.clock.clone(), 1, signal.clone()),
             columns: Arc::new(ColumnWork::new(files, host.clock.clone(), &tuning, signal)),
             pool,
             archive: Arc::new(Archive::new(
@@ -257,6 +262,17 @@ impl Environment {
         let work = env.work.clone();
         env.pool.damages().listen(Arc::new(move || work.notify()));
         env
+    }
+
+    /// Notes that a state of the shard was published, for work on columns and maps that waits for a new descriptor.
+    pub(in crate::shard) fn note_published(&self) {
+        self.columns.queue.note_published();
+        self.maps.note_published();
+    }
+
+    /// Ends the rests of the work on columns and maps that are over. Returns when to call this again, in monotonic microseconds.
+    pub fn end_rests(&self) -> Option<u64> {
+        self.columns.queue.end_rest().into_iter().chain(self.maps.end_rest()).min()
     }
 
     /// Replaces the archive, which has no settings at first.

@@ -15,9 +15,10 @@ use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::query::{IndexFields, IndexKeys};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::ArcSwap;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::host::sync::{ArcSwap, ArcSwapOption};
+use crate::proof::answer::Definition;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::table::manifest::IndexTables;
@@ -56,6 +57,8 @@ pub struct Index {
     pub outdated: AtomicBool,
     /// Held by the worker that builds the index.
     pub building: Mutex<()>,
+    /// Its map, if it is provable. New records must fit into it.
+    pub map: ArcSwapOption<Definition>,
     /// Whether the array marker was found.
     arrays_seen: AtomicBool,
     /// Number of queries that used the index since the database was opened.
@@ -87,6 +90,7 @@ impl Index {
             damaged: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
             building: Mutex::new(()),
+            map: ArcSwapOption::empty(),
             arrays_seen: AtomicBool::new(false),
             uses: AtomicU64::new(0),
         })
@@ -263,6 +267,21 @@ pub fn check_comparable(
         if index.unique && keys.from_elements {
             let checked = index.fields.check_comparable(&document.try_to_object()?);
             checked.map_err(|error| of_index(&index.name, error))?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a document that the map of a provable index cannot contain. Like [`check_comparable`], this is only for new records.
+#[inline]
+pub fn check_provable(
+    indexes: &[Arc<Index>],
+    document: &Document,
+    actor: Option<&str>,
+) -> Result<()> {
+    for index in indexes {
+        if let Some(map) = &*index.map.load() {
+            map.check(document.borrowed(), actor).map_err(|error| of_index(&index.name, error))?;
         }
     }
     Ok(())

@@ -19,6 +19,7 @@
 //! | `read/` | reads and queries of one snapshot |
 //! | `background/` | blocks, tables, indexes and restart points |
 //! | `columns/` | files with the values of single fields, which make queries fast |
+//! | `maps/` | the runs and statements that prove answers |
 //! | `signing/` | signed and cosigned checkpoints |
 //! | `erasure/` | retention, and removing documents from the files |
 //! | `repair/` | rebuilding derived data from the ledger |
@@ -40,7 +41,7 @@
 //! 5. a collection's `progress`
 //! 6. `sealing`, `pending` and `table_work`
 //!
-//! The turn of a collection's columns is taken after its `removal_turn`, and before its `removals`.
+//! The turns of a collection's columns and maps are taken after its `removal_turn`, and before its `removals`.
 //!
 //! The sealer's lock on the restart point is taken before the commit state, never after it. While a thread holds
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
@@ -59,6 +60,7 @@ pub mod erasure;
 pub mod incarnation;
 pub mod index;
 pub mod load;
+pub mod maps;
 mod opening;
 pub mod operations;
 pub mod pending;
@@ -131,6 +133,8 @@ pub struct Shard {
     admin: Mutex<()>,
     /// The same for changes of tokens, roles and tenants.
     access_admin: Mutex<()>,
+    /// Held by the worker that makes columns or runs.
+    optional_turn: Mutex<()>,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
     two_phase: Machinery,
 }
@@ -186,6 +190,7 @@ impl Shard {
             opening,
             admin: Mutex::new(()),
             access_admin: Mutex::new(()),
+            optional_turn: Mutex::new(()),
             two_phase,
         }
     }
@@ -253,7 +258,7 @@ impl Shard {
         }
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
-        self.env.columns.note_published();
+        self.env.note_published();
         Ok(())
     }
 
@@ -352,7 +357,7 @@ impl Shard {
         self.write_blocks()?;
         self.signing.sign_due(self)?;
         self.removals.queue_due(&self.env);
-        self.env.columns.end_rest();
+        self.env.end_rests();
         while self.work_on_tables(&cancel)? {}
         self.purges.purge_agreed(self)?;
         self.erasure.continue_erasure(self)?;
@@ -373,7 +378,13 @@ impl Shard {
             || self.tables.forget_one(self)?
             || self.removals.remove_one(self, cancel)?
             || self.tables.compact_one(self, cancel)?
-            || self.make_columns(cancel)?)
+            || self.make_optional_files(cancel)?)
+    }
+
+    /// Runs a step of columns or of maps. Only one worker does this at a time, so the other one is free for flushes.
+    fn make_optional_files(&self, cancel: &AtomicBool) -> Result<bool> {
+        let Some(_turn) = self.optional_turn.try_lock() else { return Ok(false) };
+        Ok(self.make_columns(cancel)? || self.build_maps(cancel)?)
     }
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
@@ -392,7 +403,7 @@ impl Shard {
     }
 
     fn tables_idle(&self) -> bool {
-        self.env.columns.hurry()
+        self.env.columns.queue.hurry() & self.env.maps.hurry()
             && self.tables.is_idle()
             && self.heals.is_idle()
             && self.removals.is_idle()

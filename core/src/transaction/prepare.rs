@@ -146,6 +146,7 @@ pub(super) fn prepare(
         version = schema.version;
     }
     let keys = record_keys(&model.indexes, &item.document, actor).and_then(|keys| {
+        index::check_provable(&model.indexes, &item.document, actor)?;
         index::check_comparable(&model.indexes, &item.document, &keys).map(|()| keys)
     });
     let keys = keys.map_err(|error| of_key(&item.key, error))?;

@@ -20,6 +20,7 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
+mod audits;
 mod memory;
 mod options;
 mod pace;
@@ -36,6 +37,7 @@ use std::time::Duration;
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
+use self::audits::Audits;
 use self::memory::Memory;
 pub use self::options::MonitorOptions;
 use self::pace::Pace;
@@ -80,6 +82,7 @@ pub struct Monitor {
     options: MonitorOptions,
     webhook: Option<Webhook>,
     memory: Memory,
+    audits: Audits,
     log: Log,
     /// Rounds that were given up.
     abandoned: Vec<thread::JoinHandle<()>>,
@@ -111,7 +114,8 @@ impl Monitor {
         options.connect.security()?;
         Trust::from_config(&memory.host.vfs, Some(&keys), Some(&checkpoints))?;
         let (log, abandoned) = (Box::new(log), Vec::new());
-        Ok(Monitor { options, webhook, memory, log, abandoned, has_webhook_failed: false })
+        let audits = Audits::open(&memory.host, &options)?;
+        Ok(Monitor { options, webhook, memory, audits, log, abandoned, has_webhook_failed: false })
     }
 
     /// Closes the alarms about contradictions, which the user has examined. Returns their number.
@@ -248,6 +252,9 @@ impl Monitor {
                          key rotation; confirm the new key with its operator, and add it before the old one stops signing"
                     ),
                 ),
+                Ok(Found::Auditing) => pace = Pace::new(now_us),
+                Ok(Found::Audited { collection, findings }) => self.note_audit(&collection, &findings)?,
+                Ok(Found::Unaudited { collection }) => self.note_unaudited(collection),
                 Ok(Found::Signed) => pace.note_log(now_us),
                 Ok(Found::Copied(report)) if report.blocks > 0 => {
                     let (blocks, records) = (report.blocks, report.records);
@@ -310,6 +317,7 @@ fn message(server: &str, alarm: &Alarm) -> String {
     let word = match kind {
         Kind::Contradiction => "CONTRADICTION",
         Kind::Absence => "MISSING",
+        Kind::Unchecked => "NOT CHECKED",
     };
     json!({
         "text": format!("BlockDB monitor, {word}: {subject} at {server}, since {since}: {detail}"),

@@ -192,6 +192,7 @@ pub fn settings_to_give() -> Value {
         "retain_max_days?": number(0),
         "ended_field?": optional_text(),
         "columns?": optional_text(),
+        "provable?": { "type": ["boolean", "null"] },
         "confirm?": {
             "type": "boolean",
             "description": "Confirms a change that erases records at once, hides held records, or sets a minimum of more than ten years.",

@@ -18,7 +18,7 @@ pub struct Configure {
     /// Name of the collection
     name: String,
     /// Settings to change: block_records, seal_interval_ms, revisions (true only), key_field, compression (lz4 or none),
-    /// flush_bytes, flush_interval_ms, description, ended_field, columns, retain_min_days, retain_max_days
+    /// flush_bytes, flush_interval_ms, description, ended_field, columns, provable, retain_min_days, retain_max_days
     #[arg(required = true, value_name = "KEY=VALUE")]
     changes: Vec<String>,
     /// Confirm a change that erases records at once, hides held records, or sets a minimum above ten years

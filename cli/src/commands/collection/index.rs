@@ -9,7 +9,8 @@ use crate::args::{Cli, field_list};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
-const HEADINGS: [&str; 7] = ["name", "fields", "unique", "sparse", "state", "entries", "bytes"];
+const HEADINGS: [&str; 8] =
+    ["name", "fields", "unique", "sparse", "state", "entries", "bytes", "provable"];
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -33,7 +34,10 @@ Example:
 Fields can be dotted paths. A leading minus sorts in descending order. Each element of an array is
 indexed. If two records have equal values, creating a unique index fails and names both records.
 
-'$words(FIELD)' indexes the words of a field for `search`, and '$words' those of all texts.")]
+'$words(FIELD)' indexes the words of a field for `search`, and '$words' those of all texts.
+
+A provable index refuses records with an array in one of its fields, or with another value than an
+amount in the field of --sum.")]
     Create {
         /// Name of the collection
         name: String,
@@ -48,6 +52,12 @@ indexed. If two records have equal values, creating a unique index fails and nam
         /// Skip records that have none of the fields
         #[arg(long)]
         sparse: bool,
+        /// Let `prove --filter` show that an answer is complete; also for an index that exists
+        #[arg(long)]
+        provable: bool,
+        /// Field that proven totals add up
+        #[arg(long, value_name = "FIELD", requires = "provable")]
+        sum: Option<String>,
     },
     /// Drop an index
     #[command(after_help = "Example:\n  blockdb index drop packages by_section")]
@@ -68,9 +78,13 @@ indexed. If two records have equal values, creating a unique index fails and nam
 impl Index {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Create { name, index, fields, unique, sparse } => {
-                let options =
-                    IndexOptions { unique: *unique, sparse: *sparse, ..IndexOptions::default() };
+            Act::Create { name, index, fields, unique, sparse, provable, sum } => {
+                let options = IndexOptions {
+                    unique: *unique,
+                    sparse: *sparse,
+                    if_not_exists: *provable,
+                    ..IndexOptions::default()
+                };
                 if fields.starts_with("--") {
                     let detail =
                         format!("the fields must come before {fields}: INDEX FIELD,-FIELD");
@@ -80,9 +94,18 @@ impl Index {
                 let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
                 let (info, unknown) = cli.write(|db| {
                     let collection = db.collection(name);
-                    let info = collection.create_index(index, &fields, options)?;
+                    let mut info = collection.create_index(index, &fields, options)?;
+                    if *provable {
+                        let made = collection.make_provable(index, sum.as_deref());
+                        info = made.map_err(|error| {
+                            error.note("the index exists, and works for queries")
+                        })?;
+                    }
                     let unknown = match output.is_terminal() {
-                        true => unknown_fields(&collection, &fields)?,
+                        true => unknown_fields(
+                            &collection,
+                            &[&fields[..], sum.as_deref().as_slice()].concat(),
+                        )?,
                         false => Vec::new(),
                     };
                     Ok((info, unknown))
@@ -122,5 +145,9 @@ fn row(index: &IndexInfo) -> Vec<String> {
         index.state.clone(),
         index.entries.to_string(),
         index.bytes.to_string(),
+        index
+            .sum
+            .as_ref()
+            .map_or_else(|| yes(index.provable), |sum| format!("with the sum of {sum}")),
     ]
 }

@@ -1,6 +1,7 @@
-//! `check`: verifies a receipt or an evidence file offline. It uses no database and no network, only the verifier keys
+//! `check`: verifies a receipt, an answer or an evidence file offline. It uses no database and no network, only the verifier keys
 //! configured by the user.
 
+mod answer;
 #[cfg(feature = "server")]
 mod evidence;
 
@@ -8,6 +9,7 @@ use std::cmp::Ordering;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use blockdb::api::proofs::progress_word;
 use blockdb::proof::{CheckOptions, LogName, Progress, Receipt, TlogProof, VerifiedCheckpoint};
 use blockdb::{Checked, Code, Error, Timestamp, Trust, check_with};
 #[cfg(feature = "server")]
@@ -28,18 +30,21 @@ Example:
   blockdb check e-1.receipt --verifier-key auditor.key --key e-1
   blockdb check e-1.receipt --verifier-key auditor.key --since events.checkpoint
   blockdb check case-17.html --verifier-key auditor.key
+  blockdb check a.answer --verifier-key auditor.key --filter '{\"customer\": 17}'
 
 No database and no network are used. Get the verifier key from the operator of the database over a
 channel that you trust. It is one line, or a file with one key per line. --since needs a receipt
 made with prove --since and the same checkpoint. With --state, the last checkpoint of each log is
 stored, and later receipts must be consistent with it, also after a restore. For an evidence file,
-the other options apply to each record, and --since and --state are refused.
+the other options apply to each record, and --since and --state are refused. An answer must be
+complete for all leaves of the checkpoint in --since or --state.
 
 Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, no time stamp, no
-consistency proof for --since or --state, or a changed page around valid evidence), 2 not a receipt,
-3 invalid receipt, evidence or time stamp, or a second history.")]
+consistency proof for --since or --state, an answer that is too old or not audited, or a changed
+page around valid evidence), 2 not a receipt, 3 invalid receipt, answer, evidence or time stamp, or
+a second history.")]
 pub struct Check {
-    /// Receipt in CBOR or JSON, evidence file in HTML, or - for standard input
+    /// Receipt in CBOR or JSON, answer, evidence file in HTML, or - for standard input
     receipt: PathBuf,
     /// Trusted verifier keys: one key, or a file with one key per line
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
@@ -63,6 +68,8 @@ pub struct Check {
     /// Required key of the record
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
+    #[command(flatten)]
+    of_answer: answer::Required,
 }
 
 impl Check {
@@ -85,6 +92,10 @@ impl Check {
             .into());
         }
         let bytes = input::read_full(&self.receipt, "receipt")?;
+        if blockdb::proof::answer::is_answer(&bytes) {
+            return self.run_on_answer(&bytes, &trust, output);
+        }
+        self.of_answer.refuse()?;
         #[cfg(feature = "server")]
         if blockdb_evidence::is_html(&bytes) {
             return self.run_on_evidence(&bytes, &trust, output);
@@ -95,7 +106,7 @@ impl Check {
         let existed_before = self.existed_before(&receipt)?;
         if let Some(state) = &self.state {
             let progress = remember(&trust, state, &receipt, &checked)?;
-            checked.since = checked.since.or(progress.map(word));
+            checked.since = checked.since.or(progress.map(progress_word));
         }
         if output.is_json() {
             return Ok(output.line(&json_line(&checked, existed_before.map(|(time, _)| time)))?);
@@ -169,6 +180,16 @@ impl Check {
         Ok(None)
     }
 
+    /// The sentence about the relation to the checkpoint of `--since` or `--state`.
+    fn history(&self, since: Option<&str>) -> Option<String> {
+        let held = if self.since.is_some() { "your" } else { "the stored" };
+        since.map(|since| match since {
+            "ahead" => format!("the log only grew since {held} checkpoint"),
+            "behind" => format!("the receipt is older than {held} checkpoint of the same log"),
+            _ => format!("the log has the size and the root of {held} checkpoint"),
+        })
+    }
+
     /// The result as rows of claim and value.
     fn claims(&self, checked: &Checked, known: usize) -> Vec<Vec<String>> {
         let record = &checked.record;
@@ -211,13 +232,7 @@ impl Check {
             )),
             _ => {}
         }
-        let held = if self.since.is_some() { "your" } else { "the stored" };
-        let history = checked.since.map(|since| match since {
-            "ahead" => format!("the log only grew since {held} checkpoint"),
-            "behind" => format!("the receipt is older than {held} checkpoint of the same log"),
-            _ => format!("the log has the size and the root of {held} checkpoint"),
-        });
-        claims.extend(history.map(|says| ("history", says)));
+        claims.extend(self.history(checked.since).map(|says| ("history", says)));
         claims.push((
             "newest",
             "not proven: no receipt can tell whether a later revision exists".to_owned(),
@@ -290,12 +305,4 @@ fn lacks_proof(checked: &Checked, held: u64, file: &str) -> Error {
              prove {collection} {key} --revision {revision} --since {file} -o new.receipt"
         ),
     )
-}
-
-fn word(progress: Progress) -> &'static str {
-    match progress {
-        Progress::Same => "same",
-        Progress::Ahead => "ahead",
-        Progress::Behind => "behind",
-    }
 }

@@ -37,7 +37,8 @@ restore has lost records, the alarm names the line that accepts the new log.
 
 With --copy, the folder DIR receives all verified data. It is a backup like those of blockdb backup,
 so blockdb restore makes a database of it, which can be read and verified. It is encrypted if
-BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key.
+BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key. With a copy, the monitor also
+audits the statements of provable collections, which shows that their answers leave nothing out.
 
 Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the
 permissions read and prove, and audit for --copy. Exit status: 0 everything is verified, 1 something could not be
@@ -58,6 +59,9 @@ pub struct Monitor {
     /// Folder for a backup of the verified data, which each round extends
     #[arg(long, value_name = "DIR")]
     copy: Option<PathBuf>,
+    /// Sign each audited statement with a key of this name, for check --auditor
+    #[arg(long, value_name = "NAME", requires = "copy")]
+    sign_as: Option<String>,
     /// Verify once and exit, for cron jobs
     #[arg(long)]
     once: bool,
@@ -86,6 +90,7 @@ impl Monitor {
         let mut options = MonitorOptions::new(&self.url, self.keys()?, &self.folder);
         options.connect = cli.connect_options()?;
         options.copy = self.copy.clone();
+        options.sign_as = self.sign_as.clone();
         options.patience = Duration::from_secs(self.patience.into());
         options.webhook = self.webhook.clone();
         options.ignore = self.ignore.clone();

@@ -1,4 +1,6 @@
-//! `prove`: writes the receipt of a record.
+//! `prove`: writes the receipt of a record, or the answer to a question.
+
+mod answer;
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +8,7 @@ use blockdb::api::trust::{held_in_state, is_state};
 use blockdb::proof::{Checkpoint, Note, Receipt};
 use blockdb::{Code, Error, ProveOptions};
 use blockdb_transfer::steps::source_name;
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use crate::args::Cli;
 use crate::exit::Outcome;
@@ -25,12 +27,21 @@ A receipt contains the record and its proof. Anyone with the verifier key can ch
 format is CBOR, or JSON with --output json. If the record is not in a signed block yet, it is sealed
 and signed first, which needs write access. Otherwise read access is enough. If another process has
 the database open without sharing it, records that it has not signed yet become provable after at
-most a minute. A receipt never proves that a revision is the newest.")]
+most a minute. A receipt never proves that a revision is the newest.
+
+A collection with provable=true also gives answers, which prove that nothing was left out:
+  blockdb prove payments p-17 --newest -o a.answer
+  blockdb prove payments --filter '{\"customer\": 17}' --totals -o a.answer
+
+A filter has equalities on the first fields of a provable index, and at most one range or $prefix on
+the next one. It can also be such a condition on $key. An answer is always CBOR.")]
+#[command(group = ArgGroup::new("question").args(["newest", "history", "filter"]).conflicts_with_all(["revision", "block", "cose"]))]
 pub struct Prove {
     /// Name of the collection
     name: String,
     /// Key of the record
-    key: String,
+    #[arg(required_unless_present = "filter", conflicts_with = "filter")]
+    key: Option<String>,
     /// Revision number; the newest revision by default
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
@@ -43,6 +54,8 @@ pub struct Prove {
     /// Add a COSE receipt (RFC 9942); needs write access to the database
     #[arg(long)]
     cose: bool,
+    #[command(flatten)]
+    question: answer::Asked,
     /// File to write instead of standard output; an existing file is overwritten
     #[arg(short, long = "out", value_name = "FILE|-")]
     out: Option<PathBuf>,
@@ -51,6 +64,9 @@ pub struct Prove {
 impl Prove {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let out = self.out.as_deref().filter(|out| *out != Path::new("-"));
+        let Some(key) = self.key.as_deref().filter(|_| !self.question.is_given()) else {
+            return self.run_for_answer(cli, out, output);
+        };
         if out.is_none() && output.is_terminal() && !output.is_json() {
             return Err(Error::invalid(
                 "a receipt is binary and cannot be shown in a terminal: write it to a file with -o FILE, or use \
@@ -60,14 +76,14 @@ impl Prove {
         }
         let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
         let (revision, block, cose) = (self.revision, self.block, self.cose);
-        let receipt = self.make(cli, &ProveOptions { revision, since, block, cose })?;
+        let receipt = self.make(cli, key, &ProveOptions { revision, since, block, cose })?;
         let bytes = match output.format() {
             Format::Table => receipt,
             Format::Json => format!("{}\n", Receipt::decode(&receipt)?.to_json()).into_bytes(),
         };
         let Some(path) = out else { return Ok(output.raw(&bytes)?) };
         files::write(path, &bytes)?;
-        let (key, shown) = (&self.key, path.display());
+        let shown = path.display();
         note(cli.output, &format!("the receipt of {key:?}, {} bytes, is in {shown}", bytes.len()));
         Ok(())
     }
@@ -82,16 +98,14 @@ impl Prove {
         Ok(held_in_state(&text, path, &origin)?)
     }
 
-    fn make(&self, cli: &Cli, options: &ProveOptions) -> Outcome<Vec<u8>> {
+    fn make(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {
         let prove = |db: &blockdb::Db| {
-            db.collection(&self.name).prove_with(&self.key, options).map_err(|error| {
-                match error.code() {
-                    Code::NotFound if db.is_beside_writer() => error.note(
-                        "another process has the database open, and this command only sees the \
+            db.collection(&self.name).prove_with(key, options).map_err(|error| match error.code() {
+                Code::NotFound if db.is_beside_writer() => error.note(
+                    "another process has the database open, and this command only sees the \
                          records in closed blocks",
-                    ),
-                    _ => error,
-                }
+                ),
+                _ => error,
             })
         };
         if self.cose {

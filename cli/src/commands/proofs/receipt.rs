@@ -90,9 +90,24 @@ pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
     parse(&bytes, path).map(|receipt| (bytes, receipt))
 }
 
+/// Reads a receipt or an answer. Nothing in it is verified.
+pub fn read_or_answer(path: &Path) -> blockdb::Result<Vec<u8>> {
+    let bytes = input::read_full(path, "receipt")?;
+    if !proof::answer::is_answer(&bytes) {
+        parse(&bytes, path)?;
+    }
+    Ok(bytes)
+}
+
 /// Parses the content of the file `path`. A damaged or different file is an invalid argument, because only a readable
 /// receipt can be forged.
 pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
+    if proof::answer::is_answer(bytes) {
+        let shown = source_name(path).display();
+        return Err(Error::invalid(format!(
+            "{shown} is an answer, not a receipt; blockdb check shows what it proves"
+        )));
+    }
     let error = match proof::Receipt::read(bytes) {
         Ok(receipt) => return Ok(receipt),
         Err(error) if error.code() != Code::IntegrityViolation => return Err(error),

@@ -48,7 +48,7 @@ pub struct Verify {
     #[arg(long, value_name = "FILE|PLACE")]
     against: Option<PathBuf>,
     /// Receipt that you have stored: its leaf must still be in the log. If its record was erased, the report says when
-    /// and why
+    /// and why. Or an answer: its question must give the same result on the log
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
     /// Start at this block. Earlier blocks are not read; their hashes in the tiles are trusted
@@ -135,7 +135,7 @@ impl Verify {
             threads: 0,
             verifier_keys,
             against,
-            expect: self.expect.as_deref().map(receipt::read).transpose()?.map(|(bytes, _)| bytes),
+            expect: self.expect.as_deref().map(receipt::read_or_answer).transpose()?,
             from_block: self.from,
             stop: Some(interrupt::watch()?),
         })

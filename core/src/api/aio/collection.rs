@@ -7,6 +7,7 @@ use tokio::task::spawn_blocking;
 use super::twins::wait;
 use super::{Stream, Transaction, Watch};
 use crate::api;
+use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount};
 use crate::api::transaction::Running;
 use crate::database::erasure::records::EraseOptions;
 use crate::database::model::IndexOptions;
@@ -111,6 +112,8 @@ impl Collection {
         get_verified(key: by_ref str) -> Record;
         /// [`crate::Collection::verify_against`]
         verify_against(note: by_ref str) -> AgainstReport;
+        /// [`crate::Collection::prove_find`]
+        prove_find(filter: by_value Document, options: by_ref ProveFindOptions) -> Vec<u8>;
         /// [`crate::Collection::describe`]
         describe() -> CollectionInfo;
         /// [`crate::Collection::stats`]
@@ -275,6 +278,28 @@ impl Collection {
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
         let twin = self.0.clone();
         Stream::of(move || twin.scan_verified(after, until))
+    }
+
+    /// [`crate::Collection::find_verified`]
+    pub fn find_verified(&self, filter: Document, options: FindVerifiedOptions) -> Stream {
+        let twin = self.0.clone();
+        Stream::of(move || twin.find_verified(filter.clone(), options))
+    }
+
+    /// [`crate::Collection::count_verified`]
+    pub async fn count_verified(
+        &self,
+        filter: Document,
+        sum: Option<&str>,
+    ) -> Result<VerifiedCount> {
+        let (twin, sum) = (self.0.clone(), sum.map(str::to_owned));
+        wait(move || twin.count_verified(filter.clone(), sum.as_deref())).await
+    }
+
+    /// [`crate::Collection::make_provable`]
+    pub async fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
+        let (twin, index, sum) = (self.0.clone(), index.to_owned(), sum.map(str::to_owned));
+        wait(move || twin.make_provable(&index, sum.as_deref())).await
     }
 
     fn scanned(&self, scan: api::Scan, limit: Option<u64>) -> Stream {

@@ -2,6 +2,7 @@
 //! and read records, and the other files of this folder add further calls.
 
 mod admin;
+mod answers;
 mod proofs;
 pub(super) mod update;
 mod verified;

@@ -12,8 +12,8 @@ use crate::host::suspension;
 use crate::proof::{self, Note, VerifiedCheckpoint};
 
 impl Collection {
-    /// Returns the newest revision of `key` after verifying that it is in the log. A log cannot prove that a
-    /// revision is the newest one. If the record is not in a signed block yet, the call waits for one.
+    /// Returns the newest revision of `key` after verifying that it is in the log. Only
+    /// [`Collection::find_verified`] proves that a revision is the newest one. If the record is not in a signed block yet, the call waits for one.
     ///
     /// Errors: `unverified` if no verifier key is configured (`Options::verifier_key`,
     /// `BLOCKDB_VERIFIER_KEY`); `not_found` if the key does not exist; `integrity_violation` if the proof is
@@ -54,7 +54,7 @@ impl Collection {
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
-    fn observe(&self, note: &str) -> Result<Observed> {
+    pub(super) fn observe(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         self.trust.require_log(&origin, &self.name)?;
         self.compare(&origin, note)

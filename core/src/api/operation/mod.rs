@@ -21,6 +21,7 @@
 
 pub mod access;
 pub mod aggregation;
+pub mod answers;
 pub mod collections;
 pub mod database;
 pub mod encryption;

@@ -122,6 +122,7 @@ const FAMILIES: &[&[Offer]] = &[
     records::OPERATIONS,
     aggregation::OPERATIONS,
     proofs::OPERATIONS,
+    super::answers::OPERATIONS,
     witnesses::OPERATIONS,
     schemas::OPERATIONS,
     database::OPERATIONS,

@@ -33,21 +33,18 @@
 pub mod aggregate;
 pub mod column;
 pub mod cursor;
-mod decimal;
 pub mod fields;
 pub mod filter;
 pub mod index_key;
 mod interval;
 pub(crate) mod mismatch;
-pub mod order;
-pub mod path;
 pub mod plan;
-pub mod reached;
-pub mod reading;
 pub mod sort;
 pub mod source;
 pub mod words;
 
+use crate::document::fields::decimal;
+pub use crate::document::fields::{order, path, reached, reading};
 pub use aggregate::{Aggregate, Aggregation, Groups, Period};
 pub use cursor::{Cursor, query_hash};
 pub use fields::Projection;

@@ -17,6 +17,7 @@ use crate::error::{Error, Result, Storage};
 use crate::host::Host;
 use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, Sending};
 use crate::limits::NOTE_BYTES_MAX;
+use crate::maps;
 use crate::proof::Positions;
 use crate::shard::background::restart::{self, RestartPoint};
 use crate::table::BlockCache;
@@ -68,6 +69,11 @@ impl Copy {
     pub fn with_archive(self, archive: &Arc<Archive>) -> Self {
         self.pool.set_archive(archive);
         self
+    }
+
+    /// The runs that an audit keeps in the folder of a collection.
+    pub fn maps(&self, id: CollectionId) -> maps::Folder {
+        maps::Folder::new(self.pool.clone(), self.folder(id).join(maps::FOLDER), id.0)
     }
 
     /// The folder of a collection.
@@ -148,6 +154,7 @@ impl Copy {
     /// Erases all documents of a purged collection, including those copied before the purge.
     /// Returns the new end of the ledger.
     pub fn purge(&self, id: CollectionId, end: LedgerPosition) -> Result<LedgerPosition> {
+        self.maps(id).clear()?;
         let ledger = self.ledger(id, end);
         ledger.purge_bodies()?;
         Ok(ledger.position())

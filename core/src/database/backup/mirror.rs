@@ -29,6 +29,8 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::ledger::{Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
+use crate::maps::audit::{Audit, Finding};
+use crate::proof::answer::Statement;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
 use crate::shard::background::restart::{Copied, Partial, RestartPoint};
 
@@ -64,6 +66,8 @@ struct Growing {
     first_erasure: Option<u64>,
     /// The new records without a document whose erasure leaves have not arrived yet.
     unexplained: Positions,
+    /// Whether one of the new leaves is a statement, or can be one.
+    has_statement: bool,
     /// Bytes of the blocks that were added.
     bytes: u64,
 }
@@ -171,6 +175,8 @@ impl Mirror {
                 if kind == LeafKind::Erasure {
                     growing.first_erasure.get_or_insert(leaf.seq);
                 }
+                growing.has_statement |= kind == LeafKind::Settings
+                    && opening.as_ref().is_none_or(|(_, body)| Statement::is_claimed(kind, body));
                 match &opening {
                     None => growing.unexplained.push_last(leaf.seq),
                     Some((_, body)) if kind == LeafKind::Erasure => {
@@ -220,10 +226,32 @@ impl Mirror {
                     leaves,
                     first_erasure: None,
                     unexplained: Positions::default(),
+                    has_statement: false,
                     bytes: 0,
                 })
             }
         })
+    }
+
+    /// Audits the new statements of the log `id`, and passes the findings to `report`. Its runs stay in the folder for the next call, and
+    /// erasures reach them. Call this before [`Mirror::finish`], which removes documents that the statements can need.
+    pub fn audit(
+        &self,
+        id: CollectionId,
+        proceed: &dyn Fn() -> Result<()>,
+        report: &mut dyn FnMut(Vec<Finding>) -> Result<()>,
+    ) -> Result<()> {
+        let (folder, growing) = (self.copy.maps(id), self.growing.get(&id));
+        let Some(growing) = growing.filter(|_| self.is_whole(id)) else { return Ok(()) };
+        if !growing.has_statement
+            && (growing.first_erasure.is_none() || !Audit::has_begun(&folder)?)
+        {
+            return Ok(());
+        }
+        let mut audit = Audit::resume(&growing.ledger, &folder, proceed)?;
+        // In this order. After a crash, a finding is reported again, and not lost.
+        report(audit.run(&|_| true)?)?;
+        audit.store()
     }
 
     /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish`].

@@ -5,8 +5,9 @@
 //! signed root before it is returned.
 //!
 //! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a receipt
-//! (`cosigned.rs`, `timestamps.rs`), and proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`).
+//! (`cosigned.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`), and `answers.rs`.
 
+pub mod answers;
 pub(super) mod cosigned;
 pub mod export_tlog;
 pub mod keyring;

@@ -9,6 +9,8 @@ use crate::database::verify::{ErasedBy, Fault, VerifyOptions, VerifyReport, add_
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::Slot;
+use crate::maps::Expected;
+use crate::proof::answer::{Answer, is_answer};
 use crate::proof::history::{replaced_log, second_history};
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt, decode_leaf,
@@ -20,6 +22,7 @@ use crate::shard::state::{ShardState, View};
 pub(in crate::database) struct Claims {
     checkpoint: Option<(String, Checkpoint)>,
     receipt: Option<(Receipt, Checkpoint)>,
+    answer: Option<(Answer, Checkpoint)>,
 }
 
 /// Used as the file name in faults of the checkpoint or the receipt.
@@ -39,7 +42,12 @@ impl Claims {
             let checkpoint = read_note(note).map_err(|error| malformed(AGAINST, &error))?;
             claims.checkpoint = Some((note.clone(), checkpoint));
         }
-        if let Some(bytes) = &options.expect {
+        if let Some(bytes) = options.expect.as_ref().filter(|bytes| is_answer(bytes)) {
+            let read =
+                Answer::decode(bytes).and_then(|it| Ok((read_note(&it.head.checkpoint)?, it)));
+            let (checkpoint, answer) = read.map_err(|error| malformed(EXPECT, &error))?;
+            claims.answer = Some((answer, checkpoint));
+        } else if let Some(bytes) = &options.expect {
             let receipt = Receipt::read(bytes).map_err(|error| malformed(EXPECT, &error))?;
             let checkpoint = TlogProof::parse(&receipt.proof)
                 .and_then(|proof| read_note(&proof.checkpoint))
@@ -60,7 +68,8 @@ impl Claims {
 
     fn checkpoints(&self) -> impl Iterator<Item = &Checkpoint> {
         let against = self.checkpoint.iter().map(|(_, checkpoint)| checkpoint);
-        against.chain(self.receipt.iter().map(|(_, checkpoint)| checkpoint))
+        let answer = self.answer.iter().map(|(_, checkpoint)| checkpoint);
+        against.chain(self.receipt.iter().map(|(_, checkpoint)| checkpoint)).chain(answer)
     }
 
     /// The origin of the log to which they belong.
@@ -71,7 +80,7 @@ impl Claims {
     /// Verifies the signatures, which needs no ledger. Returns those that are valid; the others
     /// become faults.
     pub fn promises(self, keys: &KnownKeys, faults: &mut Vec<Fault>) -> Held {
-        let mut held = Held { checkpoints: Vec::new(), receipt: None };
+        let mut held = Held { checkpoints: Vec::new(), receipt: None, answer: None };
         if let Some((note, checkpoint)) = self.checkpoint {
             match keys.verify(&note) {
                 Ok(_) => held.checkpoints.push((CHECKPOINT_GIVEN, checkpoint)),
@@ -83,6 +92,18 @@ impl Claims {
                 Ok(seq) => {
                     held.checkpoints.push(("the checkpoint of the receipt given", checkpoint));
                     held.receipt = Some((receipt, seq));
+                }
+                Err(error) => faults.push(refused(EXPECT, &error)),
+            }
+        }
+        if let Some((answer, checkpoint)) = self.answer {
+            match keys
+                .verify(&answer.head.checkpoint)
+                .and_then(|_| Expected::of(&answer, &checkpoint))
+            {
+                Ok(expected) => {
+                    held.checkpoints.push(("the checkpoint of the answer given", checkpoint));
+                    held.answer = Some(expected);
                 }
                 Err(error) => faults.push(refused(EXPECT, &error)),
             }
@@ -100,6 +121,7 @@ pub(in crate::database) fn is_other_log(one: &str, other: &str) -> bool {
 pub(in crate::database) struct Held {
     checkpoints: Vec<(&'static str, Checkpoint)>,
     receipt: Option<(Receipt, u64)>,
+    pub answer: Option<Expected>,
 }
 
 impl Held {
@@ -228,7 +250,8 @@ impl Database {
         let (earlier, later) = (LogName::of(&checkpoint.origin), LogName::of(&origin));
         let is_accepted = keys.deciding.as_ref().is_some_and(|keys| keys.separates(earlier, later));
         // No file is damaged, so the fault names the caller's argument.
-        let argument = if held.receipt.is_some() { EXPECT } else { AGAINST };
+        let argument =
+            if held.receipt.is_some() || held.answer.is_some() { EXPECT } else { AGAINST };
         (!is_accepted)
             .then(|| Fault::new(argument, second_history(checkpoint, &origin).detail().to_owned()))
     }

@@ -1,5 +1,5 @@
 //! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
-//! tables, indexes and columns.
+//! tables, indexes, columns and maps.
 
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
 use crate::collection::{Descriptor, Status};
@@ -7,6 +7,7 @@ use crate::database::Database;
 use crate::database::verify::columns::ColumnCheck;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
+use crate::database::verify::maps::MapCheck;
 use crate::database::verify::pending::{HashedPending, PendingCheck};
 use crate::database::verify::tables::KeyCheck;
 use crate::document::Document;
@@ -41,6 +42,7 @@ impl Database {
             (KeyCheck::new(view, watermark_seq), checks, erasures)
         };
         let mut columns = ColumnCheck::new(view)?;
+        let mut maps = MapCheck::default();
         let pending = PendingCheck::begin(view);
         let position = core.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
@@ -50,6 +52,7 @@ impl Database {
             indexes::add_leaf(&mut index_checks, leaf);
             columns.add_leaf(leaf);
             erasures.add_leaf(leaf);
+            maps.add_leaf(leaf);
             signatures.add_leaf(leaf);
         };
         let mut live_tail = false;
@@ -74,6 +77,7 @@ impl Database {
             let what = format!("{unlisted} more faults of the ledger, which are not listed");
             faults.push(Fault::of_file(view, core.dir.clone(), None, what));
         }
+        let is_sound = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
         columns.finish(&mut faults)?;
         run.held.check_leaf(view, &mut faults)?;
         match run.held.erased_by(view) {
@@ -89,8 +93,14 @@ impl Database {
         if !is_purged {
             erasures.finish(view, &summary, &mut faults)?;
         }
+        let before = faults.len();
         let signed_size =
             signatures.finish(self, view, &run.keys, &summary, &mut faults, report)?;
+        if !is_purged {
+            // An answer of another history has a fault already.
+            let inputs = (run.held.answer.as_ref().filter(|_| faults.len() == before), is_sound);
+            maps.finish((view, &self.shard.env.host, run.options), inputs, &mut faults, report)?;
+        }
         let (mut entries, mut index_entries) = (0, 0);
         if summary.next_block.is_none() {
             self.verify_manifest(view, &mut faults, report)?;

@@ -19,6 +19,7 @@ mod erasures;
 pub(super) mod folder;
 pub(super) mod indexes;
 pub(super) mod keys;
+mod maps;
 pub(super) mod pending;
 pub(super) mod recheck;
 mod report;
@@ -56,7 +57,8 @@ pub struct VerifyOptions {
     /// An earlier signed checkpoint, as a signed note. The log must be a continuation of it. If `collection` is not
     /// set, the origin of the note selects it. Faults of the note itself have the file name `against`.
     pub against: Option<String>,
-    /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log.
+    /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log. It can also be an answer, whose
+    /// question must give the same result on the log.
     /// Faults of the receipt itself have the file name `expect`.
     pub expect: Option<Vec<u8>>,
     /// The first block to read, as named by an interrupted run. Needs `collection`. If damage hides

@@ -3,6 +3,7 @@
 
 pub mod builder;
 pub mod flusher;
+pub mod paced;
 pub mod rendering;
 pub mod restart;
 pub mod sealer;

@@ -45,6 +45,17 @@ impl Sealer {
         Ok(())
     }
 
+    /// Stores that the folder can have runs of maps. An earlier engine then refuses it, because its erasures would not reach them.
+    pub(in crate::shard) fn note_maps(&self, env: &Environment) -> Result<()> {
+        let mut restart = self.lock();
+        if !restart.has_maps {
+            let next = RestartPoint { has_maps: true, clean: false, ..restart.clone() };
+            self.store_restart_point(env, &next)?;
+            *restart = next;
+        }
+        Ok(())
+    }
+
     /// Makes a restart point and recycles log segments that are no longer needed.
     pub fn make_restart_point(&self, cx: Context<'_>) -> Result<()> {
         let mut restart = self.lock();

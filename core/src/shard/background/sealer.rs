@@ -235,7 +235,9 @@ impl Sealer {
         *core.head.lock() = Some(head);
         // A setting may have named columns while the block was written.
         if let Some(view) = cx.current().collections.get(&id) {
-            core.note_block(&view.descriptor, job.first_seq..job.first_seq + job.count + 1);
+            let seqs = job.first_seq..job.first_seq + job.count + 1;
+            core.note_block_for_maps(cx.env, &view.descriptor, seqs.clone());
+            core.note_block(&view.descriptor, seqs);
         }
         core.sealing.lock().pop_front();
         self.note_dirty([id]);

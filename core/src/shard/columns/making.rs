@@ -51,7 +51,7 @@ impl Shard {
             Some(view) => view.make_columns(&self.env, false, cancel),
             None => Ok(false),
         };
-        let Some(made) = self.env.columns.run(step) else { return Ok(false) };
+        let Some(made) = self.env.columns.queue.run(step) else { return Ok(false) };
         // The sealer learns when the rest ends.
         self.env.work.notify();
         self.env.progress.notify();
@@ -80,7 +80,7 @@ impl Core {
     /// Lets a worker look at the columns as soon as the new `descriptor` is published.
     pub(in crate::shard) fn review_columns(&self, descriptor: &Descriptor, is_urgent: bool) {
         if self.may_have_columns(descriptor) {
-            self.columns.work.add_when_published(self.id, is_urgent);
+            self.columns.work.queue.add_when_published(self.id, is_urgent);
         }
     }
 
@@ -89,7 +89,7 @@ impl Core {
         let (rows, rows_min) = (self.columns.stripe_rows(), self.columns.rows_min());
         let is_due = seqs.start / rows != seqs.end / rows || seqs.contains(&(rows_min - 1));
         if is_due && self.may_have_columns(descriptor) {
-            self.columns.work.add(self.id, false);
+            self.columns.work.queue.add(self.id, false);
         }
     }
 }

@@ -15,7 +15,7 @@
 //! |---|---|
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
-//! | `queue.rs` | when a worker looks at a collection |
+//! | `queue.rs` | what all collections share |
 //! | `making.rs` | what it does then |
 
 mod demand;
@@ -178,7 +178,7 @@ impl Core {
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
         self.columns.forget(file);
-        self.columns.work.add(self.id, true);
+        self.columns.work.queue.add(self.id, true);
     }
 
     /// Notes that a query had to read `records` records or index entries, because columns for `targets` were missing.
@@ -186,7 +186,7 @@ impl Core {
         let (work, closed_seq) = (&self.columns.work, self.ledger.position().end_seq);
         let now_us = work.clock.monotonic_us();
         if self.columns.demand.lock().note(targets, records, (work.rows, closed_seq), now_us) {
-            work.add(self.id, true);
+            work.queue.add(self.id, true);
         }
     }
 
@@ -196,7 +196,7 @@ impl Core {
         self.columns.has_strays.store(true, Ordering::Release);
         self.keep_columns(|_| true)?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
-            self.columns.work.add(self.id, false);
+            self.columns.work.queue.add(self.id, false);
         }
         Ok(())
     }

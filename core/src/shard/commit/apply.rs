@@ -101,7 +101,7 @@ impl Shard {
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
         self.env.published.notify();
-        self.env.columns.note_published();
+        self.env.note_published();
     }
 
     /// Replaces the memtables of `ids` by empty ones if no records were added since the last block. Otherwise the next
@@ -327,6 +327,8 @@ impl Shard {
             let (old, new) = (&view.descriptor.settings, &descriptor.settings);
             (&old.columns, old.revisions) != (&new.columns, new.revisions)
         });
+        let had_maps =
+            state.collections.get(&id).is_some_and(|view| view.descriptor.settings.provable);
         match state.collections.get_mut(&id) {
             Some(view) => {
                 if state.names.get(&view.descriptor.name) == Some(&id) {
@@ -347,6 +349,7 @@ impl Shard {
                 }
                 apply_schema(&core, None, &descriptor)?;
                 self.opening.load(self, &core, &descriptor)?;
+                apply_maps(&core.indexes.load(), &descriptor)?;
                 if position != durable && !self.env.read_only {
                     core.ledger.note_unsynced(&durable)?;
                     self.sealer.note_dirty([id]);
@@ -383,6 +386,7 @@ impl Shard {
         if let Some(view) = state.collections.get(&id) {
             self.tables.queue_builds(&self.env, &view.core, &descriptor);
             view.core.review_columns(&descriptor, changes_columns);
+            view.core.review_maps(&self.env, &descriptor, had_maps);
         }
         // This also wakes the thread that deletes a collection that has moved.
         self.rendering.note_stale(&self.env, id);
@@ -405,6 +409,8 @@ impl Shard {
                 self.tables.forget(core.id, index.clone());
             }
         }
+        // Before the new list, by which writers notice the change.
+        apply_maps(&next, descriptor)?;
         core.indexes.store(Arc::new(next));
         Ok(())
     }
@@ -416,6 +422,16 @@ impl Shard {
 fn hide_erased(core: &Core, part: &Part) {
     let erased = part.slots.iter().zip(part.first_seq..).filter(|(slot, _)| slot.is_erased());
     core.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
+}
+
+/// Gives the provable ones of `indexes` their maps.
+fn apply_maps(indexes: &[Arc<Index>], descriptor: &Descriptor) -> Result<()> {
+    for wanted in &descriptor.indexes {
+        if let Some(index) = indexes.iter().find(|index| index.id == wanted.id) {
+            index.map.store(wanted.definition()?.map(Arc::new));
+        }
+    }
+    Ok(())
 }
 
 /// Compiles the schema of a new descriptor if it differs from the previous one.

@@ -113,4 +113,3 @@ impl Core {
         Some(self.removals.lock().front().map_or(last + 1, |(seq, _)| *seq))
     }
 }
-

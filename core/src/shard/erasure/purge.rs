@@ -198,11 +198,12 @@ impl Purges {
         })
     }
 
-    /// Deletes the columns, tables and memtables of a collection.
+    /// Deletes the columns, maps, tables and memtables of a collection.
     pub(in crate::shard) fn purge_tables(&self, shard: &Shard, core: &Core) -> Result<()> {
         core.make_folder(&shard.env)?;
         // The manifest shows that a purge is complete, so it comes last.
         core.remove_columns()?;
+        core.remove_maps()?;
         let mut work = core.table_work.lock();
         // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
         core.purged.store(true, Ordering::Release);

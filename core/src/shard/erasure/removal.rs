@@ -2,7 +2,7 @@
 //! of its collection. Every node then removes the documents on its own.
 //!
 //! ```text
-//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns ──▶ ledger ──▶ archive ──▶ log (`log.rs`)
+//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns, maps ──▶ ledger ──▶ archive ──▶ log (`log.rs`)
 //! ```
 //!
 //! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document until
@@ -21,7 +21,7 @@ use super::tables::clean_tables;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
-use crate::host::sync::atomic::AtomicBool;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -239,7 +239,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     Ok(Removed::All)
 }
 
-/// Removes the entries of the records `due`, of which `last` is the last one, from tables and columns. Returns false if this has to
+/// Removes the entries of the records `due`, of which `last` is the last one, from tables, columns and maps. Returns false if this has to
 /// wait for other work.
 fn clean_derived(
     shard: &Shard,
@@ -258,6 +258,13 @@ fn clean_derived(
         return Ok(false);
     }
     core.remove_erased_columns()?;
+    let proceed = || match cancel.load(Ordering::Relaxed) {
+        true => Err(Error::new(Code::Closed, "the database is being closed")),
+        false => view.check_live().map(|()| shard.env.workers.advance()),
+    };
+    if !core.remove_erased_entries(&shard.env, &proceed)? {
+        return Ok(false);
+    }
     // Records after the watermark are in memtables. A new one has no erased keys.
     if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
         shard.rotate(core.id)?;

@@ -21,7 +21,12 @@ type FoundTable = (Option<Arc<Index>>, u8, u32);
 
 /// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
 /// Returns false if this has to wait for other work.
-pub(super) fn clean_tables(shard: &Shard, view: &View, due: &Positions, cancel: &AtomicBool) -> Result<bool> {
+pub(super) fn clean_tables(
+    shard: &Shard,
+    view: &View,
+    due: &Positions,
+    cancel: &AtomicBool,
+) -> Result<bool> {
     let core = &view.core;
     let indexes = core.indexes.load_full();
     if indexes.is_empty() && !core.has_personal_keys || bug!("index_keeps_erased") {
@@ -179,4 +184,3 @@ fn check_not_cancelled(cancel: &AtomicBool) -> Result<()> {
         false => Ok(()),
     }
 }
-

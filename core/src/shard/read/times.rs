@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::error::{Code, Result};
 use crate::proof::LeafKind;
+use crate::proof::answer::Statement;
 use crate::shard::state::View;
 
 impl View {
@@ -65,7 +66,7 @@ impl View {
     }
 
     /// Returns when a record or a change of settings was last written, in microseconds since the epoch. `None` if nothing
-    /// was written since the collection was created. Reads one or two leaves, without their documents.
+    /// was written since the collection was created. A statement is not a change. Reads no documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
             let leaf = match self.core.pending.get(seq) {
@@ -76,6 +77,7 @@ impl View {
             let Some(leaf) = leaf else { continue };
             match leaf.kind {
                 LeafKind::BlockHeader | LeafKind::Incarnation => {}
+                LeafKind::Settings if self.is_statement(seq)? => {}
                 LeafKind::Genesis => return Ok(None),
                 LeafKind::Record | LeafKind::Erasure | LeafKind::Settings => {
                     return Ok(Some(leaf.time_us));
@@ -83,5 +85,10 @@ impl View {
             }
         }
         Ok(None)
+    }
+
+    fn is_statement(&self, seq: u64) -> Result<bool> {
+        let leaf = self.core.read(seq)?;
+        Ok(leaf.body().is_some_and(|body| Statement::is_claimed(leaf.kind, &body)))
     }
 }

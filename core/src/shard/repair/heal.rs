@@ -112,6 +112,9 @@ impl Heals {
                 // The checkpoint is signed again.
                 core.note.store(None);
                 shard.sealer.note_unsigned(&shard.env, core.id);
+            } else if damage.file.starts_with(core.maps.folder.dir()) {
+                // If the file cannot be deleted, its damage stays noted.
+                core.discard_run_file(&shard.env, &damage.file).unwrap_or_default();
             } else if damage.file.ends_with(METADATA_NAME) {
                 shard.rendering.note_stale(&shard.env, core.id);
             }

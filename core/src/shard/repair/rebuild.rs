@@ -179,7 +179,7 @@ impl Rebuild<'_> {
 }
 
 impl Opening {
-    /// Rebuilds tiles, tables and indexes of a collection, and deletes its columns. Called while the collection is loaded,
+    /// Rebuilds tiles, tables and indexes of a collection, and deletes its columns and maps. Called while the collection is loaded,
     /// before its ledger is cut.
     pub(in crate::shard) fn rebuild(
         &self,
@@ -188,6 +188,7 @@ impl Opening {
         descriptor: &Descriptor,
     ) -> Result<()> {
         core.remove_columns()?;
+        core.remove_maps()?;
         if shard.env.repair != Some(RepairScope::Restored) {
             core.ledger.mend_stubs()?;
             let mut rebuilt = core.ledger.rebuild_tiles();

@@ -21,6 +21,9 @@ pub struct MonitorOptions {
     pub connect: ConnectOptions,
     /// A backup folder for an own copy of the data, which each round extends.
     pub copy: Option<PathBuf>,
+    /// The name of the key with which the monitor signs each statement that it has found right. This needs `copy`. The folder then has
+    /// the public key in `auditor.key`, and the signatures in `audits`.
+    pub sign_as: Option<String>,
     /// The time after which a missing server or log is an alarm.
     pub patience: Duration,
     /// A URL that receives each alarm as JSON, with the HTTP method POST. It can contain a user and a password.
@@ -41,6 +44,7 @@ impl MonitorOptions {
             folder: folder.into(),
             connect: ConnectOptions::new(),
             copy: None,
+            sign_as: None,
             patience: Duration::from_secs(Self::PATIENCE_S.into()),
             webhook: None,
             ignore: Vec::new(),

@@ -9,6 +9,8 @@ use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::api::witnessed::WitnessWait;
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
 use blockdb::database::backup::mirror::Mirror;
+use blockdb::maps::audit::Finding;
+use blockdb::proof::answer::Statement;
 use blockdb::proof::{Progress, VerifierKeys};
 use blockdb::{
     BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,
@@ -36,6 +38,12 @@ pub enum Found {
     Verified { collection: String, origin: String, size: u64, is_newest: bool },
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
+    /// The audit of the statements of a collection has made progress.
+    Auditing,
+    /// The new statements of a collection were audited.
+    Audited { collection: String, findings: Vec<Finding> },
+    /// A log has statements, and without a copy they cannot be audited.
+    Unaudited { collection: String },
     /// The copy contains everything that was verified.
     Copied(BackupReport),
     /// The end of the round, with the error if the server could not be asked.
@@ -186,8 +194,14 @@ impl Running<'_> {
                     {
                         self.close_outdated_copy(origin);
                     }
-                    if let Some(copy) = &mut self.copy {
-                        copy.put(&verified.leaf, verified.opening)?;
+                    match (&mut self.copy, verified.opening) {
+                        (Some(copy), opening) => copy.put(&verified.leaf, opening)?,
+                        (None, Some((_, body)))
+                            if Statement::is_claimed(verified.leaf.kind, &body) =>
+                        {
+                            self.report(Found::Unaudited { collection: info.name.clone() })?;
+                        }
+                        (None, _) => {}
                     }
                 }
                 self.report(Found::Progress { bytes })?;
@@ -251,6 +265,17 @@ impl Running<'_> {
         of_reserved.or(of_others).map_or(Ok(()), Err)
     }
 
+    /// Audits the statements that the copy has received in this round.
+    fn audit(&self, info: &CollectionInfo) -> Result<()> {
+        let Some(copy) = &self.copy else { return Ok(()) };
+        let mut report =
+            |findings| self.report(Found::Audited { collection: info.name.clone(), findings });
+        let audited = copy.audit(id_of(info)?, &|| self.report(Found::Auditing), &mut report);
+        audited.map_err(|error| {
+            error.note(format!("in the audit of the statements of {:?}", info.name))
+        })
+    }
+
     /// Copies the reserved collections. `_system` describes all others, so it must be the last one.
     fn finish_copy(&mut self) -> Result<Option<BackupReport>> {
         for _ in 0..COPY_PASSES_MAX {
@@ -271,10 +296,12 @@ impl Running<'_> {
                 copy.note_group(id_of(info)?);
             }
             let mut is_complete = true;
-            for info in self.db.collections("")? {
-                is_complete &= copy.is_whole(id_of(&info)?);
+            let listed = self.db.collections("")?;
+            for info in &listed {
+                is_complete &= copy.is_whole(id_of(info)?);
             }
             if is_complete {
+                listed.iter().try_for_each(|info| self.audit(info))?;
                 return self.copy.take().map(Mirror::finish).transpose();
             }
         }

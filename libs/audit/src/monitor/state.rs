@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const SERVER: &str = "the server";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
+/// Limit of [`Log::unchecked`].
+const UNCHECKED_MAX: usize = 1000;
 
 /// The contents of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,9 @@ pub struct Log {
     pub collection: String,
     /// All leaves before this one were verified.
     pub size: u64,
+    /// The positions of the newest statements that could not be audited.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +54,8 @@ pub enum Kind {
     Contradiction,
     /// Something could not be verified for too long. Open until it is verified again.
     Absence,
+    /// Statements could not be audited. It is only reported: an erasure soon after a statement causes it.
+    Unchecked,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,8 +96,20 @@ impl State {
             let name = LogName::of(origin).name;
             self.logs.retain(|other, _| LogName::of(other).name != name);
         }
-        let log = Log { collection: collection.to_owned(), size };
-        self.logs.insert(origin.to_owned(), log);
+        let unchecked = self.logs.remove(origin).map(|log| log.unchecked).unwrap_or_default();
+        self.logs
+            .insert(origin.to_owned(), Log { collection: collection.to_owned(), size, unchecked });
+    }
+
+    /// Stores that the statements at `seqs` could not be audited. The webhook gets a message, but no alarm stays open.
+    pub fn note_unchecked(&mut self, collection: &str, seqs: &[u64], why: String, now_us: i64) {
+        let subject = self.subject_of(collection);
+        if let Some(Log { unchecked, .. }) = self.logs.get_mut(&subject) {
+            unchecked.extend(seqs);
+            unchecked.drain(..unchecked.len().saturating_sub(UNCHECKED_MAX));
+        }
+        self.raise(Kind::Unchecked, subject, why, now_us);
+        self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != Kind::Unchecked);
     }
 
     /// The subject of a failure of a collection: its log with the highest number, if one is known.

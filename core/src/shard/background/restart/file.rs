@@ -16,6 +16,7 @@
 //! - feature 512, a light replica of group 0: no content;
 //! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64, withheld_us i64, uptime_us u64`;
 //! - feature 2048, a partial backup: the three lists of [`Partial`], each after its `count u32`;
+//! - feature 4096, collections can have runs of maps: no content;
 //! - feature 1, two-phase commit: see `two_phase/stored.rs`.
 
 use std::collections::BTreeMap;
@@ -62,6 +63,8 @@ const FEATURE_LIGHT: u32 = 512;
 const FEATURE_CLOCK: u32 = 1024;
 /// The state of a backup lacks some groups.
 const FEATURE_PARTIAL: u32 = 2048;
+/// Collections can have runs of maps.
+const FEATURE_MAPS: u32 = 4096;
 
 /// What a state of a backup lacks, because groups were left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,6 +177,8 @@ pub struct RestartPoint {
     pub clock: Option<ClockMark>,
     /// In a backup: what its state lacks. `None` if it is complete.
     pub partial: Option<Partial>,
+    /// Whether collections can have runs of maps, which erasures must reach.
+    pub has_maps: bool,
 }
 
 impl RestartPoint {
@@ -217,6 +222,7 @@ impl RestartPoint {
                 &mut body,
             )
             | if self.is_light { FEATURE_LIGHT } else { 0 }
+            | if self.has_maps { FEATURE_MAPS } else { 0 }
             | put(FEATURE_CLOCK, self.clock.as_ref(), &mut body)
             | put(FEATURE_PARTIAL, self.partial.as_ref(), &mut body)
             | put(FEATURE_TWO_PHASE, two_phase, &mut body);
@@ -241,6 +247,7 @@ impl RestartPoint {
             | FEATURE_DESCRIBED
             | FEATURE_CLOCK
             | FEATURE_PARTIAL
+            | FEATURE_MAPS
             | FEATURE_LIGHT;
         let features = identity.check_with(known, header, path)?;
         let mut rest = body_of(bytes, path)?;
@@ -322,6 +329,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
     point.part_of = take(has(FEATURE_PART), rest)?;
     point.described = take(has(FEATURE_DESCRIBED), rest)?.unwrap_or_default();
     point.is_light = has(FEATURE_LIGHT);
+    point.has_maps = has(FEATURE_MAPS);
     point.clock = take(has(FEATURE_CLOCK), rest)?;
     point.partial = take(has(FEATURE_PARTIAL), rest)?;
     point.two_phase = take(has(FEATURE_TWO_PHASE), rest)?.unwrap_or_default();

@@ -16,7 +16,7 @@ pub fn decode(bytes: &mut &[u8], descending: bool) -> Option<Value> {
 }
 
 /// The length of the encoding at the front of `bytes`.
-pub(in super::super) fn encoded_bytes(bytes: &[u8], descending: bool) -> Option<usize> {
+pub(crate) fn encoded_bytes(bytes: &[u8], descending: bool) -> Option<usize> {
     let mut rest = bytes;
     decode(&mut rest, descending)?;
     Some(bytes.len() - rest.len())

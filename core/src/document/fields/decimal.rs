@@ -7,14 +7,14 @@ use crate::document::Value;
 use crate::limits::DECIMAL_TEXT_BYTES_MAX;
 
 /// Every decimal text and every time as text is at least the first of these texts, and below the second.
-pub(super) const TEXTS: (&str, &str) = ("+", ":");
+pub(crate) const TEXTS: (&str, &str) = ("+", ":");
 
 /// Space for the text of a number.
-pub(super) type Printed = [u8; 32];
+pub(crate) type Printed = [u8; 32];
 
 /// A decimal number of any precision.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decimal<'a> {
+pub(crate) struct Decimal<'a> {
     pub is_negative: bool,
     /// The significant digits, in two parts. They neither begin nor end with 0, so zero has none.
     parts: [&'a [u8]; 2],

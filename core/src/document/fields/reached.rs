@@ -23,7 +23,7 @@ pub enum Reached<'a> {
 
 impl<'a> Reached<'a> {
     /// A missing field.
-    pub(super) const MISSING: Self = Reached::One(Cow::Borrowed(&Value::Null));
+    pub(crate) const MISSING: Self = Reached::One(Cow::Borrowed(&Value::Null));
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {

@@ -1,0 +1,240 @@
+//! `check` for an answer.
+
+use std::path::PathBuf;
+
+use blockdb::api::proofs::progress_word;
+use blockdb::proof::answer::{AnswerVerdict, Head, Pieces, check_answer};
+use blockdb::proof::{self, CheckOptions, Checkpoint, LogName, Note, Verdict};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Trust};
+use blockdb_transfer::steps::source_name;
+use clap::Args;
+
+use super::Check;
+use crate::commands::proofs::prove::read_checkpoint;
+use crate::commands::proofs::receipt;
+use crate::commands::records::find::parse_filter;
+use crate::exit::{Failure, Outcome};
+use crate::input;
+use crate::output::{Columns, Output};
+
+/// The options that only an answer can satisfy.
+#[derive(Args, Debug)]
+pub struct Required {
+    /// Required filter of an answer
+    #[arg(long, value_name = "JSON", conflicts_with = "key")]
+    filter: Option<String>,
+    /// Required position in the log as of which it answers; with --filter or --key, the default is none
+    #[arg(long, value_name = "SEQ")]
+    as_of_seq: Option<u64>,
+    /// Public key of a monitor, or its file auditor.key, that must have audited the answer's statement
+    #[arg(long, value_name = "KEY|FILE", requires = "audits")]
+    auditor: Option<String>,
+    /// The file audits of this monitor
+    #[arg(long, value_name = "FILE", requires = "auditor")]
+    audits: Option<PathBuf>,
+    /// Receipt of a record that the answer must not leave out
+    #[arg(long, value_name = "RECEIPT")]
+    expect: Option<PathBuf>,
+}
+
+impl Required {
+    /// Fails if one is given for a file that is not an answer. It must not look as if it held.
+    pub fn refuse(&self) -> blockdb::Result<()> {
+        match self.filter.is_some()
+            || self.as_of_seq.is_some()
+            || self.auditor.is_some()
+            || self.expect.is_some()
+        {
+            true => Err(Error::invalid(
+                "--filter, --as-of-seq, --auditor and --expect need an answer, and this file is not one; request it with \
+                 `blockdb prove --filter` or `--newest`",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The auditor's key and audits.
+    fn auditor(&self) -> blockdb::Result<Option<(String, String)>> {
+        let Some((key, audits)) = self.auditor.as_ref().zip(self.audits.as_ref()) else {
+            return Ok(None);
+        };
+        let key = match proof::VerifierKey::parse(key) {
+            Ok(_) => key.clone(),
+            Err(_) => input::read_text(key.as_ref(), "key")?,
+        };
+        // A monitor that has not met a statement yet has an empty file.
+        Ok(Some((key, blockdb::text::decode(&input::read_whole(audits)?)?.into_owned())))
+    }
+
+    fn receipt(&self, trust: &Trust) -> Outcome<Option<Verdict>> {
+        let Some(path) = &self.expect else { return Ok(None) };
+        let checked =
+            proof::check_receipt(&receipt::read(path)?.1, trust.keys(), CheckOptions::default());
+        checked
+            .map(Some)
+            .map_err(|error| Failure::of_receipt(error.note("in the receipt of --expect")))
+    }
+}
+
+impl Check {
+    pub(super) fn run_on_answer(
+        &self,
+        bytes: &[u8],
+        trust: &Trust,
+        output: &mut Output,
+    ) -> Outcome {
+        #[cfg(feature = "server")]
+        if self.timestamp_authority.is_some() {
+            return Err(Error::invalid(
+                "an answer has no time stamp; request the receipts of its records",
+            )
+            .into());
+        }
+        let head = Pieces(bytes).head().map_err(|error| match error.code() {
+            Code::IntegrityViolation => Error::invalid(format!(
+                "{} is a damaged answer: {}",
+                source_name(&self.receipt).display(),
+                error.detail()
+            )),
+            _ => error,
+        })?;
+        let required = &self.of_answer;
+        let filter = required.filter.as_deref().map(parse_filter).transpose()?;
+        let filter = filter.as_ref().map(Document::from_value).transpose()?;
+        let (auditor, receipt) = (required.auditor()?, required.receipt(trust)?);
+        let since = self.since.as_deref().map(read_checkpoint).transpose()?;
+        let log = CheckOptions {
+            since: since.as_deref(),
+            origin: self.origin.as_deref(),
+            key: self.key.as_deref(),
+            witnesses_min: self.witnesses,
+            known: None,
+        };
+        let options = AnswerOptions {
+            log,
+            filter: filter.as_ref(),
+            as_of_seq: required.as_of_seq,
+            auditor: auditor.as_ref().map(|(key, audits)| Auditor { key, audits }),
+            expect: receipt.as_ref(),
+            ..AnswerOptions::default()
+        };
+        let verdict = check_answer(bytes, trust.keys(), options).map_err(|error| {
+            let alone = AnswerOptions { log: CheckOptions { since: None, ..log }, ..options };
+            let held = since
+                .as_deref()
+                .and_then(|note| Checkpoint::parse_text(Note::parse(note).ok()?.text()).ok());
+            match held.zip(check_answer(bytes, trust.keys(), alone).ok()) {
+                Some((held, valid)) if lacks_proof(&head, &held, &valid.checkpoint) => {
+                    unconnected(held.size).into()
+                }
+                _ => Failure::of_receipt(error),
+            }
+        })?;
+        let stored =
+            self.state.as_ref().map(|_| remember(trust, &head, &verdict)).transpose()?.flatten();
+        let mut checked = CheckedAnswer::of(verdict);
+        checked.since = checked.since.or(stored);
+        if output.is_json() {
+            return Ok(output.line(&checked.to_json())?);
+        }
+        let mut claims = claims(&checked, trust.keys().witness_count());
+        claims.extend(
+            self.history(checked.since).map(|says| ("history", says.replace("receipt", "answer"))),
+        );
+        claims.extend(receipt.map(|_| ("receipt", "the answer does not contradict it".to_owned())));
+        output.rows(
+            &[],
+            claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect(),
+        )?;
+        match checked.records.is_empty() {
+            true => Ok(()),
+            false => output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok)),
+        }
+    }
+}
+
+/// Whether only a consistency proof is missing between two checkpoints.
+fn lacks_proof(head: &Head, held: &Checkpoint, shown: &Checkpoint) -> bool {
+    LogName::of(&held.origin) == LogName::of(&shown.origin)
+        && held.size != shown.size
+        && head.since.as_ref().is_none_or(|proof| proof.held_size != held.size)
+}
+
+fn unconnected(held: u64) -> Error {
+    let detail = format!(
+        "the answer is valid, but it has no consistency proof from the {held} leaves of your checkpoint, so it does not show whether \
+         the log was rewritten; request a new one with `blockdb prove --since` and your file"
+    );
+    Error::new(Code::Unverified, detail)
+}
+
+/// Compares the answer's checkpoint with the one in the state file, and stores the larger.
+fn remember(trust: &Trust, head: &Head, verdict: &AnswerVerdict) -> Outcome<Option<&'static str>> {
+    let origin = &verdict.checkpoint.origin;
+    let held_size = trust.held(origin).map_or(0, |held| held.checkpoint().size);
+    let observed = trust.observe(origin, &head.checkpoint, |held, _| match &head.since {
+        Some(since) if since.held_size == held => Ok(since.path.clone()),
+        _ => Err(unconnected(held)),
+    });
+    let progress = observed.map_err(Failure::of_receipt)?.progress;
+    verdict.claim.require(held_size)?;
+    Ok(progress.map(progress_word))
+}
+
+/// The result as claims and values. `known` is the number of configured witnesses.
+fn claims(checked: &CheckedAnswer, known: usize) -> Vec<(&'static str, String)> {
+    let CheckedAnswer { filter, origin, count, covered, size, time, statement_seq, .. } = checked;
+    let as_of = checked.as_of_seq.map(|seq| format!(", as of leaf {seq}")).unwrap_or_default();
+    let asked = match checked.form {
+        "history" => "all revisions",
+        "totals" => "totals of the newest revisions",
+        _ => "the newest revisions",
+    };
+    let result = match (checked.sum.as_ref().zip(checked.sum_field.as_ref()), count) {
+        (Some((sum, field)), _) => format!("count {count}, sum of {field} {sum}"),
+        (None, 0) if checked.erased_revisions.is_empty() => "no record matches".to_owned(),
+        (None, _) => format!("count {count}"),
+    };
+    let mut claims =
+        vec![("question", format!("{asked} for {filter}{as_of}, in {origin}")), ("result", result)];
+    claims.extend(checked.erased_revisions.iter().map(|it| {
+        (
+            "erased",
+            format!(
+                "{:?}, revision {}, by leaf {}: {}",
+                it.key, it.revision, it.erasure_seq, it.reason
+            ),
+        )
+    }));
+    if checked.erased > 0 {
+        let says = format!(
+            "the collection has {} erased records; indexes and personal keys leave them out",
+            checked.erased
+        );
+        claims.push(("erasures", says));
+    }
+    let share =
+        if covered == size { format!("all {size}") } else { format!("{covered} of {size}") };
+    claims.push((
+        "complete",
+        format!("up to {time}: for {share} signed leaves; later records can exist"),
+    ));
+    claims.push(("audit", match &checked.auditor {
+        Some(auditor) => format!("{auditor} has built the maps again from the log, and signed the statement in leaf {statement_seq}"),
+        None => format!(
+            "none shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the statement in leaf {statement_seq}"
+        ),
+    }));
+    claims.push((
+        "witnesses",
+        match known {
+            0 => "none are configured".to_owned(),
+            _ => format!(
+                "{} of {known} configured witnesses signed; they do not audit",
+                checked.witnesses
+            ),
+        },
+    ));
+    claims.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
+    claims
+}

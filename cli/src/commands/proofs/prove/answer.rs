@@ -1,0 +1,83 @@
+//! `prove` for a question: writes an answer.
+
+use std::path::Path;
+
+use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
+use clap::Args;
+
+use super::Prove;
+use crate::args::Cli;
+use crate::commands::records::find::parse_filter;
+use crate::exit::Outcome;
+use crate::files;
+use crate::output::{Output, note};
+
+/// The options that ask for an answer.
+#[derive(Args, Debug)]
+pub struct Asked {
+    /// Prove that this is the newest revision of the key, or that the key is absent
+    #[arg(long)]
+    newest: bool,
+    /// Prove all revisions of the key
+    #[arg(long)]
+    history: bool,
+    /// Prove all records of this filter, instead of a key
+    #[arg(long, value_name = "JSON")]
+    filter: Option<String>,
+    /// Prove only the count of these records, and their sum if the index has one
+    #[arg(long, requires = "filter")]
+    totals: bool,
+    /// Prove the count and the sum of this field
+    #[arg(long, value_name = "FIELD", requires = "filter")]
+    sum: Option<String>,
+    /// Answer as of this position in the log
+    #[arg(long, value_name = "SEQ", requires = "question")]
+    as_of_seq: Option<u64>,
+    /// Answer from the last statement that witnesses have cosigned, or else the last one; this writes nothing
+    #[arg(long, requires = "question")]
+    last: bool,
+}
+
+impl Asked {
+    /// Whether the user wants an answer, and not a receipt.
+    pub fn is_given(&self) -> bool {
+        self.newest || self.history || self.filter.is_some() || self.totals || self.sum.is_some()
+    }
+}
+
+impl Prove {
+    pub(super) fn run_for_answer(
+        &self,
+        cli: &Cli,
+        out: Option<&Path>,
+        output: &mut Output,
+    ) -> Outcome {
+        if out.is_none() && output.is_terminal() {
+            return Err(Error::invalid("an answer is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
+        }
+        let Asked { history, totals, as_of_seq, last, .. } = self.question;
+        let filter = match &self.question.filter {
+            Some(text) => Document::from_value(&parse_filter(text)?)?,
+            None => doc! { "$key": self.key.clone() },
+        };
+        let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
+        let options = ProveFindOptions {
+            history,
+            totals,
+            sum: self.question.sum.clone(),
+            as_of_seq,
+            since,
+            last,
+        };
+        let prove = |db: &Db| db.collection(&self.name).prove_find(filter.clone(), &options);
+        let already = |db: &Db| match prove(db) {
+            Err(error) if error.code() == Code::ReadOnly => Ok(None),
+            proven => proven.map(Some),
+        };
+        let answer = cli.signed(already, prove)?;
+        let Some(path) = out else { return Ok(output.raw(&answer)?) };
+        files::write(path, &answer)?;
+        note(cli.output, &format!("the answer, {} bytes, is in {}", answer.len(), path.display()));
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! The calls of a collection that prove that nothing was left out.
+
+use super::Collection;
+use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount, record_of};
+use crate::api::engine::Records;
+use crate::api::find::IntoFilter;
+use crate::api::info::IndexInfo;
+use crate::api::operation::answers::{AnswerPiece, MakeProvable, ProveFind};
+use crate::api::record::Record;
+use crate::api::witnessed::WitnessWait;
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::suspension;
+use crate::proof::answer::{AnswerOptions, Checker, Pieces};
+use crate::proof::{Checkpoint, Note};
+use crate::shard::maps::is_building;
+
+impl Collection {
+    /// Makes an index provable, and with it the collection. `sum` is the field that totals add up. From now on, a record is refused if
+    /// it has an array in a field of the index, or another value than an amount or null in `sum`.
+    ///
+    /// Errors: `invalid_argument` names a stored revision that breaks these rules; `precondition_failed` if the index is not ready.
+    pub fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
+        let (collection, index) = (self.name.clone(), index.to_owned());
+        self.perform(&MakeProvable { collection, index, sum: sum.map(str::to_owned) })
+    }
+
+    /// Returns an answer: all records of `filter`, or their totals, with the proof that nothing was left out.
+    /// [`check_answer`](crate::check_answer) needs only these bytes and a verifier key. The filter is a condition on `$key`, or has
+    /// equalities on the first fields of a provable index and at most one range or `$prefix` on the next one. The call waits until the
+    /// maps are built.
+    ///
+    /// Errors: `precondition_failed` if the collection has no map for the filter; `invalid_argument` if no map could answer it.
+    pub fn prove_find(
+        &self,
+        filter: impl IntoFilter,
+        options: &ProveFindOptions,
+    ) -> Result<Vec<u8>> {
+        let mut request = self.request(filter, options.clone())?;
+        let mut answer = self.piece(&mut request)?;
+        while request.cursor.is_some() {
+            answer.extend(self.piece(&mut request)?);
+        }
+        Ok(answer)
+    }
+
+    /// Returns the records of a filter as [`Collection::prove_find`] proves them, each page verified. The result is complete only if the
+    /// iterator ends without an error. It covers all leaves of the checkpoint that this client remembers. Erased revisions are left out.
+    ///
+    /// Errors are those of [`Collection::prove_find`] and [`Collection::get_verified`].
+    ///
+    /// ```
+    /// use blockdb::{Db, doc};
+    ///
+    /// let db = Db::open(":memory:")?;
+    /// let payments = db.create_collection("payments", Default::default())?;
+    /// payments.create_index("by_customer", &["customer"], Default::default())?;
+    /// payments.make_provable("by_customer", Some("amount"))?;
+    /// payments.insert(("p-1", doc! { "customer": 17, "amount": "12.50" }))?;
+    /// payments.insert(("p-2", doc! { "customer": 17, "amount": 0.1 }))?;
+    ///
+    /// assert_eq!(payments.find_verified(doc! { "customer": 17 }, Default::default())?.count(), 2);
+    /// let totals = payments.count_verified(doc! { "customer": 17 }, Some("amount"))?;
+    /// assert_eq!((totals.count, totals.sum.as_deref()), (2, Some("12.6")));
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn find_verified(
+        &self,
+        filter: impl IntoFilter,
+        options: FindVerifiedOptions,
+    ) -> Result<Records> {
+        let FindVerifiedOptions { history, as_of_seq } = options;
+        let request =
+            self.request(filter, ProveFindOptions { history, as_of_seq, ..Default::default() })?;
+        Ok(Box::new(Verified::begin(self, request)?))
+    }
+
+    /// Returns the number of records of a filter, and the sum of their field `sum`, verified like [`Collection::find_verified`].
+    pub fn count_verified(
+        &self,
+        filter: impl IntoFilter,
+        sum: Option<&str>,
+    ) -> Result<VerifiedCount> {
+        let options =
+            ProveFindOptions { totals: true, sum: sum.map(str::to_owned), ..Default::default() };
+        let totals = Verified::begin(self, self.request(filter, options)?)?
+            .checker
+            .finish()?
+            .unwrap_or_default();
+        Ok(VerifiedCount { count: totals.count, sum: sum.map(|_| totals.sum.to_string()) })
+    }
+
+    fn request(&self, filter: impl IntoFilter, options: ProveFindOptions) -> Result<ProveFind> {
+        let ProveFindOptions { history, totals, sum, as_of_seq, since, last } = options;
+        let (collection, filter) =
+            (self.name.clone(), Document::from_value(&filter.into_filter()?)?);
+        Ok(ProveFind {
+            collection,
+            filter,
+            history,
+            totals,
+            sum,
+            as_of_seq,
+            since,
+            last,
+            cursor: None,
+        })
+    }
+
+    /// Returns the next piece, and moves the cursor of `request` after it.
+    fn piece(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
+        loop {
+            // Only the first request of a call could wait without a thread.
+            match suspension::blocking(|| self.perform(request)) {
+                Err(error) if is_building(&error) => {}
+                piece => {
+                    let AnswerPiece { answer, next_cursor } = piece?;
+                    request.cursor = next_cursor;
+                    return Ok(answer.0);
+                }
+            }
+        }
+    }
+}
+
+/// The verified records of an answer. It requests each page when the one before it is used up.
+struct Verified {
+    collection: Collection,
+    request: ProveFind,
+    checker: Checker,
+    ready: std::vec::IntoIter<Record>,
+    has_ended: bool,
+}
+
+impl Verified {
+    fn begin(collection: &Collection, mut request: ProveFind) -> Result<Verified> {
+        let (trust, question) = (&collection.trust, request.question()?);
+        trust.require_key()?;
+        let expected = AnswerOptions {
+            filter: Some(&question.filter),
+            form: Some(question.form),
+            as_of_seq: question.as_of_seq,
+            ..AnswerOptions::default()
+        };
+        // The size that the client had verified before the request. Other calls can verify later checkpoints meanwhile.
+        let mut held_before = None;
+        loop {
+            request.cursor = None;
+            let bytes = collection.piece(&mut request)?;
+            let mut pieces = Pieces(&bytes);
+            let head = pieces.head()?;
+            let origin = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?.origin;
+            let held = trust.held(&origin).map_or(0, |held| held.checkpoint().size);
+            let observed =
+                suspension::blocking(|| collection.observe(&head.checkpoint))?.checkpoint;
+            let checker = Checker::new(&head, observed.checkpoint())?;
+            AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker.claim)?;
+            if checker.claim.covered < held && held_before.is_none() {
+                held_before = Some(held);
+                continue;
+            }
+            checker.claim.require(held_before.unwrap_or(held))?;
+            let wait = WitnessWait::begin(collection.engine.embedded().is_none());
+            suspension::blocking(|| wait.require(collection, trust.keys(), observed.checkpoint()))?;
+            let (collection, ready) = (collection.clone(), Vec::new().into_iter());
+            let mut verified = Verified { collection, request, checker, ready, has_ended: false };
+            return verified.accept(pieces).map(|()| verified);
+        }
+    }
+
+    fn accept(&mut self, pieces: Pieces<'_>) -> Result<()> {
+        if pieces.0.is_empty() {
+            return Err(Error::new(Code::IntegrityViolation, "a piece of the answer has no page"));
+        }
+        let mut records = Vec::new();
+        for page in pieces {
+            let found = self.checker.page(&page?)?.into_iter();
+            records.extend(found.filter_map(|found| record_of(&self.collection.name, found).ok()));
+        }
+        self.ready = records.into_iter();
+        self.has_ended = self.checker.is_complete() || self.request.cursor.is_none();
+        if self.has_ended { self.checker.finish().map(drop) } else { Ok(()) }
+    }
+}
+
+impl Iterator for Verified {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Result<Record>> {
+        while self.ready.len() == 0 && !self.has_ended {
+            let piece = self.collection.piece(&mut self.request);
+            if let Err(error) = piece.and_then(|bytes| self.accept(Pieces(&bytes))) {
+                (self.ready, self.has_ended) = (Vec::new().into_iter(), true);
+                return Some(Err(error));
+            }
+        }
+        self.ready.next().map(Ok)
+    }
+}

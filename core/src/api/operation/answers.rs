@@ -1,0 +1,189 @@
+//! Answers, which prove that nothing was left out.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::collections::also_needs;
+use super::offer::PERFORM;
+use super::text::Base64;
+use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use crate::access::{Guard, Permission};
+use crate::api::info::IndexInfo;
+use crate::database::Database;
+use crate::database::proofs::answers::AnswerRequest;
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::proof::answer::{Form, Question};
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] = &[
+    Offer::generic::<ProveFind>(),
+    Offer::generic::<MakeProvable>(),
+    // Over HTTP, a client gets the answer instead, and checks it itself.
+    Offer::typed(
+        on_collection(
+            "find_verified",
+            "Returns all records of a filter, after verifying that none is left out.",
+        )
+        .needs(Permission::Prove)
+        .writes_once()
+        .grpc(PERFORM),
+    ),
+    Offer::typed(
+        on_collection(
+            "count_verified",
+            "Returns the count and the sum of the records of a filter, verified.",
+        )
+        .needs(Permission::Prove)
+        .writes_once()
+        .grpc(PERFORM),
+    ),
+];
+
+/// Returns a piece of an answer.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProveFind {
+    /// The name of the collection.
+    pub collection: String,
+    /// Equalities on the first fields of a provable index, and at most one range or `$prefix` on the next one; or such a condition
+    /// on `$key`.
+    pub filter: Document,
+    /// Prove all revisions of one key.
+    #[serde(default)]
+    pub history: bool,
+    /// Prove only the count and the sum.
+    #[serde(default)]
+    pub totals: bool,
+    /// The field whose sum the totals must have.
+    #[serde(default)]
+    pub sum: Option<String>,
+    /// Ignore the leaves after this one.
+    #[serde(default)]
+    pub as_of_seq: Option<u64>,
+    /// A checkpoint that the caller already has, as a signed note.
+    #[serde(default)]
+    pub since: Option<String>,
+    /// Use the last statement that witnesses have cosigned, or else the last one, instead of making one.
+    #[serde(default)]
+    pub last: bool,
+    /// The `next_cursor` of the piece before. The other arguments must stay the same.
+    #[serde(default)]
+    pub cursor: Option<String>,
+}
+
+/// A piece of an answer.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct AnswerPiece {
+    /// The next bytes of the answer's file.
+    pub answer: Base64,
+    /// The cursor of the next piece. Null after the last one.
+    pub next_cursor: Option<String>,
+}
+
+impl Answer for AnswerPiece {}
+
+impl ProveFind {
+    /// The question. A sum implies totals.
+    pub fn question(&self) -> Result<Question> {
+        let form = match (self.history, self.totals || self.sum.is_some()) {
+            (true, true) => {
+                return Err(Error::invalid("an answer has a history or totals, but not both"));
+            }
+            (true, false) => Form::History,
+            (false, true) => Form::Totals,
+            (false, false) => Form::Records,
+        };
+        Ok(Question { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
+    }
+}
+
+impl Operation for ProveFind {
+    type Answer = AnswerPiece;
+
+    const FACTS: Facts = on_collection(
+        "prove_find",
+        "Returns an answer, which proves offline that nothing was left out.",
+    )
+    .needs(Permission::Prove)
+    .writes_once()
+    .http("POST /collections/{collection}/answer")
+    .fails(&[Code::PreconditionFailed])
+    .command("prove");
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+        match self.question()?.key() {
+            Some(_) => Ok(()),
+            None => also_needs(
+                guard,
+                Self::FACTS.name,
+                Permission::Read,
+                &self.collection,
+                "the answer to a filter is a query",
+            ),
+        }
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<AnswerPiece> {
+        let request = AnswerRequest {
+            question: self.question()?,
+            sum: self.sum.as_deref(),
+            since: self.since.as_deref(),
+            last: self.last,
+            cursor: self.cursor.as_deref(),
+        };
+        let (bytes, next_cursor) = on.database.prove_find(&self.collection, &request)?;
+        Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
+    }
+}
+
+/// Makes an index provable, and with it the collection.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MakeProvable {
+    /// The name of the collection.
+    pub collection: String,
+    /// The name of the index.
+    pub index: String,
+    /// The field that totals add up.
+    #[serde(default)]
+    pub sum: Option<String>,
+}
+
+impl Operation for MakeProvable {
+    type Answer = IndexInfo;
+
+    const FACTS: Facts =
+        on_collection("make_provable", "Gives an index a map, so that its answers can be proven.")
+            .needs(Permission::Configure)
+            .writes_once()
+            .http("PUT /collections/{collection}/indexes/{index}/provable")
+            .fails(&[Code::NotFound, Code::PreconditionFailed])
+            .command("index");
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn object(&self) -> Option<&str> {
+        Some(&self.index)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<IndexInfo> {
+        let MakeProvable { collection, index, sum } = self;
+        let made = on.database.make_provable(collection, index, sum.as_deref(), on.actor);
+        made.map(IndexInfo::of).map_err(|error| match error.errors() {
+            // The list of errors names an existing record.
+            [_, ..] if !on.may_see_documents(collection) => Error::new(
+                error.code(),
+                format!("a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"),
+            ),
+            _ => error,
+        })
+    }
+}

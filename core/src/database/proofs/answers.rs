@@ -1,0 +1,289 @@
+//! Answers: chooses the statement, its map and the checkpoint, and returns the file page by page. Each page is checked as a client
+//! does before it is returned.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::{Proven, held_size, unsigned_mode};
+use crate::collection::Descriptor;
+use crate::database::Database;
+use crate::disk::fields::Field;
+use crate::error::{Code, Error, Result};
+use crate::limits::PAGE_RECORDS_MAX;
+use crate::maps::{Prover, show};
+use crate::proof::answer::{Bound, Checker, Definition, Form, Head, Kinds, Question};
+use crate::proof::{Checkpoint, LeafKind, root_at};
+use crate::shard::environment::Durability;
+use crate::shard::maps::Stated;
+use crate::shard::state::View;
+use crate::shard::two_phase::Reach;
+
+/// How often a first page is begun again after an erasure or a damaged run.
+const ATTEMPTS_MAX: usize = 8;
+/// Limit of the headers after the statement's end that a head shows.
+const HEADERS_MAX: usize = 16;
+
+/// The request for a piece of an answer.
+#[derive(Clone, Debug)]
+pub struct AnswerRequest<'a> {
+    /// The question.
+    pub question: Question,
+    /// The field that totals must sum up.
+    pub sum: Option<&'a str>,
+    /// A checkpoint of the caller, from which the answer gets a consistency proof.
+    pub since: Option<&'a str>,
+    /// Use a statement that exists.
+    pub last: bool,
+    /// The cursor of the piece before.
+    pub cursor: Option<&'a str>,
+}
+
+/// The bytes of a piece, and the cursor of the next one.
+type Piece = (Vec<u8>, Option<String>);
+
+impl Database {
+    /// Returns the head and the first page of an answer, or the page at a cursor.
+    pub fn prove_find(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Piece> {
+        self.check_open()?;
+        let mut attempts = 0;
+        loop {
+            let view = self.shard.readers().settled_view(name, Reach::Collection)?;
+            request.check(&view.descriptor)?;
+            let made = match request.cursor {
+                Some(cursor) => self.next_piece(&view, request, cursor),
+                None => self.first_piece(&view, request),
+            };
+            let Err(error) = made else { return made };
+            let env = &self.shard.env;
+            if error.code() == Code::Corrupt {
+                env.pool.damages().note(&error);
+            }
+            attempts += 1;
+            if error.code() != Code::Erased && !view.core.discard_run(env, &error)? {
+                return Err(error);
+            }
+            if request.cursor.is_some() || attempts == ATTEMPTS_MAX {
+                return Err(outdated().note(error.detail()));
+            }
+        }
+    }
+
+    fn first_piece(&self, view: &View, request: &AnswerRequest<'_>) -> Result<Piece> {
+        let held = request.since.map(held_size).transpose()?;
+        if let Some(seq) = request.question.as_of_seq.filter(|seq| *seq >= view.end_seq) {
+            return Err(Error::invalid(format!(
+                "as_of_seq is {seq}, but the log ends with leaf {}",
+                view.end_seq - 1
+            )));
+        }
+        let stated = if request.last { self.last_statement(view)? } else { self.statement(view)? };
+        let (view, note) = self.signed_beyond(view, stated.seq)?;
+        let proven = Proven::new(view.clone(), view.core.read(stated.seq)?, note)?;
+        let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
+        let mut head = head(&view, &stated, request, note.signed.size)?;
+        head.checkpoint.clone_from(&note.text);
+        head.since = held.map(|held| self.since(&view, &note.signed, &held)).transpose()?;
+        let (page, cursor) = self.page(&view, &stated, &head, (note.signed.size, None))?;
+        Ok(([head.encode(), page].concat(), cursor))
+    }
+
+    fn next_piece(&self, view: &View, request: &AnswerRequest<'_>, cursor: &str) -> Result<Piece> {
+        let bytes = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
+        let taken: Option<(u64, u64, Vec<u8>, u64)> = Field::take(&mut &bytes[..]);
+        let (statement_seq, size, bytes, seq) =
+            taken.ok_or_else(|| Error::invalid("invalid cursor; use a next_cursor as it is"))?;
+        let stated = view.core.statements()?.into_iter().find(|it| it.seq == statement_seq);
+        let stated = stated
+            .filter(|it| it.seq < size && size <= view.core.ledger.tiles().size())
+            .ok_or_else(outdated)?;
+        self.page(
+            view,
+            &stated,
+            &head(view, &stated, request, size)?,
+            (size, Some(Bound { bytes, seq })),
+        )
+    }
+
+    /// A statement that is complete for `view`.
+    fn statement(&self, view: &View) -> Result<Arc<Stated>> {
+        if let Some(current) = self.shard.current_statement(view)? {
+            return Ok(current);
+        }
+        if self.shard.env.read_only {
+            let detail = "the newest records are in no statement, and a database that was opened read-only cannot make one; \
+                          open it for writing, or ask for the last statement with `last`";
+            return Err(Error::new(Code::ReadOnly, detail));
+        }
+        if self.shard.env.durability == Durability::None {
+            return Err(unsigned_mode());
+        }
+        self.shard.state_maps(view)
+    }
+
+    /// The newest statement that witnesses have cosigned, or else the newest one.
+    fn last_statement(&self, view: &View) -> Result<Arc<Stated>> {
+        let size = self.last_witnessed(&view.descriptor.name)?.map_or(0, |note| note.signed.size);
+        let all = view.core.statements()?;
+        all.iter().rfind(|it| it.seq < size).or(all.last()).cloned().ok_or_else(|| {
+            let detail =
+                "this node has made no statement since the last erasure; ask without `last` first";
+            Error::new(Code::PreconditionFailed, detail)
+        })
+    }
+
+    /// The page at `from`, or the first one, for a checkpoint of `size` leaves.
+    fn page(
+        &self,
+        view: &View,
+        stated: &Stated,
+        head: &Head,
+        (size, from): (u64, Option<Bound>),
+    ) -> Result<Piece> {
+        let (core, ledger) = (&view.core, &view.core.ledger);
+        stated.note_use(&self.shard.env);
+        let root = root_at(&ledger.tiles(), size)?;
+        let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
+        let own = |error: Error| match error.code() {
+            Code::IntegrityViolation => Error::new(
+                Code::Corrupt,
+                format!(
+                    "the files of collection {:?} give an invalid answer; run `blockdb verify`: {}",
+                    view.descriptor.name,
+                    error.detail()
+                ),
+            ),
+            // Only the last statement can end before `as_of_seq`.
+            Code::Unverified => Error::new(
+                Code::PreconditionFailed,
+                "the last statement ends before as_of_seq; ask without `last`",
+            ),
+            _ => error,
+        };
+        let mut checker = Checker::new(head, &checkpoint).map_err(own)?;
+        from.map_or(Ok(()), |from| checker.skip_to(from))?;
+        let prover = Prover {
+            ledger,
+            size,
+            erasures: &core.erasures_for_table(),
+            runs: &stated.runs[head.map as usize],
+            question: &head.question,
+            records_max: PAGE_RECORDS_MAX.min(core.unit_leaves() as usize / 2),
+        };
+        let page = prover.page(checker.rest())?;
+        checker.page(&page).map_err(own)?;
+        let cursor = (!checker.is_complete()).then(|| {
+            let (mut bytes, next) = (Vec::new(), checker.rest().start.clone());
+            (stated.seq, size, next.bytes, next.seq).put(&mut bytes);
+            URL_SAFE_NO_PAD.encode(bytes)
+        });
+        Ok((page.encode(), cursor))
+    }
+}
+
+/// The head for a checkpoint of `size` leaves, without its note.
+fn head(view: &View, stated: &Stated, request: &AnswerRequest<'_>, size: u64) -> Result<Head> {
+    let (core, end) = (&view.core, stated.statement.end);
+    let maps = stated.statement.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
+    let map = request.choose(maps)?.ok_or_else(|| {
+        Error::new(
+            Code::PreconditionFailed,
+            "the last statement has no map for this filter; ask without `last`",
+        )
+    })?;
+    let mut leaves = vec![core.read(end - 1)?];
+    for seq in (end..size).take(HEADERS_MAX) {
+        if seq != stated.seq && core.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+            break;
+        }
+        leaves.push(core.read(seq)?);
+    }
+    if leaves.iter().all(|leaf| leaf.seq != stated.seq) {
+        leaves.push(core.read(stated.seq)?);
+    }
+    let (leaves, path) = show(&core.ledger, leaves.iter(), size)?;
+    Ok(Head {
+        question: request.question.clone(),
+        map: map as u64,
+        checkpoint: String::new(),
+        leaves,
+        path,
+        since: None,
+    })
+}
+
+impl AnswerRequest<'_> {
+    /// The position of the map that answers the question. A map that fits but cannot answer gives the reason as an error.
+    fn choose<'m>(
+        &self,
+        maps: impl Iterator<Item = (&'m Definition, &'m [Kinds])>,
+    ) -> Result<Option<usize>> {
+        let wants_totals = self.question.form == Form::Totals;
+        let fitting = maps.enumerate().filter(|(_, (map, _))| {
+            self.question.fits(map) && (self.sum.is_none() || self.sum == map.sum())
+        });
+        let best = fitting
+            .min_by_key(|(_, (map, _))| (wants_totals && map.sum().is_none(), map.fields().len()));
+        best.map(|(at, (map, kinds))| self.question.window(map, kinds).map(|_| at)).transpose()
+    }
+
+    /// Refuses a question that no map of the collection answers, before a statement is made for it.
+    fn check(&self, descriptor: &Descriptor) -> Result<()> {
+        let (name, filter) = (&descriptor.name, self.question.filter.try_to_object()?);
+        self.question.check()?;
+        if self.sum.is_some() && self.question.form != Form::Totals {
+            return Err(Error::invalid("a sum is a part of totals; ask for these"));
+        }
+        if !descriptor.settings.provable {
+            let detail = format!(
+                "collection {name:?} has no maps, so it cannot prove answers; configure it with provable=true"
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let ended = descriptor.settings.ended_field.as_deref();
+        if let Some(field) =
+            ended.filter(|field| !filter.contains(field) && self.question.key().is_none())
+        {
+            return Err(Error::invalid(format!(
+                "queries of collection {name:?} leave out ended records, but maps have them; make an index provable whose first field \
+                 is {field}, and add {{{field:?}: null}} to the filter"
+            )));
+        }
+        let maps = descriptor.maps()?;
+        if self.choose(maps.iter().map(|map| (map, &[][..])))?.is_some() {
+            return Ok(());
+        }
+        if let Some((operator, _)) =
+            filter.iter().find(|(name, _)| ["$and", "$or", "$nor", "$not"].contains(name))
+        {
+            return Err(Error::invalid(format!(
+                "a filter with {operator} cannot be proven; use equalities, and at most one range"
+            )));
+        }
+        let described = |map: &Definition| {
+            let fields = if map.is_of_keys() {
+                "$key".to_owned()
+            } else {
+                map.fields().collect::<Vec<_>>().join(",")
+            };
+            map.sum().map_or(fields.clone(), |sum| format!("{fields} with the sum of {sum}"))
+        };
+        let needs = match (self.sum, self.question.form) {
+            (Some(sum), _) => format!(" and has the sum of {sum}"),
+            (None, Form::Totals) => " (totals need an index)".to_owned(),
+            (None, _) => String::new(),
+        };
+        let detail = format!(
+            "collection {name:?} has no provable index that begins with the fields of the filter{needs}; its maps are: {}",
+            maps.iter().map(described).collect::<Vec<_>>().join("; ")
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}
+
+fn outdated() -> Error {
+    let detail = "the statement of this answer cannot be used any more: records were erased, the leader has changed, or its cursor \
+                  was not used for a minute; ask again from the beginning";
+    Error::new(Code::PreconditionFailed, detail)
+}

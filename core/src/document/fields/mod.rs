@@ -1,0 +1,12 @@
+//! The values of fields as queries and maps see them: their paths, their readings as amounts and times, and their order. They
+//! are here because a verifier needs them without the engine.
+
+pub(crate) mod decimal;
+pub mod order;
+pub mod path;
+pub mod reached;
+pub mod reading;
+
+pub use path::{FieldPath, Target};
+pub use reached::Reached;
+pub use reading::Reading;

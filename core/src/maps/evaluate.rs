@@ -1,0 +1,95 @@
+//! Evaluates the question of an answer on a ledger, without any map, and compares the results.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crate::document::DocumentRef;
+use crate::error::Result;
+use crate::ledger::{Ledger, Slot, StoredLeaf};
+use crate::proof::answer::{
+    Amount, Answer, Bound, Checker, Claim, Definition, Form, FoundRecord, Totals, key_bound,
+};
+use crate::proof::{Checkpoint, LeafKind};
+
+/// How an answer differs from the ledger.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// The records that it leaves out.
+    pub omitted: Vec<u64>,
+    /// Its records that were replaced.
+    pub replaced: Vec<u64>,
+    /// Its records that were erased since.
+    pub erased: Vec<u64>,
+    /// The totals of the ledger, if the answer has others.
+    pub other_totals: Option<Totals>,
+}
+
+/// A valid answer.
+#[derive(Debug)]
+pub struct Expected {
+    /// Its question and its statement.
+    pub claim: Claim,
+    window: Range<Bound>,
+    records: Vec<FoundRecord>,
+    totals: Option<Totals>,
+}
+
+impl Expected {
+    /// Checks an answer against `checkpoint`, which is that of its head, and which the caller has verified.
+    pub fn of(answer: &Answer, checkpoint: &Checkpoint) -> Result<Expected> {
+        let mut checker = Checker::new(&answer.head, checkpoint)?;
+        let (window, mut records) = (checker.rest().clone(), Vec::new());
+        for page in &answer.pages {
+            records.extend(checker.page(page)?);
+        }
+        Ok(Expected { totals: checker.finish()?, claim: checker.claim, window, records })
+    }
+
+    /// Compares the answer with the documents that `ledger` has now.
+    pub fn compare(&self, ledger: &Ledger, proceed: &dyn Fn() -> Result<()>) -> Result<Comparison> {
+        let (question, definition) = (&self.claim.question, &self.claim.definition);
+        let end = self.claim.statement.end.min(question.as_of_seq.map_or(u64::MAX, |seq| seq + 1));
+        let shown: BTreeSet<u64> = self.records.iter().map(|record| record.leaf.seq).collect();
+        let had_document = self.records.iter().filter(|record| record.content.is_ok());
+        let had_document: BTreeSet<u64> = had_document.map(|record| record.leaf.seq).collect();
+        let (mut matches, mut found) = (BTreeMap::new(), Comparison::default());
+        for leaf in ledger.iter(0, true).take(end as usize) {
+            let leaf = leaf?;
+            if leaf.kind != LeafKind::Record {
+                proceed()?;
+                continue;
+            }
+            if let Some(prev_seq) = leaf.prev_seq.filter(|_| question.form != Form::History) {
+                matches.remove(&prev_seq);
+                found.replaced.extend(shown.get(&prev_seq));
+            }
+            if leaf.is_erased() {
+                found.erased.extend(had_document.get(&leaf.seq));
+            }
+            let inside =
+                entry_of(definition, &leaf).filter(|(place, _)| self.window.contains(place));
+            matches.extend(inside.map(|(_, amount)| (leaf.seq, amount)));
+        }
+        let totals =
+            matches.values().fold(Totals::default(), |all, amount| all.with(*amount, false));
+        match self.totals {
+            Some(stated) => found.other_totals = Some(totals).filter(|own| *own != stated),
+            None => {
+                found.omitted = matches.into_keys().filter(|seq| !shown.contains(seq)).collect()
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The place and the amount of a record. `None` if it is erased, or if the map cannot contain it, which an audit reports.
+fn entry_of(definition: &Definition, leaf: &StoredLeaf) -> Option<(Bound, Amount)> {
+    if definition.is_of_keys() {
+        let bytes = key_bound(std::str::from_utf8(leaf.key.as_deref()?).ok()?).bytes;
+        return Some((Bound { bytes, seq: leaf.seq }, Amount::default()));
+    }
+    let Slot::Live { body, .. } = &leaf.slot else { return None };
+    let (document, mut bytes) = (DocumentRef::from_trusted(body), Vec::new());
+    definition.put_value(document, leaf.actor.as_deref(), &mut bytes).ok()?;
+    Some((Bound { bytes, seq: leaf.seq }, definition.amount(document).ok()?))
+}

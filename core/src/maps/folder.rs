@@ -1,0 +1,138 @@
+//! The folder with the run files of one collection.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::Run;
+use super::reader::Scan;
+use super::run::{name, parse_name};
+use crate::disk::Vfs;
+use crate::disk::found::{found, list_found, remove_found};
+use crate::disk::pool::FilePool;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::ledger::Ledger;
+use crate::proof::root_at;
+
+/// Its name, in the folder of the collection.
+pub const FOLDER: &str = "maps";
+
+/// A folder of runs. It is created with its first file.
+#[derive(Debug)]
+pub struct Folder {
+    pub(super) pool: Arc<FilePool>,
+    pub(super) owner: [u8; 16],
+    dir: PathBuf,
+    next_serial: AtomicU64,
+}
+
+impl Folder {
+    /// The folder `dir`, for the collection `owner`. Accesses no files.
+    pub fn new(pool: Arc<FilePool>, dir: PathBuf, owner: [u8; 16]) -> Folder {
+        Folder { pool, owner, dir, next_serial: AtomicU64::new(0) }
+    }
+
+    /// Its path.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Its file system.
+    pub fn vfs(&self) -> &dyn Vfs {
+        &**self.pool.vfs()
+    }
+
+    /// Creates the folder if it is missing.
+    pub fn create(&self) -> Result<()> {
+        self.vfs().create_dir(&self.dir).during("create folder", &self.dir)
+    }
+
+    pub(super) fn new_path(&self, seqs: &std::ops::Range<u64>, erased: u64) -> PathBuf {
+        self.dir.join(name(seqs, erased, self.next_serial.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// Opens all runs. A file that is deleted meanwhile is left out.
+    fn open_all(&self) -> Result<Vec<Result<Run>>> {
+        let mut runs = Vec::new();
+        for entry in list_found(self.vfs(), &self.dir)? {
+            let Some((seqs, erased, serial)) = parse_name(&entry.name) else { continue };
+            self.next_serial.fetch_max(serial.saturating_add(1), Ordering::Relaxed);
+            runs.push(Run::open(
+                &self.pool,
+                self.owner,
+                &self.dir.join(&entry.name),
+                (seqs, erased),
+            ));
+        }
+        runs.retain(|run| !run.as_ref().is_err_and(Error::is_not_found));
+        Ok(runs)
+    }
+
+    /// Returns the runs that belong to `ledger`. Call this before the first run is built. Damaged files are noted for health reports.
+    /// Runs of other leaves are left out too: a power loss or a recovery has shortened the log since.
+    pub fn load(&self, ledger: &Ledger) -> Result<Vec<Arc<Run>>> {
+        let (tiles, mut runs) = (ledger.tiles(), Vec::new());
+        for run in self.open_all()? {
+            let own = run.and_then(|run| {
+                let end = run.seqs().end;
+                Ok((end <= tiles.size() && root_at(&tiles, end)? == run.footer.log_root)
+                    .then_some(run))
+            });
+            match own {
+                Ok(run) => runs.extend(run.map(Arc::new)),
+                Err(error) if error.code() == Code::Corrupt => self.pool.damages().note(&error),
+                // The root of a short run can need leaves in an archive that is away.
+                Err(error) if matches!(error.code(), Code::Unsupported | Code::Unavailable) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Reads each byte of each run, and returns the errors. `proceed` ends this with an error.
+    pub fn check(&self, proceed: &dyn Fn() -> Result<()>) -> Result<Vec<Error>> {
+        let mut errors = Vec::new();
+        for run in self.open_all()? {
+            proceed()?;
+            let checked = run.and_then(|run| {
+                let mut scan = Scan::new(&run)?;
+                while scan.advance()? {}
+                scan.check_rest()
+            });
+            errors.extend(checked.err().filter(|error| !error.is_not_found()));
+        }
+        Ok(errors)
+    }
+
+    /// Deletes a file of this folder.
+    pub fn remove(&self, path: &Path) -> Result<()> {
+        self.pool.forget(path);
+        remove_found(self.vfs(), path)?;
+        self.pool.damages().repaired(|file| file == path);
+        Ok(())
+    }
+
+    /// Deletes all runs except `kept`, and unfinished ones. No run may be built meanwhile.
+    pub fn keep_only(&self, kept: &[Arc<Run>]) -> Result<()> {
+        for entry in list_found(self.vfs(), &self.dir)? {
+            let path = self.dir.join(&entry.name);
+            let is_run = entry.name.ends_with(".run") || entry.name.ends_with(".run.tmp");
+            if is_run && kept.iter().all(|run| run.path != path) {
+                self.remove(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all files, durably.
+    pub fn clear(&self) -> Result<()> {
+        let entries = list_found(self.vfs(), &self.dir)?;
+        entries.iter().try_for_each(|entry| self.remove(&self.dir.join(&entry.name)))?;
+        self.sync()
+    }
+
+    /// Makes new names and deletions durable.
+    pub fn sync(&self) -> Result<()> {
+        found(self.vfs().sync_dir(&self.dir)).map(drop).during("sync folder", &self.dir)
+    }
+}

@@ -1,0 +1,289 @@
+//! Makes the pages of an answer from the runs of a map. A neighbour is cut as early as its proof allows.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::Run;
+use super::reader::{Node, Reader};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::ledger::{Ledger, Slot, StoredLeaf};
+use crate::proof::answer::hashes::{self, hash, secret_of};
+use crate::proof::answer::{
+    Bound, Content, Entry, Form, Page, Question, Running, ShownEntry, ShownLeaf, ShownRun, after,
+    results,
+};
+use crate::proof::multi::multi_path;
+use crate::proof::{Erasure, Erasures, Hash, Opening, Positions};
+
+/// A page ends after the record with which it reaches this size.
+const PAGE_BYTES: usize = 2 << 20;
+/// The bytes of an entry without its value, and of a leaf with its share of the path but without its body.
+const ENTRY_BYTES: usize = 80;
+const LEAF_BYTES: usize = 800;
+
+/// Answers one question from one statement.
+pub struct Prover<'a> {
+    /// The log.
+    pub ledger: &'a Ledger,
+    /// The size of the answer's checkpoint.
+    pub size: u64,
+    /// The erasures of the log.
+    pub erasures: &'a Erasures,
+    /// The runs of the map. There is at least one.
+    pub runs: &'a [Arc<Run>],
+    /// The question.
+    pub question: &'a Question,
+    /// Limit of the records of a page. A key with more revisions gets a page of its own, which skips them.
+    pub records_max: usize,
+}
+
+/// The leaves of a page.
+#[derive(Default)]
+struct Leaves {
+    all: BTreeMap<u64, StoredLeaf>,
+    records: usize,
+    bytes: usize,
+    /// The records that the erasures among them name.
+    explained: Positions,
+}
+
+/// An entry in its page.
+struct Held(Rc<Node>, usize);
+
+impl Held {
+    fn entry(&self) -> Entry<'_> {
+        self.0.entries.get(self.1).0
+    }
+}
+
+/// The entries of all runs in a window, in order.
+struct Merged<'a> {
+    readers: &'a [Reader<'a>],
+    /// The positions that are left in each run.
+    left: Vec<Range<u64>>,
+}
+
+impl<'a> Merged<'a> {
+    fn new(readers: &'a [Reader<'a>], window: &Range<Bound>) -> Result<Self> {
+        let left =
+            readers.iter().map(|reader| Ok(reader.rank(&window.start)?..reader.rank(&window.end)?));
+        Ok(Merged { readers, left: left.collect::<Result<_>>()? })
+    }
+
+    fn next(&mut self) -> Result<Option<Held>> {
+        let mut least: Option<(usize, Held)> = None;
+        for (at, left) in self.left.iter().enumerate().filter(|(_, left)| !left.is_empty()) {
+            let (page, place) = self.readers[at].entry(left.start)?;
+            let held = Held(page, place);
+            if least.as_ref().is_none_or(|(_, least)| held.entry() < least.entry()) {
+                least = Some((at, held));
+            }
+        }
+        Ok(least.map(|(at, held)| {
+            self.left[at].start += 1;
+            held
+        }))
+    }
+}
+
+impl Prover<'_> {
+    /// The first page of the window `rest`. Fails with `erased` if one of its records was erased after the checkpoint.
+    pub fn page(&self, rest: &Range<Bound>) -> Result<Page> {
+        let readers: Vec<Reader<'_>> = self.runs.iter().map(|run| Reader::new(run)).collect();
+        let mut leaves = Leaves::default();
+        let window = match self.question.form {
+            Form::Totals => rest.clone(),
+            _ => self.fill(&readers, rest, &mut leaves)?,
+        };
+        let runs =
+            readers.iter().map(|reader| self.show_run(reader, &window)).collect::<Result<_>>()?;
+        let (leaves, path) = show(self.ledger, leaves.all.values(), self.size)?;
+        Ok(Page { from: window.start, to: window.end, runs, leaves, path })
+    }
+
+    /// Reads records until the page is full. Returns its window.
+    fn fill(
+        &self,
+        readers: &[Reader<'_>],
+        rest: &Range<Bound>,
+        leaves: &mut Leaves,
+    ) -> Result<Range<Bound>> {
+        let definition = &self.runs[0].footer.definition;
+        let wants_newest = definition.is_of_keys() && self.question.form == Form::Records;
+        if wants_newest && self.question.key().is_some() {
+            return self.fill_newest(readers, &rest.start.bytes, leaves);
+        }
+        // The entries between two such bounds stay on one page.
+        let bound_of = |it: Entry<'_>| Bound {
+            bytes: it.value.to_vec(),
+            seq: if wants_newest { 0 } else { it.seq },
+        };
+        let mut merged = Merged::new(readers, rest)?;
+        let mut next = merged.next()?;
+        while let Some(bound) = next.as_ref().map(|held| bound_of(held.entry())) {
+            if leaves.records >= self.records_max || leaves.bytes >= PAGE_BYTES {
+                return Ok(rest.start.clone()..bound);
+            }
+            let mut group = Vec::new();
+            while let Some(held) = next.take_if(|held| bound_of(held.entry()) == bound) {
+                if wants_newest && group.len() == self.records_max {
+                    return match bound == rest.start {
+                        true => self.fill_newest(readers, &bound.bytes, leaves),
+                        false => Ok(rest.start.clone()..bound),
+                    };
+                }
+                leaves.bytes += ENTRY_BYTES + bound.bytes.len();
+                group.push(held);
+                next = merged.next()?;
+            }
+            let entries: Vec<Entry<'_>> = group.iter().map(Held::entry).collect();
+            results(self.question, definition, &entries)?
+                .iter()
+                .try_for_each(|it| self.add_record(it.seq, leaves))?;
+        }
+        Ok(rest.clone())
+    }
+
+    /// Reads the newest revision of the key with the value `key`. Returns the window that has only this one.
+    fn fill_newest(
+        &self,
+        readers: &[Reader<'_>],
+        key: &[u8],
+        leaves: &mut Leaves,
+    ) -> Result<Range<Bound>> {
+        let until = |seq: u64| Bound { bytes: key.to_vec(), seq: seq + 1 };
+        let to = self.question.as_of_seq.map_or_else(|| after(key), until);
+        for reader in readers.iter().rev() {
+            let (page, at) = reader.entry(reader.rank(&to)?.saturating_sub(1))?;
+            let (entry, _) = page.entries.get(at);
+            if entry.value == key {
+                self.add_record(entry.seq, leaves)?;
+                return Ok(Bound { bytes: key.to_vec(), seq: entry.seq }..to);
+            }
+        }
+        Ok(Bound::before(key.to_vec())..to)
+    }
+
+    /// Adds the record at `seq`. If it is erased, also adds the leaf that says so.
+    fn add_record(&self, seq: u64, leaves: &mut Leaves) -> Result<()> {
+        let record = self.read(seq)?;
+        let mut about = self.erasures.leaves_about(seq).filter(|leaf| *leaf < self.size);
+        while record.is_erased() && !leaves.explained.contains(seq) {
+            let can_be_shown = self.runs[0].footer.definition.is_of_keys() && record.key.is_some();
+            let Some(erasure_seq) = about.next().filter(|_| can_be_shown) else {
+                return Err(Error::new(
+                    Code::Erased,
+                    format!("the record of leaf {seq} was erased a moment ago"),
+                ));
+            };
+            let leaf = self.read(erasure_seq)?;
+            let body = Document::from_trusted(leaf.body().unwrap_or_default());
+            let positions = Erasure::from_document(&body, erasure_seq)?.positions;
+            if positions.contains(seq) {
+                leaves.explained.add(&positions);
+                leaves.add(leaf);
+            }
+        }
+        leaves.records += 1;
+        leaves.add(record);
+        Ok(())
+    }
+
+    fn read(&self, seq: u64) -> Result<StoredLeaf> {
+        self.ledger
+            .read(seq)?
+            .ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {seq}")))
+    }
+
+    fn show_run(&self, reader: &Reader<'_>, window: &Range<Bound>) -> Result<ShownRun> {
+        let (footer, form) = (&reader.run.footer, self.question.form);
+        let (first, end) = (reader.rank(&window.start)?, reader.rank(&window.end)?);
+        let (below, inside) = (first.saturating_sub(1), end.saturating_sub(first));
+        let positions: Vec<u64> = ShownRun::positions(below, inside, form).collect();
+        let mut entries = Vec::with_capacity(positions.len());
+        for position in positions.iter().copied() {
+            let (page, at) = reader.entry(position)?;
+            let (Entry { value, seq, by }, facts) = page.entries.get(at);
+            let blind = facts.blind.unwrap_or_else(|| {
+                secret_of(&hash(&hashes::blind(&footer.key, &[0; 16], seq, by)))
+            });
+            let cut = match position {
+                _ if position < first => bytes_below(value, &window.start),
+                _ if position >= end => bytes_from(value, &window.end),
+                _ if form != Form::Totals => None,
+                _ => bytes_from(value, &window.start)
+                    .zip(bytes_below(value, &window.end))
+                    .map(|(a, b)| a.max(b)),
+            };
+            let content = match cut.map(|length| value.split_at(length)) {
+                Some((bytes, rest)) => {
+                    let rest = hashes::chain(rest, hash(&hashes::chain_end(&blind, seq, by)));
+                    Content::Cut { bytes: bytes.to_vec(), rest }
+                }
+                None => Content::Whole { value: value.to_vec(), seq, by, blind },
+            };
+            let running = match footer.masks() {
+                None => Running::Absent,
+                Some(masks)
+                    if form == Form::Totals
+                        && inside > 0
+                        && [below, end - 1].contains(&position) =>
+                {
+                    Running::Open(secret_of(&hash(&masks.mask(position))), page.counted.totals[at])
+                }
+                Some(_) => Running::Hidden(page.counted.hidden[at]),
+            };
+            entries.push(ShownEntry { content, running });
+        }
+        let path = multi_path(reader, &positions, footer.count)?;
+        Ok(ShownRun { count: footer.count, below, inside, entries, path })
+    }
+}
+
+impl Leaves {
+    fn add(&mut self, leaf: StoredLeaf) {
+        let texts = leaf.key.as_ref().map_or(0, |key| key.len())
+            + leaf.actor.as_ref().map_or(0, String::len);
+        self.bytes +=
+            LEAF_BYTES + texts + if leaf.is_erased() { 0 } else { leaf.body_len as usize };
+        self.all.insert(leaf.seq, leaf);
+    }
+}
+
+/// The number of bytes that show that `value` is below `bound`. `None` if only its position does.
+fn bytes_below(value: &[u8], bound: &Bound) -> Option<usize> {
+    value.iter().zip(&bound.bytes).position(|(own, other)| own != other).map(|at| at + 1)
+}
+
+/// The number of bytes that show that `value` is at or above `bound`. `None` if its position is needed.
+fn bytes_from(value: &[u8], bound: &Bound) -> Option<usize> {
+    bytes_below(value, bound).or((bound.seq == 0).then_some(bound.bytes.len().min(value.len())))
+}
+
+/// The `leaves`, which ascend, as an answer has them, and their proof in the tree of `size` leaves.
+pub fn show<'l>(
+    ledger: &Ledger,
+    leaves: impl Iterator<Item = &'l StoredLeaf>,
+    size: u64,
+) -> Result<(Vec<ShownLeaf>, Vec<Hash>)> {
+    let (mut shown, mut positions) = (Vec::new(), Vec::new());
+    for stored in leaves {
+        let mut leaf = Vec::new();
+        stored.encode(ledger.collection(), &mut leaf)?;
+        let opening = match (&stored.slot, stored.body()) {
+            (Slot::Live { salt, .. }, Some(body)) => {
+                Some(Opening { salt: *salt, body: body.into() })
+            }
+            _ => None,
+        };
+        shown.push(ShownLeaf { leaf, opening });
+        positions.push(stored.seq);
+    }
+    match positions.is_empty() {
+        true => Ok((shown, Vec::new())),
+        false => Ok((shown, multi_path(&ledger.tiles().path(), &positions, size)?)),
+    }
+}

@@ -1,0 +1,72 @@
+//! The signed word of an auditor that a statement is right. It names the statement's leaf and the root of the leaves that it
+//! covers. So it holds in each log that has both, and in no other one.
+
+use std::fmt;
+
+use crate::error::{Code, Error, Result};
+use crate::proof::keys::{expect_kind, sign_statement};
+use crate::proof::text::to_base64;
+use crate::proof::{Hash, KeyKind, Note, Signer, VerifierKey};
+
+/// A statement whose maps were built again from the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Audited {
+    /// The position of the statement.
+    pub seq: u64,
+    /// The hash of its leaf.
+    pub leaf_hash: Hash,
+    /// The number of leaves that it covers.
+    pub end: u64,
+    /// Their root.
+    pub root: Hash,
+}
+
+impl Audited {
+    /// The signed note.
+    pub fn sign(&self, signer: &dyn Signer) -> Result<String> {
+        Ok(sign_statement(&self.to_string(), &[signer])?.to_string())
+    }
+}
+
+impl fmt::Display for Audited {
+    /// The text that is signed. Its second line is not a number, so it cannot pass for a checkpoint.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "blockdb/audit/v1\nstatement {} {}", self.seq, to_base64(&self.leaf_hash))?;
+        writeln!(f, "log {} {}", self.end, to_base64(&self.root))
+    }
+}
+
+/// An auditor who must have signed the statement of an answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Auditor<'a> {
+    /// The line with the auditor's public key.
+    pub key: &'a str,
+    /// The signed notes of the auditor, one after the other.
+    pub audits: &'a str,
+}
+
+impl Auditor<'_> {
+    /// Returns the name of the auditor. Fails with `unverified` if no note about this statement has the signature.
+    pub(super) fn require(&self, audited: &Audited) -> Result<String> {
+        let key = VerifierKey::parse(self.key.trim_start_matches('\u{FEFF}').trim());
+        let key =
+            key.map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
+        expect_kind(&key, KeyKind::Log)?;
+        let (text, audits) = (format!("{audited}\n"), self.audits.replace("\r\n", "\n"));
+        for rest in audits.split(&text).skip(1) {
+            let note = Note::parse(&format!("{text}{}\n", rest.lines().next().unwrap_or_default()));
+            // A crash of the auditor can leave half a line. It is followed by a whole note.
+            let signers = note.and_then(|note| note.signers(std::slice::from_ref(&key)));
+            if signers.is_ok_and(|signers| !signers.is_empty()) {
+                return Ok(key.name().to_owned());
+            }
+        }
+        let detail = format!(
+            "the answer is valid, but {} has not signed its statement, leaf {}, in these audits; get them again after the \
+             monitor's next round; if it is still missing, the monitor could not check it or has raised an alarm",
+            key.name(),
+            audited.seq
+        );
+        Err(Error::new(Code::Unverified, detail))
+    }
+}

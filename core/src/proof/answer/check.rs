@@ -1,0 +1,372 @@
+//! Checks an answer, using only the keys that the caller configured. [`Checker`] takes it page by page, so that a client need not
+//! keep all of a long one.
+
+use std::ops::Range;
+
+use super::page::{Log, check_runs, value_of};
+use super::{
+    Audited, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head, Page, Pieces, Question,
+    StatedMap, Statement, Totals, after, is_answer, key_bound, results,
+};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::proof::check::{check_origin, check_since, check_witnesses, collection_of, in_part};
+use crate::proof::{
+    CheckOptions, Checkpoint, Cosigner, LeafKind, Note, Progress, Replacement, Verdict,
+    VerifiedCheckpoint, VerifierKeys, hash_leaf, violation,
+};
+use crate::text::refuse_file_name;
+
+/// Limit of the headers after the statement's end that a head shows.
+const HEADERS_MAX: usize = 16;
+
+/// Requirements of the caller in addition to a valid answer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AnswerOptions<'a> {
+    /// Those for the checkpoint. With `since`, the answer must be complete for all of its leaves. With `key`, it must be about
+    /// this key.
+    pub log: CheckOptions<'a>,
+    /// The expected filter.
+    pub filter: Option<&'a Document>,
+    /// The expected form. If only a filter or a key is given, the answer can have any.
+    pub form: Option<Form>,
+    /// The expected place in the log. If a filter or a key is given without it, the answer must have none.
+    pub as_of_seq: Option<u64>,
+    /// The field that must be summed up.
+    pub sum: Option<&'a str>,
+    /// An auditor who must have signed the statement.
+    pub auditor: Option<Auditor<'a>>,
+    /// A checked receipt. If its record belongs into the answer, the answer must have its entry.
+    pub expect: Option<&'a Verdict>,
+}
+
+/// What the head of an answer proves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The question. Compare it with yours.
+    pub question: Question,
+    /// The map that answers it.
+    pub definition: Definition,
+    /// The statement. The answer is complete for the leaves before its `end`.
+    pub statement: Audited,
+    /// The time of the last of these leaves, in microseconds since 1970.
+    pub time_us: i64,
+    /// The leaves from the statement's end up to this position contain no record and no erasure.
+    pub covered: u64,
+    /// The number of erased records of the collection. Index maps and maps of personal keys leave them out.
+    pub erased: u64,
+}
+
+/// The facts that an answer proves, if its statement is right.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AnswerVerdict {
+    /// The question, and up to where the answer is complete.
+    pub claim: Claim,
+    /// The collection, which is the last part of the origin. Compare it with the requested one.
+    pub collection: String,
+    /// The checkpoint.
+    pub checkpoint: Checkpoint,
+    /// The configured witnesses that cosigned it.
+    pub witnesses: Vec<Cosigner>,
+    /// Its relation to the checkpoint in [`CheckOptions::since`].
+    pub since: Option<Progress>,
+    /// How the log began, if it is not the first one of its name.
+    pub replaces: Option<Replacement>,
+    /// The name of the auditor who has signed the statement. Without one, completeness is the operator's signed word.
+    pub auditor: Option<String>,
+    /// The records, in the order of the map.
+    pub records: Vec<FoundRecord>,
+    /// Count and sum, if the answer has this form.
+    pub totals: Option<Totals>,
+}
+
+/// Checks an answer with the keys that the caller trusts.
+///
+/// Errors: `integrity_violation` names the part that failed. `unverified` means that `keys` is empty, or that only something is
+/// missing: the last pages, signatures of witnesses or of the auditor, or leaves of the caller's checkpoint.
+pub fn check_answer(
+    answer: &[u8],
+    keys: &VerifierKeys,
+    options: AnswerOptions<'_>,
+) -> Result<AnswerVerdict> {
+    if !is_answer(answer) {
+        refuse_file_name("the answer", answer)?;
+        return Err(Error::invalid(
+            "this is not an answer; `prove_find` makes answers, and `check` takes receipts",
+        ));
+    }
+    let mut pieces = Pieces(answer);
+    let head = pieces.head()?;
+    let in_checkpoint = |error| in_part("checkpoint", error);
+    let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
+    let checkpoint = verified.checkpoint();
+    check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
+    let mut checker = Checker::new(&head, checkpoint)?;
+    options.compare(&checker.claim)?;
+    let replaces = Replacement::of(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
+    let since = check_since(options.log, head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
+    let since = since.map_err(|error| in_part("since", error))?;
+    options.expect.into_iter().try_for_each(|receipt| checker.expect(receipt))?;
+    let mut records = Vec::new();
+    for page in pieces {
+        records.extend(checker.page(&page?)?);
+    }
+    let totals = checker.finish()?;
+    if let Some(held) = options.log.since {
+        checker.claim.require(Checkpoint::parse_text(Note::parse(held)?.text())?.size)?;
+    }
+    check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
+    Ok(AnswerVerdict {
+        auditor: options
+            .auditor
+            .map(|auditor| auditor.require(&checker.claim.statement))
+            .transpose()?,
+        claim: checker.claim,
+        collection: collection_of(&checkpoint.origin).to_owned(),
+        checkpoint: checkpoint.clone(),
+        witnesses: verified.witnesses().to_vec(),
+        since,
+        replaces,
+        records,
+        totals,
+    })
+}
+
+impl AnswerOptions<'_> {
+    /// Refuses the answer to another question.
+    pub fn compare(&self, claim: &Claim) -> Result<()> {
+        let Question { filter, form, as_of_seq } = &claim.question;
+        let is_named = self.filter.is_some() || self.log.key.is_some() || self.as_of_seq.is_some();
+        let other = if self.filter.is_some_and(|expected| expected != filter)
+            || self.log.key.is_some_and(|key| claim.question.key().as_deref() != Some(key))
+        {
+            format!("the filter {filter}")
+        } else if self.form.is_some_and(|expected| expected != *form) {
+            format!("the form {}", form.as_str())
+        } else if is_named && self.as_of_seq != *as_of_seq {
+            as_of_seq.map_or("no as_of_seq".to_owned(), |seq| format!("as_of_seq {seq}"))
+        } else if self.sum.is_some()
+            && (*form != Form::Totals || self.sum != claim.definition.sum())
+        {
+            let sum = claim.definition.sum().filter(|_| *form == Form::Totals);
+            sum.map_or("no sum".to_owned(), |field| format!("the sum of {field}"))
+        } else {
+            return Ok(());
+        };
+        Err(violation(format!("it answers another question than the expected one: it has {other}")))
+    }
+}
+
+impl Claim {
+    /// Fails with `unverified` unless the answer is complete for the first `size` leaves.
+    pub fn require(&self, size: u64) -> Result<()> {
+        if self.covered >= size {
+            return Ok(());
+        }
+        let detail = format!(
+            "the answer is complete only for {} leaves, and you need it for {size}; request a new one",
+            self.covered
+        );
+        Err(Error::new(Code::Unverified, detail))
+    }
+}
+
+/// The check of an answer whose head is valid. It verifies no signatures.
+#[derive(Debug)]
+pub struct Checker {
+    /// What the head proves.
+    pub claim: Claim,
+    log: Log,
+    collection: [u8; 16],
+    map: StatedMap,
+    /// The part of the question's window that no page has shown yet.
+    rest: Range<Bound>,
+    totals: Totals,
+    /// The entry of a receipt, and whether an erasure would have removed it.
+    expected: Option<(Bound, bool)>,
+    lacks_expected: bool,
+}
+
+impl Checker {
+    /// Checks the head against `checkpoint`, which the caller has verified.
+    pub fn new(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
+        Checker::of_head(head, checkpoint).map_err(|error| in_part("head", error))
+    }
+
+    fn of_head(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
+        let log = Log { size: checkpoint.size, root: checkpoint.root };
+        if head.leaves.len() > HEADERS_MAX + 2 {
+            return Err(violation("it has too many leaves"));
+        }
+        let (leaves, root) = log.check(&head.leaves, &head.path)?;
+        let mut others = leaves
+            .iter()
+            .zip(&head.leaves)
+            .filter(|(leaf, shown)| leaf.kind != LeafKind::BlockHeader || shown.opening.is_some());
+        let (Some((leaf, shown)), None) = (others.next(), others.next()) else {
+            return Err(violation("its leaves are not one statement and headers of blocks"));
+        };
+        let body = shown.opening.as_ref().map(|opening| opening.body.clone()).unwrap_or_default();
+        let statement = Statement::of_leaf(leaf.kind, leaf.seq, &body.into())?;
+        let Some(Statement { end, erased, maps }) = statement else {
+            return Err(violation(format!("leaf {} is not a statement", leaf.seq)));
+        };
+        if leaves[0].seq + 1 != end {
+            return Err(violation(format!(
+                "its first leaf is not the header of a block that ends at {end}"
+            )));
+        }
+        let covered = end
+            + leaves[1..].iter().zip(end..).take_while(|(it, seq)| it.seq == *seq).count() as u64;
+        if leaves.iter().any(|other| other.seq >= covered && other.seq != leaf.seq) {
+            return Err(violation("it has an unused header"));
+        }
+        let map = usize::try_from(head.map).ok().and_then(|at| maps.into_iter().nth(at));
+        let map = map.ok_or_else(|| violation("the statement does not have its map"))?;
+        let rest = head.question.window(&map.definition, &map.kinds)?;
+        let claim = Claim {
+            question: head.question.clone(),
+            definition: map.definition.clone(),
+            statement: Audited { seq: leaf.seq, leaf_hash: hash_leaf(&shown.leaf), end, root },
+            time_us: leaves[0].time_us,
+            covered,
+            erased,
+        };
+        claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
+        let (collection, totals) = (leaf.collection, Totals::default());
+        Ok(Checker {
+            claim,
+            log,
+            collection,
+            map,
+            rest,
+            totals,
+            expected: None,
+            lacks_expected: false,
+        })
+    }
+
+    /// The part of the question's window that no page has shown yet.
+    pub fn rest(&self) -> &Range<Bound> {
+        &self.rest
+    }
+
+    /// Leaves out the pages before `from`, for a server that checks one of its own. Fails if `from` is outside the window.
+    pub fn skip_to(&mut self, from: Bound) -> Result<()> {
+        if !self.rest.contains(&from) {
+            return Err(Error::invalid("the cursor belongs to another question"));
+        }
+        self.rest.start = from;
+        Ok(())
+    }
+
+    fn expect(&mut self, receipt: &Verdict) -> Result<()> {
+        let (leaf, definition) = (&receipt.leaf, &self.map.definition);
+        let is_erasable = !definition.is_of_keys() || leaf.key.is_none();
+        let why = if leaf.collection != self.collection {
+            "it is of another collection"
+        } else if self.claim.question.form == Form::Totals {
+            "totals show no records"
+        } else if is_erasable && receipt.body.is_none() {
+            "it has no document"
+        } else {
+            let body = receipt.body.clone().map(|body| Document::from_canonical(body.into()));
+            let value = value_of(
+                definition,
+                &receipt.key,
+                body.transpose()?.as_ref(),
+                leaf.actor.as_deref(),
+            );
+            // A record that the map cannot contain was erased before, or the audit reports it.
+            let value = value.ok().filter(|_| leaf.seq < self.claim.statement.end);
+            self.expected = value.map(|bytes| (Bound { bytes, seq: leaf.seq }, is_erasable));
+            return Ok(());
+        };
+        Err(Error::invalid(format!("the receipt cannot be compared with this answer: {why}")))
+    }
+
+    /// Checks the next page, and returns its records.
+    pub fn page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
+        self.next_page(page).map_err(|error| in_part("page", error))
+    }
+
+    fn next_page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
+        let (question, definition) = (&self.claim.question, &self.map.definition);
+        let (entries, totals) = check_runs(page, &self.map, question.form)?;
+        let next = self.continues(page, &entries)?;
+        let wanted = results(question, definition, &entries)?;
+        let records = self.log.records(page, &wanted, (definition, self.collection))?;
+        if let Some((place, _)) = &self.expected {
+            // Older revisions of a key may be skipped, but a newer one must not.
+            let entry = Entry { value: &place.bytes, seq: place.seq, by: 0 };
+            self.lacks_expected |=
+                (&page.from..&page.to).contains(&place) && entries.binary_search(&entry).is_err();
+        }
+        (self.rest.start, self.totals) = (next, totals);
+        Ok(records)
+    }
+
+    /// Checks that a page begins where the last one has ended. Returns where the next one must begin.
+    fn continues(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
+        let (Page { from, to, .. }, Range { start, end }) = (page, &self.rest);
+        let Question { form, as_of_seq, .. } = &self.claim.question;
+        let wants_newest = *form == Form::Records && self.map.definition.is_of_keys();
+        // So the proof of the newest revision does not grow with the history.
+        let skips_older = wants_newest
+            && (&from.bytes, 0) == (&start.bytes, start.seq)
+            && from.seq <= as_of_seq.unwrap_or(u64::MAX)
+            && entries
+                .first()
+                .is_some_and(|first| (first.value, first.seq) == (&from.bytes[..], from.seq));
+        if from != start && !skips_older || from >= to || to > end {
+            return Err(violation("its bounds do not continue the window of the question"));
+        }
+        if *form == Form::Totals && to != end {
+            return Err(violation("totals have only one page"));
+        }
+        if !wants_newest || to.seq == 0 {
+            return Ok(to.clone());
+        }
+        // No other key begins with the value of a whole key.
+        let is_whole_key = to.bytes.last() == key_bound("").bytes.last();
+        match is_whole_key && *as_of_seq == Some(to.seq - 1) {
+            true => Ok(after(&to.bytes)),
+            false => Err(violation("it ends between the revisions of a key")),
+        }
+    }
+
+    /// Whether the last page was checked.
+    pub fn is_complete(&self) -> bool {
+        self.rest.start >= self.rest.end
+    }
+
+    /// Fails if pages are missing. Returns the totals, if the answer has this form.
+    pub fn finish(&self) -> Result<Option<Totals>> {
+        if let Some((Bound { seq, .. }, is_erasable)) =
+            self.expected.as_ref().filter(|_| self.lacks_expected)
+        {
+            let found = format!(
+                "the record of the receipt, leaf {seq}, belongs into the answer and is missing"
+            );
+            return Err(match *is_erasable && self.claim.erased > 0 {
+                true => Error::new(
+                    Code::Unverified,
+                    format!("{found}; it can be among the {} erased ones", self.claim.erased),
+                ),
+                false => violation(format!(
+                    "{found}; keep both files, which prove that the operator has signed a false statement"
+                )),
+            });
+        }
+        if !self.is_complete() {
+            return Err(Error::new(
+                Code::Unverified,
+                "the last pages of the answer are missing; request it again",
+            ));
+        }
+        if self.totals.count > self.claim.statement.end {
+            return Err(violation("the totals count more records than the log has"));
+        }
+        Ok((self.claim.question.form == Form::Totals).then_some(self.totals))
+    }
+}

@@ -1,0 +1,376 @@
+//! The file of an answer: a mark, a head and pages, as a sequence of CBOR items. Reading checks only the form, but accepts no
+//! other bytes than writing gives.
+
+use std::convert::Infallible;
+
+use minicbor::data::Type;
+use minicbor::decode::Error as Malformed;
+use minicbor::{Decoder, Encoder};
+
+use super::hashes::Secret;
+use super::{Bound, Form, Question, Sum, Totals};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::proof::leaf::{Decoded, fixed};
+use crate::proof::{ConsistencyProof, Hash, Opening, violation};
+
+/// The first bytes of an answer: the text `blockdb/answer@1`.
+pub const ANSWER_MARK: &[u8] = b"\x70blockdb/answer@1";
+
+type Out = Encoder<Vec<u8>>;
+type Written = Result<(), minicbor::encode::Error<Infallible>>;
+
+/// Whether a file begins like an answer of any version.
+pub fn is_answer(bytes: &[u8]) -> bool {
+    bytes.get(1..).is_some_and(|rest| rest.starts_with(b"blockdb/answer@"))
+}
+
+/// A whole answer. Nothing in it is verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The head.
+    pub head: Head,
+    /// The pages.
+    pub pages: Vec<Page>,
+}
+
+/// The question, and the proof of the statement that answers it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    /// The question.
+    pub question: Question,
+    /// The position of the map in the statement.
+    pub map: u64,
+    /// The signed checkpoint.
+    pub checkpoint: String,
+    /// The last leaf that the statement covers, the statement, and headers of later blocks.
+    pub leaves: Vec<ShownLeaf>,
+    /// Their proof.
+    pub path: Vec<Hash>,
+    /// The consistency proof from a checkpoint that the client held.
+    pub since: Option<ConsistencyProof>,
+}
+
+/// The entries between two bounds, and their records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The lower bound.
+    pub from: Bound,
+    /// The upper bound.
+    pub to: Bound,
+    /// A part of each run.
+    pub runs: Vec<ShownRun>,
+    /// Records and erasures, in the order of the log.
+    pub leaves: Vec<ShownLeaf>,
+    /// Their proof.
+    pub path: Vec<Hash>,
+}
+
+/// A leaf of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownLeaf {
+    /// The encoded leaf.
+    pub leaf: Vec<u8>,
+    /// Its salt and body.
+    pub opening: Option<Opening>,
+}
+
+/// The part of a run between the bounds of a page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownRun {
+    /// The number of entries of the run.
+    pub count: u64,
+    /// The position of the lower neighbour.
+    pub below: u64,
+    /// The number of entries between the bounds.
+    pub inside: u64,
+    /// These and both neighbours. Totals leave out those between the first and the last one inside.
+    pub entries: Vec<ShownEntry>,
+    /// Their proof.
+    pub path: Vec<Hash>,
+}
+
+/// An entry of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownEntry {
+    /// All of it, or its beginning.
+    pub content: Content,
+    /// The totals of the run up to and with this entry.
+    pub running: Running,
+}
+
+/// What is shown of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// All of it.
+    Whole {
+        /// The encoded key or values.
+        value: Vec<u8>,
+        /// The position of the record.
+        seq: u64,
+        /// For an ending, the position of the next revision. Otherwise 0.
+        by: u64,
+        /// The secret at the end of its chain.
+        blind: Secret,
+    },
+    /// The beginning of its value.
+    Cut {
+        /// The first bytes.
+        bytes: Vec<u8>,
+        /// The hash of the chain after them.
+        rest: Hash,
+    },
+}
+
+/// What is shown of running totals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Running {
+    /// The map of the keys has none.
+    Absent,
+    /// Their hash.
+    Hidden(Hash),
+    /// They, and their mask.
+    Open(Secret, Totals),
+}
+
+impl ShownRun {
+    /// The positions of the entries that an answer of this form shows. The numbers must not overflow.
+    pub fn positions(below: u64, inside: u64, form: Form) -> impl Iterator<Item = u64> {
+        let (first, last) = (below + 1, below + inside);
+        let skipped =
+            if form == Form::Totals && inside > 2 { first + 1..last } else { first..first };
+        (below..skipped.start).chain(skipped.end..last + 2)
+    }
+}
+
+impl Answer {
+    /// The file.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.head.encode();
+        self.pages.iter().for_each(|page| bytes.extend(page.encode()));
+        bytes
+    }
+
+    /// Reads a file. Returns `unsupported` for a newer version, and `integrity_violation` for other bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Answer> {
+        let mut pieces = Pieces(bytes);
+        Ok(Answer { head: pieces.head()?, pages: pieces.collect::<Result<_>>()? })
+    }
+}
+
+/// The unread bytes of an answer. After its head, it iterates over the pages.
+#[derive(Clone, Copy, Debug)]
+pub struct Pieces<'a>(pub &'a [u8]);
+
+impl Pieces<'_> {
+    /// Reads the mark and the head.
+    pub fn head(&mut self) -> Result<Head> {
+        if is_answer(self.0) && !self.0.starts_with(ANSWER_MARK) {
+            return Err(Error::new(
+                Code::Unsupported,
+                "the answer has a version that this software does not support",
+            ));
+        }
+        self.0 = self.0.strip_prefix(ANSWER_MARK).ok_or_else(|| violation("not an answer"))?;
+        self.take("head", Head::read, Head::write)
+    }
+
+    fn take<T>(
+        &mut self,
+        what: &str,
+        read: fn(&mut Decoder<'_>) -> Decoded<T>,
+        write: fn(&T, &mut Out) -> Written,
+    ) -> Result<T> {
+        let bytes = std::mem::take(&mut self.0);
+        let mut decoder = Decoder::new(bytes);
+        let item =
+            read(&mut decoder).map_err(|error| violation(format!("invalid {what}: {error}")))?;
+        let (own, rest) = bytes.split_at(decoder.position());
+        if written(Vec::with_capacity(own.len()), |out| write(&item, out)) != own {
+            return Err(violation(format!("not the canonical encoding of a {what}")));
+        }
+        self.0 = rest;
+        Ok(item)
+    }
+}
+
+impl Iterator for Pieces<'_> {
+    type Item = Result<Page>;
+
+    fn next(&mut self) -> Option<Result<Page>> {
+        (!self.0.is_empty()).then(|| self.take("page", Page::read, Page::write))
+    }
+}
+
+impl Head {
+    /// The beginning of the file: the mark and the head.
+    pub fn encode(&self) -> Vec<u8> {
+        written(ANSWER_MARK.to_vec(), |out| self.write(out))
+    }
+
+    fn write(&self, out: &mut Out) -> Written {
+        let Question { filter, form, as_of_seq } = &self.question;
+        out.array(8)?.bytes(filter.as_bytes())?.str(form.as_str())?.encode(as_of_seq)?;
+        out.u64(self.map)?.str(&self.checkpoint)?;
+        write_leaves(&self.leaves, &self.path, out)?;
+        match &self.since {
+            Some(since) => {
+                out.array(2)?.u64(since.held_size)?.bytes(since.path.as_flattened())?.ok()
+            }
+            None => out.null()?.ok(),
+        }
+    }
+
+    // The lengths of arrays with fixed items are compared when the result is written again.
+    fn read(from: &mut Decoder<'_>) -> Decoded<Head> {
+        from.array()?;
+        let filter = Document::from_canonical(from.bytes()?.to_vec().into());
+        let filter = filter.map_err(|_| Malformed::message("the filter is not a document"))?;
+        let name = from.str()?;
+        let form =
+            [Form::Records, Form::History, Form::Totals].into_iter().find(|it| it.as_str() == name);
+        let form = form.ok_or_else(|| Malformed::message("an unknown form"))?;
+        Ok(Head {
+            question: Question { filter, form, as_of_seq: from.decode()? },
+            map: from.u64()?,
+            checkpoint: from.str()?.to_owned(),
+            leaves: read_list(from, read_leaf)?,
+            path: read_hashes(from)?,
+            since: match from.datatype()? {
+                Type::Null => from.null().map(|()| None)?,
+                _ => {
+                    from.array()?;
+                    Some(ConsistencyProof { held_size: from.u64()?, path: read_hashes(from)? })
+                }
+            },
+        })
+    }
+}
+
+impl Page {
+    /// Its bytes in the file.
+    pub fn encode(&self) -> Vec<u8> {
+        written(Vec::new(), |out| self.write(out))
+    }
+
+    fn write(&self, out: &mut Out) -> Written {
+        out.array(5)?;
+        for bound in [&self.from, &self.to] {
+            out.array(2)?.bytes(&bound.bytes)?.u64(bound.seq)?;
+        }
+        out.array(self.runs.len() as u64)?;
+        for run in &self.runs {
+            out.array(5)?.u64(run.count)?.u64(run.below)?.u64(run.inside)?;
+            out.array(run.entries.len() as u64)?;
+            run.entries.iter().try_for_each(|entry| write_entry(entry, out))?;
+            out.bytes(run.path.as_flattened())?;
+        }
+        write_leaves(&self.leaves, &self.path, out)
+    }
+
+    fn read(from: &mut Decoder<'_>) -> Decoded<Page> {
+        from.array()?;
+        Ok(Page {
+            from: read_bound(from)?,
+            to: read_bound(from)?,
+            runs: read_list(from, read_run)?,
+            leaves: read_list(from, read_leaf)?,
+            path: read_hashes(from)?,
+        })
+    }
+}
+
+fn written(start: Vec<u8>, write: impl FnOnce(&mut Out) -> Written) -> Vec<u8> {
+    let mut out = Encoder::new(start);
+    write(&mut out).expect("writing to a vector cannot fail");
+    out.into_writer()
+}
+
+fn write_leaves(leaves: &[ShownLeaf], path: &[Hash], out: &mut Out) -> Written {
+    out.array(leaves.len() as u64)?;
+    for ShownLeaf { leaf, opening } in leaves {
+        match opening {
+            Some(Opening { salt, body }) => out.array(3)?.bytes(leaf)?.bytes(salt)?.bytes(body)?,
+            None => out.array(1)?.bytes(leaf)?,
+        };
+    }
+    out.bytes(path.as_flattened())?.ok()
+}
+
+fn write_entry(entry: &ShownEntry, out: &mut Out) -> Written {
+    match &entry.content {
+        Content::Whole { value, seq, by, blind } => {
+            out.array(5)?.bytes(value)?.u64(*seq)?.u64(*by)?.bytes(blind)?
+        }
+        Content::Cut { bytes, rest } => out.array(3)?.bytes(bytes)?.bytes(rest)?,
+    };
+    match &entry.running {
+        Running::Absent => out.bytes(&[])?.ok(),
+        Running::Hidden(hash) => out.bytes(hash)?.ok(),
+        Running::Open(mask, totals) => out.bytes(&super::hashes::totals(mask, totals)[1..])?.ok(),
+    }
+}
+
+/// Memory grows with the items that are there, and not with the stated length.
+fn read_list<T>(
+    from: &mut Decoder<'_>,
+    read: fn(&mut Decoder<'_>) -> Decoded<T>,
+) -> Decoded<Vec<T>> {
+    let length = from.array()?.ok_or_else(|| Malformed::message("an array without a length"))?;
+    let mut items = Vec::new();
+    for _ in 0..length {
+        items.push(read(from)?);
+    }
+    Ok(items)
+}
+
+fn read_hashes(from: &mut Decoder<'_>) -> Decoded<Vec<Hash>> {
+    Ok(from.bytes()?.as_chunks().0.to_vec())
+}
+
+fn read_bound(from: &mut Decoder<'_>) -> Decoded<Bound> {
+    from.array()?;
+    Ok(Bound { bytes: from.bytes()?.to_vec(), seq: from.u64()? })
+}
+
+fn read_leaf(from: &mut Decoder<'_>) -> Decoded<ShownLeaf> {
+    let (length, leaf) = (from.array()?, from.bytes()?.to_vec());
+    let opening = match length {
+        Some(3) => Some(Opening { salt: fixed(from.bytes()?)?, body: from.bytes()?.to_vec() }),
+        _ => None,
+    };
+    Ok(ShownLeaf { leaf, opening })
+}
+
+fn read_run(from: &mut Decoder<'_>) -> Decoded<ShownRun> {
+    from.array()?;
+    Ok(ShownRun {
+        count: from.u64()?,
+        below: from.u64()?,
+        inside: from.u64()?,
+        entries: read_list(from, read_entry)?,
+        path: read_hashes(from)?,
+    })
+}
+
+fn read_entry(from: &mut Decoder<'_>) -> Decoded<ShownEntry> {
+    let (length, bytes) = (from.array()?, from.bytes()?.to_vec());
+    let content = match length {
+        Some(5) => Content::Whole {
+            value: bytes,
+            seq: from.u64()?,
+            by: from.u64()?,
+            blind: fixed(from.bytes()?)?,
+        },
+        _ => Content::Cut { bytes, rest: fixed(from.bytes()?)? },
+    };
+    let running = match from.bytes()? {
+        [] => Running::Absent,
+        open if open.len() == 56 => {
+            let (count, sum) = (u64::from_be_bytes(fixed(&open[16..24])?), fixed(&open[24..])?);
+            Running::Open(fixed(&open[..16])?, Totals { count, sum: Sum::from_bytes(&sum) })
+        }
+        hash => Running::Hidden(fixed(hash)?),
+    };
+    Ok(ShownEntry { content, running })
+}

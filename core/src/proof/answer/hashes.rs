@@ -1,0 +1,127 @@
+//! The hashes of entries, runs and maps.
+//!
+//! The hash of an entry is a chain over the bytes of its value, from the last to the first. So a proof can show the beginning
+//! of a neighbour, and replace the rest by one hash. A secret *blind* at the end of the chain prevents guesses of that rest.
+
+use std::ops::Range;
+
+use sha2::{Digest, Sha256};
+
+use super::{Definition, Sum, Totals};
+use crate::proof::Hash;
+
+/// A secret of 16 bytes: the key of a map, the blind of an entry, or the mask of its totals.
+pub type Secret = [u8; 16];
+
+const BLIND: u8 = 0x10;
+const CHAIN_END: u8 = 0x11;
+const CHAIN_LINK: u8 = 0x12;
+const FIRST_COUNT: u8 = 0x13;
+const MASK: u8 = 0x14;
+const TOTALS: u8 = 0x15;
+const COUNTED: u8 = 0x16;
+const FIRST_SUM: u8 = 0x17;
+
+/// The values of the two entries that each run has at its ends.
+pub const SENTINELS: [[u8; 1]; 2] = [[0x00], [0xff]];
+
+fn join<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
+    let (mut message, mut at) = ([prefix; N], 1);
+    for part in parts {
+        message[at..at + part.len()].copy_from_slice(part);
+        at += part.len();
+    }
+    debug_assert_eq!(at, N);
+    message
+}
+
+/// The first half of a hash.
+pub fn secret_of(hash: &Hash) -> Secret {
+    hash.as_chunks().0[0]
+}
+
+/// Hashes many messages of one length side by side.
+pub fn hash_all<const N: usize>(messages: impl Iterator<Item = [u8; N]>) -> Vec<Hash> {
+    let messages: Vec<[u8; N]> = messages.collect();
+    let parts: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message[..]]).collect();
+    let mut hashes = vec![[0; 32]; parts.len()];
+    blockdb_sha256::hash_each(&parts, &mut hashes);
+    hashes
+}
+
+/// Hashes one message.
+pub fn hash(message: &[u8]) -> Hash {
+    Sha256::digest(message).into()
+}
+
+/// The key of a map. No answer contains it, or the salt of the log's first leaf.
+pub fn map_key(first_salt: &[u8; 16], definition: &Definition) -> Secret {
+    secret_of(&hash(&[b"blockdb/map-key/v1\n", &first_salt[..], &definition.encode()].concat()))
+}
+
+/// The message whose hash begins with the blind of an entry.
+pub fn blind(key: &Secret, salt: &[u8; 16], seq: u64, by: u64) -> [u8; 49] {
+    join(BLIND, &[key, salt, &seq.to_be_bytes(), &by.to_be_bytes()])
+}
+
+/// The message of the chain's hash after the last byte of the value.
+pub fn chain_end(blind: &Secret, seq: u64, by: u64) -> [u8; 33] {
+    join(CHAIN_END, &[blind, &seq.to_be_bytes(), &by.to_be_bytes()])
+}
+
+/// The message of the chain's hash at `byte`, if `rest` is the one after it.
+pub fn chain_link(byte: u8, rest: &Hash) -> [u8; 34] {
+    join(CHAIN_LINK, &[&[byte], rest])
+}
+
+/// The chain's hash before `bytes`, if `rest` is the one after them.
+pub fn chain(bytes: &[u8], rest: Hash) -> Hash {
+    bytes.iter().rev().fold(rest, |rest, byte| hash(&chain_link(*byte, &rest)))
+}
+
+/// The message whose hash hides the running totals of an entry.
+pub fn totals(mask: &Secret, totals: &Totals) -> [u8; 57] {
+    join(TOTALS, &[mask, &totals.count.to_be_bytes(), &totals.sum.to_bytes()])
+}
+
+/// The message of an entry's hash in an index map.
+pub fn counted(chain: &Hash, totals: &Hash) -> [u8; 65] {
+    join(COUNTED, &[chain, totals])
+}
+
+/// What the masks of one run follow from: the key of its map, its leaves, and its number of entries.
+#[derive(Clone, Copy, Debug)]
+pub struct Masks([u8; 40]);
+
+impl Masks {
+    /// The masks of the run of the leaves `seqs`, which has `count` entries.
+    pub fn new(key: &Secret, seqs: &Range<u64>, count: u64) -> Masks {
+        let numbers = [seqs.start, seqs.end, count].map(u64::to_be_bytes);
+        let mut bytes = [0; 40];
+        bytes[..16].copy_from_slice(key);
+        bytes[16..].copy_from_slice(numbers.as_flattened());
+        Masks(bytes)
+    }
+
+    /// The totals before the first entry. They are secret, so only differences have a meaning.
+    pub fn first_totals(&self) -> Totals {
+        let [count, sum] = [FIRST_COUNT, FIRST_SUM].map(|it| hash(&join::<41>(it, &[&self.0])));
+        Totals { count: u64::from_be_bytes(count.as_chunks().0[0]), sum: Sum::from_bytes(&sum) }
+    }
+
+    /// The message whose hash begins with the mask of the entry at `position`.
+    pub fn mask(&self, position: u64) -> [u8; 49] {
+        join(MASK, &[&self.0, &position.to_be_bytes()])
+    }
+}
+
+/// The root of a map. Each run is given by its end, its number of entries, and the root of its tree.
+pub fn map_root(runs: impl IntoIterator<Item = (u64, u64, Hash)>) -> Hash {
+    let mut hasher = Sha256::new().chain_update(b"blockdb/map/v1\n");
+    for (end, count, tree) in runs {
+        hasher.update(end.to_be_bytes());
+        hasher.update(count.to_be_bytes());
+        hasher.update(tree);
+    }
+    hasher.finalize().into()
+}

@@ -1,0 +1,41 @@
+//! Answers: proofs that a result is complete. They show the newest revision of a key, an absent key, a history, all records of
+//! a range, or their count and sum.
+//!
+//! ```text
+//!   checkpoint ─▶ statement (a leaf) ─▶ root of a map ─▶ trees of its runs ─▶ entries in the window, and two neighbours
+//!        └──────▶ records of these entries
+//! ```
+//!
+//! | term | meaning |
+//! |---|---|
+//! | map | a sorted list of entries that follows from the log: that of the keys, or that of the values of some fields |
+//! | run | the entries of the leaves `first..end`, with a tree of their own. A map consists of runs |
+//! | ending | the entry that says that a later revision has replaced a record |
+//! | statement | a leaf of the log with the root of each map |
+//! | window | the entries between the two bounds that follow from a question |
+//! | audit | building the runs again from the log, and comparing their roots |
+//!
+//! The signature of the log proves that the operator has stated these maps. Only an audit proves that they are right.
+//! `docs/internals/format/answer.md` describes every byte.
+
+mod amount;
+mod audited;
+mod check;
+mod definition;
+mod file;
+pub mod hashes;
+mod page;
+mod question;
+mod statement;
+
+pub use amount::{Amount, Sum, Totals};
+pub use audited::{Audited, Auditor};
+pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, check_answer};
+pub use definition::{Definition, Kinds};
+pub use file::{
+    ANSWER_MARK, Answer, Content, Head, Page, Pieces, Running, ShownEntry, ShownLeaf, ShownRun,
+    is_answer,
+};
+pub use page::{Entry, FoundRecord, results};
+pub use question::{Bound, Form, Question, after, key_bound};
+pub use statement::{RUNS_MAX, StatedMap, Statement};

@@ -1,0 +1,286 @@
+//! Checks the content of one page: its entries against the root of the map, and its records against the checkpoint.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::hashes::{self, hash};
+use super::{
+    Bound, Content, Definition, Form, Page, Question, Running, ShownEntry, ShownLeaf, ShownRun,
+    StatedMap, Totals, key_bound,
+};
+use crate::document::Document;
+use crate::error::Result;
+use crate::proof::multi::multi_root;
+use crate::proof::{Erasure, Hash, Leaf, LeafKind, LeafRef, decode_leaf, hash_leaf, violation};
+
+/// An entry of a map. The order of the fields is the order of the entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry<'a> {
+    /// The encoded key or values.
+    pub value: &'a [u8],
+    /// The position of the record.
+    pub seq: u64,
+    /// For an ending, the position of the next revision. Otherwise 0.
+    pub by: u64,
+}
+
+/// A record of an answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundRecord {
+    /// Its key.
+    pub key: String,
+    /// Its leaf.
+    pub leaf: Leaf,
+    /// Its document, or else the position and the reason of its erasure.
+    pub content: Result<Document, (u64, String)>,
+}
+
+/// The entries among the sorted `entries` whose records answer a question.
+pub fn results<'a>(
+    question: &Question,
+    definition: &Definition,
+    entries: &[Entry<'a>],
+) -> Result<Vec<Entry<'a>>> {
+    let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
+    let mut found: Vec<Entry<'a>> = Vec::new();
+    for entry in entries.iter().filter(|entry| entry.seq <= last_seq && entry.by <= last_seq) {
+        let before = found.last().filter(|before| before.value == entry.value);
+        if entry.by > 0 {
+            if definition.is_of_keys() || before.is_none_or(|before| before.seq != entry.seq) {
+                return Err(violation(format!(
+                    "an ending of leaf {} has no entry to end",
+                    entry.seq
+                )));
+            }
+            found.pop();
+            continue;
+        }
+        if before.is_some() && definition.is_of_keys() && question.form == Form::Records {
+            found.pop();
+        }
+        found.push(*entry);
+    }
+    Ok(found)
+}
+
+/// Checks all runs of a page. Returns the sorted entries between its bounds, or for totals these.
+pub(super) fn check_runs<'p>(
+    page: &'p Page,
+    map: &StatedMap,
+    form: Form,
+) -> Result<(Vec<Entry<'p>>, Totals)> {
+    if page.runs.len() != map.ends.len() {
+        return Err(violation(format!(
+            "it has {} runs, but the map has {}",
+            page.runs.len(),
+            map.ends.len()
+        )));
+    }
+    let (mut entries, mut totals, mut trees) = (Vec::new(), Totals::default(), Vec::new());
+    for (run, seqs) in page.runs.iter().zip(map.runs()) {
+        trees.push((seqs.end, run.count, tree_of(run, form, map.definition.is_of_keys())?));
+        let [lower, inside @ .., upper] = &run.entries[..] else {
+            return Err(violation("a run lacks a neighbour"));
+        };
+        if !is_below(lower, &page.from) || !is_from(upper, &page.to) {
+            return Err(violation(
+                "a neighbour is not outside the window, so entries can be missing",
+            ));
+        }
+        if !inside.iter().all(|entry| is_from(entry, &page.from) && is_below(entry, &page.to)) {
+            return Err(violation("an entry is not inside the window"));
+        }
+        match (form, lower.running, inside.last().map(|last| last.running)) {
+            (Form::Totals, Running::Open(_, before), Some(Running::Open(_, after))) => {
+                totals = totals.plus(after.minus(before));
+            }
+            (Form::Totals, ..) => {}
+            _ => add_entries(inside, &seqs, &mut entries)?,
+        }
+    }
+    if hashes::map_root(trees) != map.root {
+        return Err(violation("the entries do not match the root of the map"));
+    }
+    entries.sort_unstable();
+    Ok((entries, totals))
+}
+
+/// The root of the tree that the entries and the path of a run lead to.
+fn tree_of(run: &ShownRun, form: Form, is_of_keys: bool) -> Result<Hash> {
+    let last = run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
+    let last = last.ok_or_else(|| violation("a window ends outside its run"))?;
+    let shown = if form == Form::Totals { run.inside.min(2) } else { run.inside };
+    if run.entries.len() as u64 != shown + 2 {
+        return Err(violation("a run does not have the stated number of entries"));
+    }
+    let mut leaves = Vec::with_capacity(run.entries.len());
+    for (position, entry) in ShownRun::positions(run.below, run.inside, form).zip(&run.entries) {
+        let chain = match &entry.content {
+            Content::Whole { value, seq, by, blind } if !value.is_empty() => {
+                hashes::chain(value, hash(&hashes::chain_end(blind, *seq, *by)))
+            }
+            Content::Cut { bytes, rest } if !bytes.is_empty() => hashes::chain(bytes, *rest),
+            _ => return Err(violation("an entry has no value")),
+        };
+        let is_open =
+            form == Form::Totals && run.inside > 0 && [run.below, last].contains(&position);
+        leaves.push((
+            position,
+            match (&entry.running, is_of_keys, is_open) {
+                (Running::Absent, true, _) => chain,
+                (Running::Hidden(totals), false, false) => hash(&hashes::counted(&chain, totals)),
+                (Running::Open(mask, totals), false, true) => {
+                    hash(&hashes::counted(&chain, &hash(&hashes::totals(mask, totals))))
+                }
+                _ => return Err(violation("an entry has totals of the wrong form")),
+            },
+        ));
+    }
+    Ok(multi_root(&leaves, run.count, &run.path)?.0)
+}
+
+fn is_below(entry: &ShownEntry, bound: &Bound) -> bool {
+    match &entry.content {
+        Content::Whole { value, seq, .. } => bound.is_above(value, *seq),
+        Content::Cut { bytes, .. } => *bytes < bound.bytes && !bound.bytes.starts_with(bytes),
+    }
+}
+
+/// Whether an entry is at or above a bound. A cut one can be neither this nor below.
+fn is_from(entry: &ShownEntry, bound: &Bound) -> bool {
+    match &entry.content {
+        Content::Whole { value, seq, .. } => !bound.is_above(value, *seq),
+        Content::Cut { bytes, .. } => !bound.is_above(bytes, 0),
+    }
+}
+
+fn add_entries<'p>(
+    inside: &'p [ShownEntry],
+    seqs: &Range<u64>,
+    entries: &mut Vec<Entry<'p>>,
+) -> Result<()> {
+    let start = entries.len();
+    for shown in inside {
+        let Content::Whole { value, seq, by, .. } = &shown.content else {
+            return Err(violation("an entry inside the window is cut"));
+        };
+        let entry = Entry { value, seq: *seq, by: *by };
+        let is_own = if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
+        if !is_own || entries[start..].last().is_some_and(|before| *before >= entry) {
+            return Err(violation(format!("the entry of leaf {seq} is not in its place")));
+        }
+        entries.push(entry);
+    }
+    Ok(())
+}
+
+/// The checkpoint to which the leaves of an answer belong.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Log {
+    pub size: u64,
+    pub root: Hash,
+}
+
+impl Log {
+    /// Checks that all leaves are in the log, and match their bodies. Also returns the root of the log up to the first one.
+    pub fn check<'s>(
+        &self,
+        shown: &'s [ShownLeaf],
+        path: &[Hash],
+    ) -> Result<(Vec<LeafRef<'s>>, Hash)> {
+        let (mut leaves, mut hashes) = (Vec::new(), Vec::new());
+        for ShownLeaf { leaf: bytes, opening } in shown {
+            let leaf = decode_leaf(bytes)?;
+            opening.iter().try_for_each(|opening| leaf.check_body(&opening.salt, &opening.body))?;
+            hashes.push((leaf.seq, hash_leaf(bytes)));
+            leaves.push(leaf);
+        }
+        let (root, prefix_root) = multi_root(&hashes, self.size, path)?;
+        if root != self.root || leaves.iter().any(|leaf| leaf.collection != leaves[0].collection) {
+            return Err(violation(format!(
+                "the leaves do not match the root of {} leaves",
+                self.size
+            )));
+        }
+        Ok((leaves, prefix_root))
+    }
+
+    /// Checks that a page has the record of each entry in `wanted`, and no other leaves except erasures of them.
+    pub fn records(
+        &self,
+        page: &Page,
+        wanted: &[Entry<'_>],
+        (definition, collection): (&Definition, [u8; 16]),
+    ) -> Result<Vec<FoundRecord>> {
+        if wanted.is_empty() && page.leaves.is_empty() && page.path.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (leaves, _) = self.check(&page.leaves, &page.path)?;
+        let body = |at: usize| page.leaves[at].opening.as_ref().map(|opening| &opening.body[..]);
+        let mut erasures = Vec::new();
+        for (at, leaf) in leaves.iter().enumerate() {
+            if let Some(body) = body(at).filter(|_| leaf.kind == LeafKind::Erasure) {
+                erasures.push((at, Erasure::from_document(&document(body)?, leaf.seq)?));
+            }
+        }
+        let (mut is_used, mut records) = (vec![false; leaves.len()], Vec::new());
+        for entry in wanted {
+            let seq = entry.seq;
+            let at = leaves.binary_search_by_key(&seq, |leaf| leaf.seq).ok();
+            let at = at.filter(|at| {
+                leaves[*at].kind == LeafKind::Record && leaves[*at].collection == collection
+            });
+            let at = at.ok_or_else(|| violation(format!("the record of leaf {seq} is missing")))?;
+            let leaf = &leaves[at];
+            let (key, stored) = leaf.key_and_document(body(at).unwrap_or_default())?;
+            let content = match body(at) {
+                Some(_) => Ok(document(stored)?),
+                None => {
+                    let mut named = None;
+                    for (at, erasure) in erasures.iter().filter(|it| it.1.positions.contains(seq)) {
+                        is_used[*at] = true;
+                        named.get_or_insert_with(|| (leaves[*at].seq, erasure.reason.clone()));
+                    }
+                    let withheld = || {
+                        violation(format!(
+                            "the document of leaf {seq} is missing, and no erasure names it"
+                        ))
+                    };
+                    Err(named.filter(|_| definition.is_of_keys()).ok_or_else(withheld)?)
+                }
+            };
+            if value_of(definition, key, content.as_ref().ok(), leaf.actor)? != entry.value {
+                return Err(violation(format!(
+                    "the record of leaf {seq} does not have the value of its entry"
+                )));
+            }
+            is_used[at] = true;
+            records.push(FoundRecord { key: key.to_owned(), leaf: leaf.to_owned(), content });
+        }
+        match is_used.iter().position(|is_used| !is_used) {
+            Some(at) => Err(violation(format!("leaf {} belongs to no entry", leaves[at].seq))),
+            None => Ok(records),
+        }
+    }
+}
+
+fn document(bytes: &[u8]) -> Result<Document> {
+    Document::from_canonical(Bytes::copy_from_slice(bytes))
+}
+
+/// The value of a record in a map. An index map needs its document.
+pub(super) fn value_of(
+    definition: &Definition,
+    key: &str,
+    document: Option<&Document>,
+    actor: Option<&str>,
+) -> Result<Vec<u8>> {
+    let mut value = Vec::new();
+    match document.filter(|_| !definition.is_of_keys()) {
+        Some(document) => {
+            definition.put_value(document.borrowed(), actor, &mut value).map(|()| value)
+        }
+        None => Ok(key_bound(key).bytes),
+    }
+}

@@ -1,0 +1,296 @@
+//! The maps of a provable collection on this node: which run files it has, and which statements they can answer from.
+//!
+//! ```text
+//!   blocks ──▶ table worker ──▶ full runs (`schedule.rs`) ──┬──▶ statement, on request (`stating.rs`) ──▶ answers
+//!                        the leaves after them ──▶ tail ────┘
+//! ```
+//!
+//! Writers hash nothing. Every replica builds full runs, and only the leader makes tails and statements. An erasure ends the use
+//! of all earlier statements, because their runs have its entries.
+
+mod schedule;
+mod stating;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::collection::CollectionId;
+use crate::disk::found::list_found;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::maps::{Builder, FOLDER, Folder, Run, stated};
+use crate::proof::Erasures;
+use crate::proof::answer::{Definition, Statement};
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+
+pub use schedule::MapProgress;
+pub use stating::is_building;
+
+/// The ending of the empty file that names a statement whose runs are kept.
+const MARKER: &str = ".statement";
+/// A statement is kept for so long after its last use, for cursors and for witnesses.
+const KEPT_US: u64 = 60_000_000;
+
+/// The maps of one collection. The locks are taken in the order of the fields.
+#[derive(Debug)]
+pub struct Maps {
+    /// Held while a statement is made. It has the time until which earlier ones count for the rate, in monotonic microseconds.
+    stating: Mutex<u64>,
+    /// Held while full runs are built.
+    building: Mutex<()>,
+    /// Held while tails are built.
+    tails: Mutex<()>,
+    /// `None` until the folder was read.
+    held: Mutex<Option<Held>>,
+    /// The files.
+    pub folder: Folder,
+    is_read_only: bool,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    /// The runs that the schedule wants. Those of one map do not overlap.
+    full: Vec<Arc<Run>>,
+    /// The oldest first.
+    statements: Vec<Arc<Stated>>,
+    /// All files. One that has no other reference is deleted.
+    files: Vec<Arc<Run>>,
+    /// Why the last step in the background has failed.
+    problem: Option<String>,
+}
+
+/// A statement whose runs exist.
+#[derive(Debug)]
+pub struct Stated {
+    /// The position of its leaf.
+    pub seq: u64,
+    /// Its content.
+    pub statement: Statement,
+    /// The runs of each of its maps.
+    pub runs: Vec<Vec<Arc<Run>>>,
+    /// When it was last used, in monotonic microseconds. 0 if this was before the opening.
+    used_us: AtomicU64,
+}
+
+impl Stated {
+    /// Keeps its runs for another minute.
+    pub fn note_use(&self, env: &Environment) {
+        self.used_us.store(env.host.clock.monotonic_us().max(1), Ordering::Relaxed);
+    }
+
+    fn knows(&self, erasures: &Erasures) -> bool {
+        erasures.leaves.last().is_none_or(|leaf| leaf.seq < self.statement.end)
+    }
+}
+
+impl Maps {
+    /// Accesses no files.
+    pub(super) fn new(env: &Environment, id: CollectionId) -> Self {
+        let folder = Folder::new(env.pool.clone(), env.collection_dir(id).join(FOLDER), id.0);
+        let (stating, building, tails, held) = Default::default();
+        Maps { stating, building, tails, held, folder, is_read_only: env.read_only }
+    }
+
+    fn marker(&self, seq: u64) -> std::path::PathBuf {
+        self.folder.dir().join(format!("{seq}{MARKER}"))
+    }
+
+    /// Stops using the statements that `is_kept` does not accept.
+    fn keep_statements(&self, held: &mut Held, is_kept: impl Fn(&Stated) -> bool) -> Result<()> {
+        let ended: Vec<_> = held.statements.extract_if(.., |it| !is_kept(it)).collect();
+        ended.iter().try_for_each(|it| self.folder.remove(&self.marker(it.seq)))
+    }
+}
+
+impl Held {
+    /// Adds a full run in the place of those that it overlaps.
+    fn add_full(&mut self, run: Arc<Run>) {
+        let (seqs, definition) = (run.seqs(), &run.footer.definition);
+        let overlaps = |other: &Run| other.seqs().start < seqs.end && seqs.start < other.seqs().end;
+        self.full.retain(|other| other.footer.definition != *definition || !overlaps(other));
+        self.full.insert(self.full.partition_point(|other| other.seqs().start < seqs.start), run);
+    }
+
+    fn add_file(&mut self, run: &Arc<Run>) {
+        if self.files.iter().all(|known| !Arc::ptr_eq(known, run)) {
+            self.files.push(run.clone());
+        }
+    }
+
+    /// The full runs of a map, in order.
+    fn full_of(&self, definition: &Definition) -> Vec<Arc<Run>> {
+        self.full.iter().filter(|run| run.footer.definition == *definition).cloned().collect()
+    }
+}
+
+impl Core {
+    /// Passes the runs and statements to `act`. The first call reads their folder.
+    fn with_maps<T>(&self, act: impl FnOnce(&mut Held) -> Result<T>) -> Result<T> {
+        let mut held = self.maps.held.lock();
+        act(match &mut *held {
+            Some(held) => held,
+            unread => unread.insert(self.load_maps()?),
+        })
+    }
+
+    fn load_maps(&self) -> Result<Held> {
+        let (folder, erasures, mut held) =
+            (&self.maps.folder, self.erasures.load_full(), Held::default());
+        let mut runs = folder.load(&self.ledger)?;
+        runs.retain(|run| run.compare_erased(&erasures.positions).is_le());
+        // A crash can leave a run and those that it has replaced.
+        runs.sort_by_key(|run| (run.seqs().end - run.seqs().start, run.erased));
+        let is_full = |run: &&Arc<Run>| {
+            (run.seqs().start | run.seqs().end).is_multiple_of(self.unit_leaves())
+        };
+        runs.iter().filter(is_full).for_each(|run| held.add_full(run.clone()));
+        for entry in list_found(folder.vfs(), folder.dir())? {
+            let Some(seq) = entry.name.strip_suffix(MARKER).and_then(|seq| seq.parse().ok()) else {
+                continue;
+            };
+            match self.stated_at(seq, &runs)?.filter(|it| it.knows(&erasures)) {
+                Some(stated) => held.statements.push(Arc::new(stated)),
+                None if self.maps.is_read_only => {}
+                None => folder.remove(&folder.dir().join(&entry.name))?,
+            }
+        }
+        held.statements.sort_by_key(|stated| stated.seq);
+        held.files = runs.into_iter().filter(|run| Arc::strong_count(run) > 1).collect();
+        if !self.maps.is_read_only {
+            folder.keep_only(&held.files)?;
+        }
+        Ok(held)
+    }
+
+    /// The statement at `seq`, if it is local and `runs` has all of its runs.
+    fn stated_at(&self, seq: u64, runs: &[Arc<Run>]) -> Result<Option<Stated>> {
+        let is_local = (self.ledger.archived_end()?..self.ledger.position().end_seq).contains(&seq);
+        let leaf = match is_local.then(|| self.ledger.read(seq)) {
+            // A new statement does not need it.
+            Some(Err(error)) if error.code() == Code::Corrupt => None,
+            read => read.transpose()?.flatten(),
+        };
+        let read = leaf.and_then(|leaf| Statement::of_leaf(leaf.kind, seq, &leaf.body()?).ok()?);
+        let Some(statement) = read else { return Ok(None) };
+        let of_maps = statement.maps.iter().map(|map| {
+            let of_map = || runs.iter().rev().filter(|run| run.footer.definition == map.definition);
+            let own: Option<Vec<_>> =
+                map.runs().map(|seqs| of_map().find(|run| run.seqs() == seqs).cloned()).collect();
+            own.filter(|own| stated(&map.definition, own) == *map)
+        });
+        let runs: Option<Vec<_>> = of_maps.collect();
+        Ok(runs.map(|runs| Stated { seq, statement, runs, used_us: AtomicU64::new(0) }))
+    }
+
+    /// The statements from which this node can answer, the oldest first.
+    pub fn statements(&self) -> Result<Vec<Arc<Stated>>> {
+        let erasures = self.erasures_for_table();
+        self.with_maps(|held| {
+            Ok(held.statements.iter().filter(|it| it.knows(&erasures)).cloned().collect())
+        })
+    }
+
+    /// Deletes the files that neither the maps `wanted` nor a kept statement need. The newest statement is kept, and so are the newest
+    /// one that witnesses have cosigned, and those that were used a moment ago.
+    fn sweep_maps(&self, env: &Environment, wanted: &[Definition]) -> Result<()> {
+        let cosigned_size = match self.cosigned.note(env, &self.dir) {
+            // The next cosignature replaces the file.
+            Err(error) if error.code() == Code::Corrupt => 0,
+            note => note?.map_or(0, |note| note.signed.size),
+        };
+        let (now_us, erasures) = (env.host.clock.monotonic_us(), self.erasures.load_full());
+        self.with_maps(|held| {
+            let newest =
+                |size: u64| held.statements.iter().map(|it| it.seq).rfind(|seq| *seq < size);
+            let kept = [newest(u64::MAX), newest(cosigned_size)];
+            self.maps.keep_statements(held, |it| {
+                let used_us = it.used_us.load(Ordering::Relaxed);
+                let is_needed =
+                    kept.contains(&Some(it.seq)) || used_us > 0 && now_us < used_us + KEPT_US;
+                is_needed && it.knows(&erasures) && !wanted.is_empty()
+            })?;
+            held.full.retain(|run| wanted.contains(&run.footer.definition));
+            let unused: Vec<_> =
+                held.files.extract_if(.., |run| Arc::strong_count(run) == 1).collect();
+            unused.iter().try_for_each(|run| self.maps.folder.remove(&run.path))
+        })
+    }
+
+    /// Stops using the file of `error`, if it is a run that is damaged or missing. Returns whether it is one. A worker builds it again.
+    pub fn discard_run(&self, env: &Environment, error: &Error) -> Result<bool> {
+        let file = error
+            .place()
+            .map(|(file, _)| file)
+            .filter(|file| file.starts_with(self.maps.folder.dir()));
+        match file.filter(|_| error.code() == Code::Corrupt || error.is_not_found()) {
+            Some(file) => self.discard_run_file(env, file).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// [`Core::discard_run`] for a file in the folder of the maps.
+    pub(in crate::shard) fn discard_run_file(&self, env: &Environment, file: &Path) -> Result<()> {
+        self.with_maps(|held| {
+            held.full.retain(|run| run.path != file);
+            held.statements.retain(|it| it.runs.iter().flatten().all(|run| run.path != file));
+            Ok(())
+        })?;
+        env.maps.add(self.id, false);
+        if self.maps.is_read_only { Ok(()) } else { self.maps.folder.remove(file) }
+    }
+
+    /// Removes the entries of erased records from all files, durably. Returns false if runs are being built.
+    pub(in crate::shard) fn remove_erased_entries(
+        &self,
+        env: &Environment,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<bool> {
+        let (maps, folder) = (&self.maps, &self.maps.folder);
+        let Some(_turns) = maps.building.try_lock().zip(maps.tails.try_lock()) else {
+            return Ok(false);
+        };
+        let erasures = self.erasures_for_table();
+        for run in self.with_maps(|held| Ok(held.full.clone()))? {
+            let builder = Builder::new(
+                (&self.ledger, folder),
+                &run.footer.definition,
+                &erasures.positions,
+                proceed,
+            );
+            let cleaned = match builder.make(run.seqs(), std::slice::from_ref(&run)) {
+                Err(error) if error.code() == Code::Closed => return Err(error),
+                // For example, the disk is full. Deleting the run removes the entries too.
+                cleaned => cleaned.inspect_err(|_| env.maps.add(self.id, false)).ok(),
+            };
+            self.with_maps(|held| {
+                held.full.retain(|known| !Arc::ptr_eq(known, &run));
+                held.files.extend(cleaned.iter().filter(|new| !Arc::ptr_eq(new, &run)).cloned());
+                cleaned.into_iter().for_each(|new| held.add_full(new));
+                Ok(())
+            })?;
+        }
+        self.with_maps(|held| {
+            maps.keep_statements(held, |it| it.knows(&erasures))?;
+            held.files.retain(|run| {
+                Arc::strong_count(run) > 1 && run.compare_erased(&erasures.positions).is_eq()
+            });
+            folder.keep_only(&held.files)
+        })?;
+        folder.sync().map(|()| true)
+    }
+
+    /// Deletes all runs, durably. A build ends early if the collection is dropped.
+    pub(in crate::shard) fn remove_maps(&self) -> Result<()> {
+        let _turns = (self.maps.building.lock(), self.maps.tails.lock());
+        let mut held = self.maps.held.lock();
+        *held = None;
+        self.maps.folder.clear()
+    }
+
+    /// The leaves of the shortest full run. Tests make this small.
+    pub fn unit_leaves(&self) -> u64 {
+        self.columns.stripe_rows()
+    }
+}

@@ -1,0 +1,268 @@
+//! Decides which full run is built next. A *unit* has 65,536 leaves. The runs of a map follow from its number of whole units: one
+//! for each 1,024 of them, and then one for each digit of the rest in base 4. So a proof passes at most five short runs. In base 2
+//! it would pass ten, and be a third longer.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::collection::Descriptor;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::maps::{Builder, Run};
+use crate::proof::Positions;
+use crate::proof::answer::Definition;
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::state::View;
+
+/// The units of the longest run. An erasure writes a whole run again.
+const UNITS_MAX: u64 = 1024;
+/// While older leaves are read, this many units are merged as soon as they exist.
+const UNITS_AT_ONCE: u64 = 64;
+/// A caller that waits for a statement also does the merges of so many units. It leaves longer ones to the workers, unless the map
+/// has more than `SURPLUS_RUNS_MAX` runs too many. This happens if only short commands open the database.
+const SHORT_MERGE_UNITS: u64 = 16;
+const SURPLUS_RUNS_MAX: usize = 4;
+
+/// How far a map is built on this node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MapProgress {
+    /// The share of the whole units that its runs cover, from 0 to 1.
+    pub built: f64,
+    /// The length of its files.
+    pub bytes: u64,
+    /// Why it does not grow.
+    pub problem: Option<String>,
+}
+
+/// The runs that a map of so many units should have.
+fn layout(units: u64) -> Vec<Range<u64>> {
+    let mut ends: Vec<u64> = (0..=units / UNITS_MAX).map(|long| long * UNITS_MAX).collect();
+    ends.extend([256, 64, 16, 4, 1].map(|digit| units / digit * digit));
+    ends.dedup();
+    ends.windows(2).map(|pair| pair[0]..pair[1]).collect()
+}
+
+/// The runs from the first leaf on, up to the first gap.
+pub(super) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
+    let mut end = 0;
+    let count = runs
+        .iter()
+        .take_while(|run| {
+            run.seqs().start == end && {
+                end = run.seqs().end;
+                true
+            }
+        })
+        .count();
+    (&runs[..count], end)
+}
+
+/// The leaves of the next run to make. `has_caller` leaves out what a statement need not wait for.
+fn next_run(
+    runs: &[Arc<Run>],
+    (unit, end_seq): (u64, u64),
+    erased: &Positions,
+    has_caller: bool,
+) -> Option<Range<u64>> {
+    if let Some(outdated) = runs.iter().find(|run| run.compare_erased(erased).is_lt()) {
+        return Some(outdated.seqs());
+    }
+    let (runs, covered) = unbroken(runs);
+    let is_whole = |seqs: &Range<u64>| {
+        runs.iter().any(|run| run.seqs().start <= seqs.start && seqs.end <= run.seqs().end)
+    };
+    if covered + unit <= end_seq {
+        let last = covered.saturating_sub(UNITS_AT_ONCE * unit)..covered;
+        let is_due =
+            covered > 0 && covered.is_multiple_of(UNITS_AT_ONCE * unit) && !is_whole(&last);
+        return Some(if is_due { last } else { covered..covered + unit });
+    }
+    let wanted = layout(covered / unit);
+    let may_be_long = !has_caller || runs.len() > wanted.len() + SURPLUS_RUNS_MAX;
+    let due = wanted
+        .into_iter()
+        .filter(|units| may_be_long || units.end - units.start <= SHORT_MERGE_UNITS);
+    due.map(|units| units.start * unit..units.end * unit).find(|seqs| !is_whole(seqs))
+}
+
+impl Shard {
+    /// Builds one full run. Returns false if none is due.
+    pub(in crate::shard) fn build_maps(&self, cancel: &AtomicBool) -> Result<bool> {
+        let step = |id| {
+            let state = self.snapshot();
+            let Some(view) = state.collections.get(&id) else { return Ok(false) };
+            let proceed = || match cancel.load(Ordering::Relaxed) {
+                true => Err(Error::new(Code::Closed, "the database is being closed")),
+                false => view.check_live().map(|()| self.env.workers.advance()),
+            };
+            // A caller that has the turn builds the same runs, but may leave long merges.
+            let Some(_turn) = view.core.maps.building.try_lock() else { return Ok(false) };
+            let built = self.build_run(view, false, &proceed);
+            // A run is never needed to write or to open the database, so a failure only shows in `describe`, and in the next answer.
+            if let Some(held) = &mut *view.core.maps.held.lock() {
+                held.problem = built.as_ref().err().map(Error::to_string);
+            }
+            Ok(built.unwrap_or(false))
+        };
+        let Some(built) = self.env.maps.run(step) else { return Ok(false) };
+        // The sealer learns when the rest ends.
+        self.env.work.notify();
+        self.env.progress.notify();
+        built.map(|()| true)
+    }
+
+    /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
+    /// caller has the turn.
+    pub(super) fn build_run(
+        &self,
+        view: &View,
+        has_caller: bool,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<bool> {
+        let (env, core, wanted) = (&*self.env, &view.core, view.descriptor.maps()?);
+        core.sweep_maps(env, &wanted)?;
+        let (erasures, sizes) =
+            (core.erasures_for_table(), (core.unit_leaves(), core.ledger.position().end_seq));
+        for definition in &wanted {
+            let known = core.with_maps(|held| Ok(held.full_of(definition)))?;
+            let Some(seqs) = next_run(&known, sizes, &erasures.positions, has_caller) else {
+                continue;
+            };
+            // A purge may have deleted the files since the view was taken.
+            view.check_live()?;
+            self.sealer.note_maps(env)?;
+            check_space(env, core, &known, &seqs)?;
+            let builder = Builder::new(
+                (&core.ledger, &core.maps.folder),
+                definition,
+                &erasures.positions,
+                proceed,
+            );
+            match builder.make(seqs, &known) {
+                Ok(run) => {
+                    // The sweep of the next step deletes its inputs.
+                    core.maps.folder.sync()?;
+                    core.with_maps(|held| {
+                        held.add_file(&run);
+                        held.add_full(run);
+                        Ok(())
+                    })?;
+                }
+                Err(error) => {
+                    if let Some(_no_tails) = core.maps.tails.try_lock() {
+                        core.with_maps(|held| core.maps.folder.keep_only(&held.files))?;
+                    }
+                    core.recover_build(env, &builder, error)?;
+                }
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+}
+
+/// Runs must not be what fills the disk.
+fn check_space(
+    env: &Environment,
+    core: &Core,
+    known: &[Arc<Run>],
+    seqs: &Range<u64>,
+) -> Result<()> {
+    let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
+    let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
+    match env.host.vfs.free_bytes(&core.dir).during("check the space of", &core.dir)? {
+        // Some file systems always report 0.
+        Some(free) if (1..needed).contains(&free) => Err(Error::new(
+            Code::StorageFull,
+            format!("the maps need {needed} free bytes, and the disk has {free}; free some space"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Core {
+    /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.
+    pub(super) fn recover_build(
+        &self,
+        env: &Environment,
+        builder: &Builder<'_>,
+        error: Error,
+    ) -> Result<()> {
+        let is_erased =
+            builder.missing_seq.get().is_some_and(|seq| self.erasures_for_table().contains(seq));
+        if error.code() == Code::Corrupt {
+            env.pool.damages().note(&error);
+        }
+        if is_erased || self.discard_run(env, &error)? { Ok(()) } else { Err(error) }
+    }
+
+    /// Lets a worker look at the maps as soon as a new descriptor is published, if it or the one before it has any.
+    pub(in crate::shard) fn review_maps(
+        &self,
+        env: &Environment,
+        descriptor: &Descriptor,
+        had_maps: bool,
+    ) {
+        if had_maps || descriptor.settings.provable {
+            env.maps.add_when_published(self.id, false);
+        }
+    }
+
+    /// Notes a new block with these leaves. It may complete a unit.
+    pub(in crate::shard) fn note_block_for_maps(
+        &self,
+        env: &Environment,
+        descriptor: &Descriptor,
+        seqs: Range<u64>,
+    ) {
+        if descriptor.settings.provable
+            && seqs.start / self.unit_leaves() != seqs.end / self.unit_leaves()
+        {
+            env.maps.add(self.id, false);
+        }
+    }
+
+    /// How far a map is built.
+    pub fn map_progress(&self, definition: &Definition) -> MapProgress {
+        let due = self.ledger.position().end_seq / self.unit_leaves() * self.unit_leaves();
+        let progress = self.with_maps(|held| {
+            let (_, covered) = unbroken(&held.full_of(definition));
+            let files = held.files.iter().filter(|run| run.footer.definition == *definition);
+            Ok(MapProgress {
+                built: if covered >= due { 1.0 } else { covered as f64 / due as f64 },
+                bytes: files.map(|run| run.bytes).sum(),
+                problem: held.problem.clone(),
+            })
+        });
+        progress.unwrap_or_else(|error| MapProgress {
+            problem: Some(error.to_string()),
+            ..MapProgress::default()
+        })
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_layout_has_few_runs_and_never_divides_an_earlier_one() {
+        assert_eq!(
+            layout(1527),
+            [0..1024, 1024..1280, 1280..1472, 1472..1520, 1520..1524, 1524..1527]
+        );
+        assert!(layout(0).is_empty());
+        for units in 1..3000 {
+            let (before, now) = (layout(units - 1), layout(units));
+            assert!(now.len() as u64 <= units / UNITS_MAX + 5 && now.last().unwrap().end == units);
+            assert!(
+                before
+                    .iter()
+                    .all(|old| now.iter().any(|new| new.start <= old.start && old.end <= new.end))
+            );
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Makes a statement for a caller that wants an answer. It ends the block, builds the runs that are missing, and commits the leaf.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Stated;
+use super::schedule::unbroken;
+use crate::error::{Code, Error, Result, Storage, Violation};
+use crate::host::sync::atomic::AtomicU64;
+use crate::host::{Background, supervision};
+use crate::maps::{Builder, Run, stated};
+use crate::proof::LeafKind;
+use crate::proof::answer::{RUNS_MAX, Statement};
+use crate::shard::Shard;
+use crate::shard::commit::acts::add_own_leaf;
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::replica::epoch::Permit;
+use crate::shard::state::View;
+
+/// After this time, a call that still builds runs reports how far they are.
+const PATIENCE_US: u64 = 10_000_000;
+const LOOK: Duration = Duration::from_millis(50);
+/// The rule in the details of that error.
+const BUILDING: &str = "maps_building";
+/// A tail may have this many units while a worker is busy with a merge.
+const TAIL_UNITS_MAX: u64 = 4;
+/// The time between statements, and how many can come at once. Each stays in the log, and divides the positions of an expiry.
+const RATE: (u64, u64) = (1_000_000, 10);
+const RATE_WITH_EXPIRY: (u64, u64) = (60_000_000, 60);
+
+/// Whether an error says that the maps are still being built. The call has made progress, and its repetition continues.
+pub fn is_building(error: &Error) -> bool {
+    error.code() == Code::Unavailable && error.errors().iter().any(|it| it.rule == BUILDING)
+}
+
+type Draft = (Statement, Vec<Vec<Arc<Run>>>);
+
+impl Shard {
+    /// The newest statement, if it is complete for all leaves of `view`.
+    pub fn current_statement(&self, view: &View) -> Result<Option<Arc<Stated>>> {
+        let (core, wanted) = (&view.core, view.descriptor.maps()?);
+        let Some(newest) = core.statements()?.pop() else { return Ok(None) };
+        let (seq, Statement { end, maps, .. }) = (newest.seq, &newest.statement);
+        let is_last = match view.end_seq.saturating_sub(seq) {
+            ..=1 => true,
+            2 => core
+                .look_with(&mut core.ledger.reader(), seq + 1)?
+                .is_none_or(|it| it.kind == LeafKind::BlockHeader),
+            _ => false,
+        };
+        let has_all =
+            wanted.iter().all(|definition| maps.iter().any(|map| map.definition == *definition));
+        Ok((has_all && (*end >= view.end_seq || *end == seq && is_last)).then_some(newest))
+    }
+
+    /// Returns a statement that is complete for all leaves of `asked`. Callers at the same time share one. It is not signed yet.
+    pub fn state_maps(&self, asked: &View) -> Result<Arc<Stated>> {
+        let (env, core, name) = (&*self.env, &asked.core, &asked.descriptor.name);
+        let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
+        supervision::rest();
+        let mut counted_until_us = core.maps.stating.lock();
+        loop {
+            // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
+            let permit = self.permit()?;
+            let view = self.snapshot().view_of(core, name)?.clone();
+            if let Some(current) = self.current_statement(&view.clone().before(asked.end_seq))? {
+                return Ok(current);
+            }
+            let proceed = || {
+                env.check_not_stopping()?;
+                supervision::check()?;
+                view.check_live()
+            };
+            proceed()?;
+            if env.host.clock.monotonic_us() > deadline_us {
+                return Err(self.still_building(&view));
+            }
+            let seen = env.progress.seen();
+            let built =
+                core.maps.building.try_lock().map(|_turn| self.build_run(&view, true, &proceed));
+            if built.transpose()? == Some(true) {
+                env.maps.add(core.id, false);
+                continue;
+            }
+            let counted_us = self.rate_allows(&view, *counted_until_us)?;
+            let draft = counted_us.map(|_| self.draft(&view, &proceed)).transpose()?.flatten();
+            match draft.zip(counted_us) {
+                Some((draft, counted_us)) => {
+                    *counted_until_us = counted_us;
+                    self.commit_statement(&view, permit, draft)?;
+                }
+                None if env.host.background == Background::Threads => {
+                    env.progress.wait(seen, Some(LOOK))
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Returns until when the statements count after one more, or `None` if it has to wait for a moment.
+    fn rate_allows(&self, view: &View, counted_until_us: u64) -> Result<Option<u64>> {
+        let expires = view.descriptor.settings.retain_max_days > 0;
+        let (interval_us, burst) = if expires { RATE_WITH_EXPIRY } else { RATE };
+        let now_us = self.env.host.clock.monotonic_us();
+        let until_us = counted_until_us.max(now_us) + interval_us;
+        match until_us <= now_us + burst * interval_us {
+            false if expires => Err(Error::new(
+                Code::RateLimited,
+                "a collection whose records expire gets one statement per minute; wait, or ask for the last one with `last`",
+            )),
+            // Without threads, no time passes while this one waits.
+            is_allowed => {
+                Ok((is_allowed || self.env.host.background == Background::Manual)
+                    .then_some(until_us))
+            }
+        }
+    }
+
+    /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
+    fn draft(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Option<Draft>> {
+        let (env, core) = (&*self.env, &view.core);
+        self.sealer.note_maps(env)?;
+        if core.ledger.position().end_seq < view.end_seq {
+            self.seal(core.id)?;
+            let look = || {
+                view.check_live()
+                    .map(|()| (core.ledger.position().end_seq >= view.end_seq).then_some(()))
+            };
+            env.wait_for_workers("a block to be written", look, || self.write_blocks().map(drop))?;
+        }
+        let _turn = core.maps.tails.lock();
+        proceed()?;
+        // In this order, so that no full run is longer than the statement, and no erasure is missed.
+        let known = core.with_maps(|held| {
+            let tails = held
+                .statements
+                .last()
+                .into_iter()
+                .flat_map(|it| it.runs.iter().filter_map(|runs| runs.last()));
+            let full = view.descriptor.maps()?.into_iter().map(|it| (held.full_of(&it), it));
+            Ok((full.collect::<Vec<_>>(), tails.cloned().collect::<Vec<_>>()))
+        })?;
+        let (end, erasures) = (core.ledger.position().end_seq, core.erasures_for_table());
+        if erasures.leaves.last().is_some_and(|leaf| leaf.seq >= end) {
+            return Ok(None);
+        }
+        let (mut statement, mut all) =
+            (Statement { end, erased: erasures.records, maps: Vec::new() }, Vec::new());
+        for (full, definition) in known.0 {
+            let (runs, covered) = unbroken(&full);
+            let is_outdated =
+                runs.iter().any(|run| run.compare_erased(&erasures.positions).is_ne());
+            if is_outdated || end - covered > TAIL_UNITS_MAX * core.unit_leaves() {
+                return Ok(None);
+            }
+            let mut runs = runs.to_vec();
+            if covered < end {
+                let builder = Builder::new(
+                    (&core.ledger, &core.maps.folder),
+                    &definition,
+                    &erasures.positions,
+                    proceed,
+                );
+                let tail = match builder.make(covered..end, &[&known.1[..], &full].concat()) {
+                    Ok(tail) => tail,
+                    Err(error) => return core.recover_build(env, &builder, error).map(|()| None),
+                };
+                core.with_maps(|held| {
+                    held.add_file(&tail);
+                    Ok(())
+                })?;
+                runs.push(tail);
+            }
+            if runs.len() > RUNS_MAX {
+                return Err(Error::too_large(
+                    "the number of runs of a map",
+                    runs.len() as u64,
+                    RUNS_MAX as u64,
+                ));
+            }
+            statement.maps.push(stated(&definition, &runs));
+            all.push(runs);
+        }
+        if statement.maps.is_empty() {
+            return Err(Error::new(
+                Code::PreconditionFailed,
+                "the collection is not provable any more",
+            ));
+        }
+        Ok(Some((statement, all)))
+    }
+
+    /// Commits the leaf, unless an erasure has arrived.
+    fn commit_statement(
+        &self,
+        view: &View,
+        permit: Permit,
+        (statement, runs): Draft,
+    ) -> Result<()> {
+        let (env, core, body) = (&*self.env, &view.core, statement.to_document()?);
+        let mut stated = Stated { seq: 0, statement, runs, used_us: AtomicU64::new(0) };
+        let gate = core.gate.read();
+        self.snapshot().view_of(core, &view.descriptor.name)?;
+        if !stated.knows(&core.erasures_for_table()) {
+            return Ok(());
+        }
+        core.check_end()?;
+        let mut batch = BatchBuilder::new(permit, None);
+        batch.part(core.id);
+        add_own_leaf(env, &mut batch, LeafKind::Settings, &body);
+        let committed = self.commit(Work::Write(batch.finish()))?;
+        let unplaced =
+            || Error::new(Code::Internal, "a statement was committed without a position");
+        stated.seq = committed.first_seqs.first().copied().ok_or_else(unplaced)?;
+        stated.note_use(env);
+        let marker = core.maps.marker(stated.seq);
+        core.with_maps(|held| {
+            held.statements.push(Arc::new(stated));
+            core.maps.folder.remove(&marker)?;
+            env.host.vfs.create(&marker, false).map(drop).during("create", &marker)
+        })?;
+        drop(gate);
+        core.sweep_maps(env, &view.descriptor.maps()?)
+    }
+
+    fn still_building(&self, view: &View) -> Error {
+        let maps = view.descriptor.maps().unwrap_or_default();
+        let built: f64 = maps.iter().map(|map| view.core.map_progress(map).built).sum();
+        let found = format!("{:.0} %", 100.0 * built / maps.len().max(1) as f64);
+        let detail = format!(
+            "the maps of collection {:?} are being built, and have reached {found}; ask again",
+            view.descriptor.name
+        );
+        Error::new(Code::Unavailable, detail).with_errors(vec![Violation {
+            path: String::new(),
+            rule: BUILDING.to_owned(),
+            found,
+        }])
+    }
+}

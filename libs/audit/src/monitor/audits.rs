@@ -1,0 +1,162 @@
+//! What a monitor does with audited statements: a false one is an alarm, one that it could not check is reported, and a right one is
+//! signed.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use blockdb::disk::Access;
+use blockdb::disk::found::{found, read_found};
+use blockdb::disk::replace::{Readers, Replacement, replace_file};
+use blockdb::host::Host;
+use blockdb::maps::audit::Finding;
+use blockdb::proof::answer::Audited;
+use blockdb::proof::{KeyKind, SigningKey};
+use blockdb::{Code, Error, Result};
+use zeroize::Zeroizing;
+
+use super::{Level, Monitor, MonitorOptions};
+
+/// The files in the monitor's folder: the secret key, the public key, and the signed notes.
+const SECRET: &str = "auditor.secret";
+const PUBLIC: &str = "auditor.key";
+const NOTES: &str = "audits";
+/// A key has about 400 bytes at most.
+const KEY_BYTES_MAX: usize = 4 << 10;
+
+/// The signatures of a monitor.
+pub struct Audits {
+    key: Option<SigningKey>,
+    folder: PathBuf,
+    /// The collections about whose statements the monitor has said that it does not audit them.
+    unaudited: BTreeSet<String>,
+}
+
+impl Audits {
+    /// Reads the key that the options name, or creates it. The caller has the lock of the folder.
+    pub fn open(host: &Host, options: &MonitorOptions) -> Result<Audits> {
+        let mut audits =
+            Audits { key: None, folder: options.folder.clone(), unaudited: BTreeSet::new() };
+        if let Some(name) = &options.sign_as {
+            if options.copy.is_none() {
+                return Err(Error::invalid(
+                    "a monitor signs only what it has audited, and an audit needs a copy",
+                ));
+            }
+            let key = audits.key_of(host, name)?;
+            replace_file(
+                &*host.vfs,
+                &audits.folder.join(PUBLIC),
+                format!("{}\n", key.verifier()).as_bytes(),
+            )?;
+            audits.append(host, "")?;
+            audits.key = Some(key);
+        }
+        Ok(audits)
+    }
+
+    fn key_of(&self, host: &Host, name: &str) -> Result<SigningKey> {
+        let path = self.folder.join(SECRET);
+        let Some(bytes) = read_found(&*host.vfs, &path, KEY_BYTES_MAX)?.map(Zeroizing::new) else {
+            let mut seed = Zeroizing::new([0_u8; 32]);
+            host.random.fill_unique(seed.as_mut_slice());
+            let key = SigningKey::from_seed(name, KeyKind::Log, &seed)?;
+            let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
+            return Replacement::of(&path)
+                .readers(Readers::Owner)
+                .write(&*host.vfs, &line)
+                .map(|()| key);
+        };
+        // The error of the parser contains no part of the secret.
+        let key = SigningKey::parse(&String::from_utf8_lossy(&bytes));
+        match key.map_err(|error| Error::corrupt(&path, 0, error.detail().to_owned()))? {
+            key if key.name() == name => Ok(key),
+            key => Err(Error::invalid(format!(
+                "this monitor signs as {:?}; for another name, use a new folder",
+                key.name()
+            ))),
+        }
+    }
+
+    /// Signs the statements, if the monitor has a key.
+    fn sign(&self, host: &Host, right: &[Audited]) -> Result<()> {
+        let Some(key) = self.key.as_ref().filter(|_| !right.is_empty()) else { return Ok(()) };
+        self.append(
+            host,
+            &right.iter().map(|audited| audited.sign(key)).collect::<Result<String>>()?,
+        )
+    }
+
+    fn append(&self, host: &Host, text: &str) -> Result<()> {
+        let path = self.folder.join(NOTES);
+        let append = || {
+            let file = found(host.vfs.open(&path, Access::ReadWrite))?;
+            let file = file.map_or_else(|| host.vfs.create(&path, false), Ok)?;
+            file.write_all_at(text.as_bytes(), file.size()?)?;
+            file.sync_data()
+        };
+        append().map_err(|error| Error::storage("write", &path, error))
+    }
+}
+
+impl Monitor {
+    /// Raises, reports and signs the `findings` about the new statements of a collection.
+    pub(super) fn note_audit(&mut self, collection: &str, findings: &[Finding]) -> Result<()> {
+        let (mut right, mut wrong, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        for finding in findings {
+            match finding {
+                Finding::Right(audited) => right.push(*audited),
+                Finding::Wrong(seq, why) => wrong.push((*seq, why)),
+                Finding::Unchecked(seq, why) => unchecked.push((*seq, why)),
+            }
+        }
+        let (now_us, state) = (self.memory.now_us(), &mut self.memory.state);
+        let describe = |found: &[(u64, &String)], what: &str| {
+            let (seq, why) = found.first()?;
+            let more = if found.len() > 1 {
+                format!(", like {} later ones", found.len() - 1)
+            } else {
+                String::new()
+            };
+            Some(format!(
+                "the statement in leaf {seq} {what}{more}, so its answers can be incomplete: {why}"
+            ))
+        };
+        let (false_one, unchecked_one) =
+            (describe(&wrong, "is false"), describe(&unchecked, "was not checked"));
+        let error = false_one.map(|detail| Error::new(Code::IntegrityViolation, detail));
+        let raised = error
+            .as_ref()
+            .and_then(|error| state.note_contradiction(collection, error, &[], now_us));
+        if let Some(detail) = &unchecked_one {
+            let seqs: Vec<u64> = unchecked.iter().map(|(seq, _)| *seq).collect();
+            state.note_unchecked(collection, &seqs, detail.clone(), now_us);
+        }
+        self.announce(raised.as_slice())?;
+        // A log that has an open alarm gets no second one.
+        let unannounced = error.filter(|_| raised.is_none()).map(|error| error.detail().to_owned());
+        for detail in unannounced.into_iter().chain(unchecked_one) {
+            self.log(Level::Warning, &format!("{collection}: {detail}"));
+        }
+        self.audits.sign(&self.memory.host, &right)?;
+        if !right.is_empty() {
+            self.log(
+                Level::Info,
+                &format!(
+                    "{collection}: {} new statements are audited, and they are right",
+                    right.len()
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    /// Says once that the statements of a collection are not audited.
+    pub(super) fn note_unaudited(&mut self, collection: String) {
+        let text = format!(
+            "{collection}: its statements are not audited, so its answers can be incomplete; an audit needs --copy"
+        );
+        if self.audits.unaudited.insert(collection) {
+            self.log(Level::Warning, &text);
+        }
+    }
+}
