@@ -16,6 +16,7 @@
 //! - **Waiting needs no thread.** A call that would wait for a lock or for news returns instead, and runs again when its
 //!   wait has ended (`turn.rs`). If it is cancelled meanwhile, it has no effect.
 
+mod answer;
 mod catalogue;
 mod collection;
 mod database;
@@ -26,6 +27,7 @@ mod record;
 mod transaction;
 mod turn;
 
+pub use answer::{NativeCheckedAnswer, NativeQuestion};
 pub use collection::NativeErasure;
 pub use database::{NativeDatabase, NativeOptions, StopSign};
 pub use error::{BrokenRule, NativeFailure};

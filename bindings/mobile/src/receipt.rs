@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::page::natural;
 use crate::record::NativeRecord;
 
-/// Requirements of the caller for a receipt.
+/// Requirements of the caller for a receipt, or for the checkpoint of an answer.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct ReceiptOptions {
     /// Trusted verifier keys: one key, or a file with one key per line.
@@ -23,6 +23,27 @@ pub struct ReceiptOptions {
     pub key: Option<String>,
     /// Minimum number of configured witnesses that must have cosigned.
     pub witnesses: i64,
+}
+
+impl ReceiptOptions {
+    /// The trusted keys. By default, they are those of the environment.
+    pub fn keys(&self) -> Result<VerifierKeys> {
+        let of_environment =
+            || std::env::var("BLOCKDB_VERIFIER_KEY").ok().filter(|text| !text.is_empty());
+        let key = self.verifier_key.clone().or_else(of_environment);
+        Ok(key.as_deref().map(verifier_keys).transpose()?.unwrap_or_default())
+    }
+
+    /// Converts the other options to the engine's type.
+    pub fn requirements(&self) -> Result<CheckOptions<'_>> {
+        Ok(CheckOptions {
+            since: self.since.as_deref(),
+            origin: self.origin.as_deref(),
+            key: self.key.as_deref(),
+            witnesses_min: natural("witnesses", self.witnesses)? as usize,
+            known: None,
+        })
+    }
 }
 
 /// The verified content of a receipt.
@@ -53,18 +74,7 @@ pub struct NativeChecked {
 /// Checks a receipt.
 #[uniffi::export]
 pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<NativeChecked> {
-    let of_environment =
-        || std::env::var("BLOCKDB_VERIFIER_KEY").ok().filter(|text| !text.is_empty());
-    let key = options.verifier_key.or_else(of_environment);
-    let keys = key.as_deref().map(verifier_keys).transpose()?.unwrap_or_default();
-    let expected = CheckOptions {
-        since: options.since.as_deref(),
-        origin: options.origin.as_deref(),
-        key: options.key.as_deref(),
-        witnesses_min: natural("witnesses", options.witnesses)? as usize,
-        known: None,
-    };
-    let checked = check_with(&receipt, &keys, expected)?;
+    let checked = check_with(&receipt, &options.keys()?, options.requirements()?)?;
     Ok(NativeChecked {
         origin: checked.origin,
         collection: checked.collection,

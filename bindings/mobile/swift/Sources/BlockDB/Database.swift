@@ -82,6 +82,7 @@ public final class Database: Sendable {
     /// (`sealIntervalMs` 0 disables this timer). With `personalKeys`, erasing a record removes its key too.
     /// `endedField` names the field that marks ended records, which `scan`, `find` and `count` leave out.
     /// `columns` names the fields that always or never have columns, such as `action,-email`.
+    /// With `provable`, `Collection.proveFind` can answer questions about keys.
     public func createCollection(
         _ name: String,
         revisions: Bool? = nil,
@@ -96,7 +97,8 @@ public final class Database: Sendable {
         ifNotExists: Bool = false,
         personalKeys: Bool? = nil,
         endedField: String? = nil,
-        columns: String? = nil
+        columns: String? = nil,
+        provable: Bool? = nil
     ) async throws -> Collection {
         var settings: Document = [:]
         settings["revisions"] = revisions.map(Value.bool)
@@ -110,6 +112,7 @@ public final class Database: Sendable {
         settings["personal_keys"] = personalKeys.map(Value.bool)
         settings["ended_field"] = endedField.map(Value.string)
         settings["columns"] = columns.map(Value.string)
+        settings["provable"] = provable.map(Value.bool)
         var arguments: Document = [
             "name": .string(name),
             "settings": .object(settings),

@@ -98,6 +98,13 @@ final class Play {
                     "block": checked.block.map(Value.int) ?? .null, "since": checked.since.map(Value.string) ?? .null,
                     "replaces": .bool(checked.replaces != nil),
                 ])
+        case "check_answer":
+            let checked = try Database.checkAnswer(
+                a.bytes("answer")!, verifierKey: a.text("verifier_key") ?? verifierKey, since: a.text("since"),
+                origin: a.text("origin"), key: a.text("key"), witnesses: a.number("witnesses") ?? 0,
+                filter: a.object("filter"), history: a.flag("history") ?? false, totals: a.flag("totals") ?? false,
+                sum: a.text("sum"), asOfSeq: a.number("as_of_seq"), auditor: a.text("auditor"), audits: a.text("audits"))
+            return .value(try checked.shown)
         case "unpack":
             // `unpack` returns a dictionary. Scenarios list the files in this order.
             let found = try Database.unpack(a.bytes("receipt")!)
@@ -122,7 +129,7 @@ final class Play {
                 flushIntervalMs: a.number("flush_interval_ms"), description: a.text("description"),
                 schema: a.object("schema"), ifNotExists: a.flag("if_not_exists") ?? false,
                 personalKeys: a.flag("personal_keys"), endedField: a.text("ended_field"),
-                columns: a.text("columns"))
+                columns: a.text("columns"), provable: a.flag("provable"))
             return .nothing
         case "collections":
             return .values(try await db.collections(prefix: a.text("prefix") ?? "").map(told))
@@ -268,6 +275,18 @@ final class Play {
         case "get_verified": return .value(try await on.getVerified(a.text("key")!).shown)
         case "scan_verified":
             return try await records(on.scanVerified(after: a.number("after"), until: a.number("until")))
+        case "make_provable": return .value(try told(try await on.makeProvable(a.text("index")!, sum: a.text("sum"))))
+        case "prove_find":
+            let answer = try await on.proveFind(
+                a.object("filter")!, history: a.flag("history") ?? false, totals: a.flag("totals") ?? false,
+                sum: a.text("sum"), asOfSeq: a.number("as_of_seq"), since: a.text("since"), last: a.flag("last") ?? false)
+            return .value(.binary(answer))
+        case "find_verified":
+            let found = on.findVerified(
+                a.object("filter")!, history: a.flag("history") ?? false, asOfSeq: a.number("as_of_seq"))
+            return try await records(found)
+        case "count_verified":
+            return .value(try told(try await on.countVerified(a.object("filter")!, sum: a.text("sum"))))
         case "describe": return .value(try told(try await on.describe()))
         case "stats": return .value(.object(try await on.stats()))
         case "configure": return .value(try told(try await on.configure(a.fields)))
@@ -386,6 +405,28 @@ extension Record {
                 "document": .object(try document),
             ]
             fields["schema"] = schema.map(Value.int)
+            return .object(fields)
+        }
+    }
+}
+
+extension CheckedAnswer {
+    /// The result without the fields that differ between runs.
+    fileprivate var shown: Value {
+        get throws {
+            var fields: Document = [
+                "collection": .string(collection), "filter": .object(filter), "form": .string(form), "count": .int(count),
+                "covered": .int(covered), "size": .int(size), "statement_seq": .int(statementSeq), "erased": .int(erased),
+                "witnesses": .int(witnesses),
+            ]
+            fields["records"] = Value.array(try records.map { try $0.shown })
+            fields["erased_revisions"] = Value.array(try erasedRevisions.map(told))
+            fields["as_of_seq"] = asOfSeq.map(Value.int)
+            fields["sum"] = sum.map(Value.string)
+            fields["sum_field"] = sumField.map(Value.string)
+            fields["auditor"] = auditor.map(Value.string)
+            fields["since"] = since.map(Value.string)
+            fields["replaces"] = Value.bool(replaces != nil)
             return .object(fields)
         }
     }

@@ -235,6 +235,42 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection) {
     fun scanVerified(after: Long? = null, until: Long? = null): Flow<Record> =
         blocking.scanVerified(after, until).flow()
 
+    /**
+     * Makes an index provable, and with it the collection. [sum] is the field that totals add up. From now on, a record
+     * is refused if it has an array in a field of the index, or another value than an amount or `null` in [sum].
+     */
+    suspend fun makeProvable(index: String, sum: String? = null): IndexInfo = away { blocking.makeProvable(index, sum) }
+
+    /**
+     * Returns an answer: all records of [filter], with the proof that nothing was left out. [Database.checkAnswer] needs
+     * only the answer and a verifier key. The filter is a condition on `$key`, or has equalities on the first fields of a
+     * provable index and at most one range or `$prefix` on the next one.
+     *
+     * [history] proves all revisions of one key. [totals] proves only the count and the sum; [sum] implies it, and names
+     * the field. Leaves after [asOfSeq] are ignored. [since] is an earlier checkpoint, as in [prove]. [last] uses the last
+     * statement that witnesses have cosigned, or else the last one: this writes nothing, and the answer can be older.
+     */
+    suspend fun proveFind(
+        filter: Map<String, Any?>,
+        history: Boolean = false,
+        totals: Boolean = false,
+        sum: String? = null,
+        asOfSeq: Long? = null,
+        since: String? = null,
+        last: Boolean = false,
+    ): ByteArray = away { blocking.proveFind(filter, history, totals, sum, asOfSeq, since, last) }
+
+    /**
+     * Returns the records of [filter] as [proveFind] proves them, each page verified. The result is complete only if the
+     * flow ends without an error. Erased revisions are left out. Fails with `unverified` without a verifier key.
+     */
+    fun findVerified(filter: Map<String, Any?>, history: Boolean = false, asOfSeq: Long? = null): Flow<Record> =
+        blocking.findVerified(filter, history, asOfSeq).flow()
+
+    /** Returns the number of records of [filter], and the sum of their field [sum], verified like [findVerified]. */
+    suspend fun countVerified(filter: Map<String, Any?>, sum: String? = null): VerifiedCount =
+        away { blocking.countVerified(filter, sum) }
+
     /** Returns identity, settings and size. */
     suspend fun describe(): CollectionInfo = away { blocking.describe() }
 

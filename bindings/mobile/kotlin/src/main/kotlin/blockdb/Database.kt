@@ -32,6 +32,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      * records and is sealed after at most one second ([sealIntervalMs] 0 disables this timer). With [personalKeys],
      * erasing a record removes its key too. [endedField] names the field that marks ended records, which `scan`, `find`
      * and `count` leave out. [columns] names the fields that always or never have columns, such as `action,-email`.
+     * With [provable], [Collection.proveFind] can answer questions about keys.
      */
     suspend fun createCollection(
         name: String,
@@ -48,12 +49,13 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         personalKeys: Boolean? = null,
         endedField: String? = null,
         columns: String? = null,
+        provable: Boolean? = null,
     ): Collection = Collection(
         away {
             blocking.createCollection(
                 name, revisions, keyField, blockRecords, sealIntervalMs, compression,
                 flushBytes, flushIntervalMs, description, schema, ifNotExists, personalKeys,
-                endedField, columns,
+                endedField, columns, provable,
             )
         },
     )
@@ -280,6 +282,36 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
             key: String? = null,
             witnesses: Long = 0,
         ): Checked = away { blockdb.sync.Database.check(receipt, verifierKey, since, origin, key, witnesses) }
+
+        /**
+         * Checks an answer of [Collection.proveFind] offline. The arguments up to [witnesses] are those of [check]. With
+         * [since], the answer must also be complete for all leaves of this checkpoint.
+         *
+         * [filter] or [key], with [history], [totals], [sum] and [asOfSeq], is the question that you expect. The answer to
+         * another one throws `integrity_violation`. [auditor] is the line with the key of an auditor who must have signed
+         * the statement, and [audits] the text of the monitor's file. `unverified` means that something is missing: a
+         * key, the last pages, a signature, or leaves of [since].
+         */
+        suspend fun checkAnswer(
+            answer: ByteArray,
+            verifierKey: String? = null,
+            since: String? = null,
+            origin: String? = null,
+            key: String? = null,
+            witnesses: Long = 0,
+            filter: Map<String, Any?>? = null,
+            history: Boolean = false,
+            totals: Boolean = false,
+            sum: String? = null,
+            asOfSeq: Long? = null,
+            auditor: String? = null,
+            audits: String? = null,
+        ): CheckedAnswer = away {
+            blockdb.sync.Database.checkAnswer(
+                answer, verifierKey, since, origin, key, witnesses,
+                filter, history, totals, sum, asOfSeq, auditor, audits,
+            )
+        }
 
         /** Splits a receipt into files for third-party tools. Returns their contents by file name. */
         suspend fun unpack(receipt: ByteArray): Map<String, ByteArray> =

@@ -89,7 +89,7 @@ internal class Play(private val db: Any, private val module: Any, private val ve
     private suspend fun collection(of: Any, name: String): Any = called(of, "collection", mapOf("name" to name))!!
 
     private suspend fun ofModule(operation: String, arguments: Map<String, Any?>): Any? = when (operation) {
-        "check" -> called(module, operation, mapOf("verifier_key" to verifierKey) + arguments)
+        "check", "check_answer" -> called(module, operation, mapOf("verifier_key" to verifierKey) + arguments)
         "unpack" -> (called(module, operation, arguments) as Map<*, *>).keys.sortedBy { PARTS.indexOf(it) }
         "restore" -> (called(module, operation, arguments) as RestoreReport).collections.size.toLong()
         else -> called(module, operation, arguments)
@@ -105,8 +105,8 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             .maxByOrNull { it.parameters.size } ?: error("${on::class} has no $operation")
         val given = arguments.entries.associate { (name, value) ->
             // A `Place` is a time or a sequence number.
-            val own = camelCase(name.replace("as_of_seq", "as_of"))
-            val parameter = function.parameters.find { it.name == own } ?: error("$operation takes no $name")
+            val own = setOf(camelCase(name), camelCase(name.replace("as_of_seq", "as_of")))
+            val parameter = function.parameters.find { it.name in own } ?: error("$operation takes no $name")
             parameter to fitting(value, parameter)
         }
         return try {
@@ -167,6 +167,14 @@ private fun shown(value: Any?): Any? = when (value) {
         "collection" to value.collection, "record" to shown(value.record), "size" to value.size,
         "witnesses" to value.witnesses, "body_matches" to value.bodyMatches, "cose" to value.cose,
         "block" to value.block, "since" to value.since, "replaces" to (value.replaces != null),
+    )
+    is CheckedAnswer -> mapOf(
+        "collection" to value.collection, "filter" to value.filter, "form" to value.form, "as_of_seq" to value.asOfSeq,
+        "records" to value.records.map(::shown), "erased_revisions" to value.erasedRevisions.map(::shown),
+        "count" to value.count, "sum" to value.sum?.toPlainString(), "sum_field" to value.sumField,
+        "covered" to value.covered, "size" to value.size, "statement_seq" to value.statementSeq,
+        "erased" to value.erased, "witnesses" to value.witnesses, "auditor" to value.auditor, "since" to value.since,
+        "replaces" to (value.replaces != null),
     )
     // A record that a list of operations has read. A record written by the same list has no sequence number yet.
     is Map<*, *> -> if ("document" in value && "revision" in value) mapOf("seq" to 0L) + value.filterKeys { it in OWN } else value

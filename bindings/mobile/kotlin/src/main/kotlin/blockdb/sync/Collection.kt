@@ -16,11 +16,13 @@ import blockdb.Page
 import blockdb.Place
 import blockdb.Record
 import blockdb.TlogExport
+import blockdb.VerifiedCount
 import blockdb.VerifyReport
 import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeErasure
 import blockdb.ffi.NativeItem
+import blockdb.ffi.NativeQuestion
 import blockdb.ffi.NativeRange
 import blockdb.ffi.StopSign
 import blockdb.fieldsOf
@@ -218,6 +220,36 @@ class Collection internal constructor(private val native: NativeDatabase, val na
     /** See [blockdb.Collection.scanVerified]. */
     fun scanVerified(after: Long? = null, until: Long? = null): Records =
         Records { native.scanVerified(name, after, until) }
+
+    /** See [blockdb.Collection.makeProvable]. */
+    fun makeProvable(index: String, sum: String? = null): IndexInfo =
+        report(perform("make_provable", "index" to index, "sum" to sum))
+
+    /** See [blockdb.Collection.proveFind]. */
+    fun proveFind(
+        filter: Map<String, Any?>,
+        history: Boolean = false,
+        totals: Boolean = false,
+        sum: String? = null,
+        asOfSeq: Long? = null,
+        since: String? = null,
+        last: Boolean = false,
+    ): ByteArray {
+        val question = NativeQuestion(textOf(operands(filter)), history, totals, sum, asOfSeq)
+        return crossing { native.proveFind(name, question, since, last) }
+    }
+
+    /** See [blockdb.Collection.findVerified]. */
+    fun findVerified(filter: Map<String, Any?>, history: Boolean = false, asOfSeq: Long? = null): Records {
+        val text = textOf(operands(filter))
+        return Records { native.findVerified(name, text, history, asOfSeq) }
+    }
+
+    /** See [blockdb.Collection.countVerified]. */
+    fun countVerified(filter: Map<String, Any?>, sum: String? = null): VerifiedCount {
+        val text = textOf(operands(filter))
+        return report(crossing { native.countVerified(name, text, sum) })
+    }
 
     /** See [blockdb.Collection.describe]. */
     fun describe(): CollectionInfo = report(perform("describe"))

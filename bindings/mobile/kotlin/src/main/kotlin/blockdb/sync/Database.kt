@@ -2,6 +2,7 @@ package blockdb.sync
 
 import blockdb.BackupReport
 import blockdb.Checked
+import blockdb.CheckedAnswer
 import blockdb.CollectionInfo
 import blockdb.EncryptionStatus
 import blockdb.ExpiryReport
@@ -17,14 +18,17 @@ import blockdb.crossing
 import blockdb.fieldsOf
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeOptions
+import blockdb.ffi.NativeQuestion
 import blockdb.ffi.ReceiptOptions
 import blockdb.ffi.StopSign
+import blockdb.ffi.checkAnswerOffline
 import blockdb.ffi.checkReceipt
 import blockdb.ffi.connectDatabase
 import blockdb.ffi.openDatabase
 import blockdb.ffi.repairDatabase
 import blockdb.ffi.restoreDatabase
 import blockdb.ffi.unpackReceipt
+import blockdb.operands
 import blockdb.report
 import blockdb.textOf
 import blockdb.wordOf
@@ -44,6 +48,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         answerOf(native, "database.$operation", mapOf(*arguments))
 
     /** See [blockdb.Database.createCollection]. */
+    @JvmOverloads
     fun createCollection(
         name: String,
         revisions: Boolean? = null,
@@ -59,6 +64,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         personalKeys: Boolean? = null,
         endedField: String? = null,
         columns: String? = null,
+        provable: Boolean? = null,
     ): Collection {
         val settings = mapOf(
             "revisions" to revisions,
@@ -72,6 +78,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             "personal_keys" to personalKeys,
             "ended_field" to endedField,
             "columns" to columns,
+            "provable" to provable,
         )
         val given = settings.filterValues { it != null }
         perform(
@@ -257,6 +264,27 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         ): Checked {
             val expected = ReceiptOptions(verifierKey, since, origin, key, witnesses)
             return Checked(crossing { checkReceipt(receipt, expected) })
+        }
+
+        /** See [blockdb.Database.checkAnswer]. */
+        fun checkAnswer(
+            answer: ByteArray,
+            verifierKey: String? = null,
+            since: String? = null,
+            origin: String? = null,
+            key: String? = null,
+            witnesses: Long = 0,
+            filter: Map<String, Any?>? = null,
+            history: Boolean = false,
+            totals: Boolean = false,
+            sum: String? = null,
+            asOfSeq: Long? = null,
+            auditor: String? = null,
+            audits: String? = null,
+        ): CheckedAnswer {
+            val expected = ReceiptOptions(verifierKey, since, origin, key, witnesses)
+            val question = NativeQuestion(filter?.let { textOf(operands(it)) }, history, totals, sum, asOfSeq)
+            return CheckedAnswer(crossing { checkAnswerOffline(answer, expected, question, auditor, audits) })
         }
 
         /** See [blockdb.Database.unpack]. */
