@@ -25,8 +25,8 @@ export interface CollectionInfo {
   /** Hash of the newest block header, hexadecimal; `null` before the first block. */
   head: string | null
   /** Its settings. */
-  settings: Required<Omit<Settings, 'personalKeys' | 'endedField' | 'columns'>> &
-    Pick<Settings, 'personalKeys' | 'endedField' | 'columns'>
+  settings: Required<Omit<Settings, 'personalKeys' | 'endedField' | 'columns' | 'provable'>> &
+    Pick<Settings, 'personalKeys' | 'endedField' | 'columns' | 'provable'>
   /** The current schema. */
   schema: {
     /** The version, from 1. Each record stores the version it was checked against. */
@@ -49,6 +49,8 @@ export interface CollectionInfo {
   holds: number
   /** Its oldest part, if that is in an archive. */
   archive?: ArchiveInfo | null
+  /** Its maps on this node, if it is provable. */
+  maps?: MapInfo[]
 }
 
 /** The part of a collection that is in an archive. */
@@ -65,6 +67,22 @@ export interface ArchiveInfo {
   bytes: number
   /** Bytes of the ledger on the local disk, without tables and indexes. */
   localBytes: number
+  /** Why the other fields are empty: the local files that name the objects cannot be read. */
+  problem?: string | null
+}
+
+/** A map, with which a collection proves that an answer is complete. */
+export interface MapInfo {
+  /** The fields of its index, or `$key`. */
+  fields: string[]
+  /** Progress of the build, 0 to 1. An answer waits for the rest. */
+  built: number
+  /** Size of its files in bytes. */
+  bytes: number
+  /** The field that it sums up. */
+  sum?: string | null
+  /** Why its build has failed. */
+  problem?: string | null
 }
 
 /** A secondary index. */
@@ -91,6 +109,10 @@ export interface IndexInfo {
   createdAt: Timestamp
   /** Why the build failed, with the offending keys. */
   errors?: Violation[]
+  /** True if its answers can be proven. */
+  provable?: boolean
+  /** The field that its proven totals add up. */
+  sum?: string | null
 }
 
 /** A sealed block. */

@@ -45,6 +45,8 @@ class CollectionInfo:
     """Number of legal holds."""
     archive: ArchiveInfo | None = None
     """Its oldest part, if that is in an archive."""
+    maps: list[MapInfo] = field(default_factory=list)
+    """Its maps on this node, if it is provable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +78,8 @@ class SettingsInfo:
     """Days after which records are erased by themselves; 0 means never."""
     personal_keys: bool = False
     """True if an erasure removes the key too."""
+    provable: bool = False
+    """True if it can prove that an answer is complete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +110,24 @@ class ArchiveInfo:
     """Bytes in the archive."""
     local_bytes: int
     """Bytes of the ledger on the local disk, without tables and indexes."""
+    problem: str | None = None
+    """Why the other fields are empty: the local files that name the objects cannot be read."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MapInfo:
+    """A map, with which a collection proves that an answer is complete."""
+
+    fields: list[str]
+    """The fields of its index, or `$key`."""
+    built: float
+    """Progress of the build, 0 to 1. An answer waits for the rest."""
+    bytes: int
+    """Size of its files in bytes."""
+    sum: str | None = None
+    """The field that it sums up."""
+    problem: str | None = None
+    """Why its build has failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,6 +156,10 @@ class IndexInfo:
     """When its creation was requested."""
     errors: list[ViolationInfo] = field(default_factory=list)
     """Why the build failed, with the offending keys."""
+    provable: bool = False
+    """True if its answers can be proven."""
+    sum: str | None = None
+    """The field that its proven totals add up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -35,6 +35,8 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let holds: Int64
     /// Its oldest part, if that is in an archive.
     public let archive: ArchiveInfo?
+    /// Its maps on this node, if it is provable.
+    public let maps: [MapInfo]?
 }
 
 /// The settings of a collection.
@@ -63,6 +65,8 @@ public struct SettingsInfo: Codable, Hashable, Sendable {
     public let retainMaxDays: Int64
     /// True if an erasure removes the key too.
     public let personalKeys: Bool?
+    /// True if it can prove that an answer is complete.
+    public let provable: Bool?
 }
 
 /// A version of a collection's schema.
@@ -89,6 +93,22 @@ public struct ArchiveInfo: Codable, Hashable, Sendable {
     public let bytes: Int64
     /// Bytes of the ledger on the local disk, without tables and indexes.
     public let localBytes: Int64
+    /// Why the other fields are empty: the local files that name the objects cannot be read.
+    public let problem: String?
+}
+
+/// A map, with which a collection proves that an answer is complete.
+public struct MapInfo: Codable, Hashable, Sendable {
+    /// The fields of its index, or `$key`.
+    public let fields: [String]
+    /// Progress of the build, 0 to 1. An answer waits for the rest.
+    public let built: Double
+    /// Size of its files in bytes.
+    public let bytes: Int64
+    /// The field that it sums up.
+    public let sum: String?
+    /// Why its build has failed.
+    public let problem: String?
 }
 
 /// A secondary index.
@@ -115,6 +135,10 @@ public struct IndexInfo: Codable, Hashable, Sendable {
     public let createdAt: String
     /// Why the build failed, with the offending keys.
     public let errors: [Violation]?
+    /// True if its answers can be proven.
+    public let provable: Bool?
+    /// The field that its proven totals add up.
+    public let sum: String?
 }
 
 /// A sealed block.

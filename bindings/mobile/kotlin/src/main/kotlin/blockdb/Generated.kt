@@ -43,6 +43,8 @@ data class CollectionInfo(
     val holds: Long = 0,
     /** Its oldest part, if that is in an archive. */
     val archive: ArchiveInfo? = null,
+    /** Its maps on this node, if it is provable. */
+    val maps: List<MapInfo> = emptyList(),
 )
 
 /** The settings of a collection. */
@@ -72,6 +74,8 @@ data class SettingsInfo(
     val retainMaxDays: Long = 0,
     /** True if an erasure removes the key too. */
     val personalKeys: Boolean = false,
+    /** True if it can prove that an answer is complete. */
+    val provable: Boolean = false,
 )
 
 /** A version of a collection's schema. */
@@ -100,6 +104,23 @@ data class ArchiveInfo(
     val bytes: Long,
     /** Bytes of the ledger on the local disk, without tables and indexes. */
     val localBytes: Long,
+    /** Why the other fields are empty: the local files that name the objects cannot be read. */
+    val problem: String? = null,
+)
+
+/** A map, with which a collection proves that an answer is complete. */
+@Serializable
+data class MapInfo(
+    /** The fields of its index, or `$key`. */
+    val fields: List<String>,
+    /** Progress of the build, 0 to 1. An answer waits for the rest. */
+    val built: Double,
+    /** Size of its files in bytes. */
+    val bytes: Long,
+    /** The field that it sums up. */
+    val sum: String? = null,
+    /** Why its build has failed. */
+    val problem: String? = null,
 )
 
 /** A secondary index. */
@@ -127,6 +148,10 @@ data class IndexInfo(
     val createdAt: String,
     /** Why the build failed, with the offending keys. */
     val errors: List<Violation> = emptyList(),
+    /** True if its answers can be proven. */
+    val provable: Boolean = false,
+    /** The field that its proven totals add up. */
+    val sum: String? = null,
 )
 
 /** One violated rule of a schema, a filter or a document. */
