@@ -1,6 +1,6 @@
 //! Results of commands, in the notation of scenarios.
 
-use blockdb::{Checked, Document, Error, Event, Object, Record, Result, Value};
+use blockdb::{Checked, CheckedAnswer, Document, Error, Event, Object, Record, Result, Value};
 use serde::Serialize;
 
 /// The result of a command.
@@ -114,6 +114,13 @@ pub fn checked(checked: Checked) -> Value {
     // The sentence contains the id of the database.
     shown.insert("replaces", checked.replaces.is_some());
     shown.into()
+}
+
+/// The result of checking an answer.
+pub fn checked_answer(checked: CheckedAnswer) -> Result<Value> {
+    let mut shown = Document::from_json(&checked.to_json())?.to_object();
+    shown.insert("records", checked.records.into_iter().map(record).collect::<Vec<_>>());
+    Ok(shown.into())
 }
 
 /// Formats an error and its violations, one line each. If `fields` is only `code`, returns only the code.

@@ -4,12 +4,14 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb::proof::VerifierKeys;
+use blockdb::proof::answer::Form;
+use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::text::hex;
 use blockdb::{
-    Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, Find, IndexOptions,
-    InsertMany, LogBound, Object, OnError, OperationList, OperationResult, Options, ProveOptions,
-    Record, Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
+    AnswerOptions, Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions,
+    Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object, OnError, OperationList,
+    OperationResult, Options, ProveFindOptions, ProveOptions, Record, Result, Timestamp,
+    Transaction, Value, VerifyOptions, Watch,
 };
 use blockdb_audit::cosigning::ask_now;
 
@@ -121,10 +123,14 @@ impl<'a> Play<'a> {
                     Some(since) => blockdb::check_with(
                         &receipt,
                         &keys,
-                        blockdb::proof::CheckOptions { since: Some(&since), ..Default::default() },
+                        CheckOptions { since: Some(&since), ..Default::default() },
                     )?,
                 };
                 Ok(answer::checked(checked).into())
+            }
+            "check_answer" => {
+                let key = a.text("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
+                check_answer(&VerifierKeys::parse(&key)?, a)
             }
             "unpack" => {
                 let parts = blockdb::unpack(&a.bytes("receipt"))?;
@@ -315,6 +321,29 @@ impl<'a> Play<'a> {
             "scan_verified" => {
                 Answer::records(on.scan_verified(a.number("after"), a.number("until"))?)?
             }
+            "make_provable" => {
+                Answer::of(&on.make_provable(&a.needed("index"), a.text("sum").as_deref())?)?
+            }
+            "prove_find" => {
+                let options = ProveFindOptions {
+                    history: a.flag("history").unwrap_or_default(),
+                    totals: a.flag("totals").unwrap_or_default(),
+                    sum: a.text("sum"),
+                    as_of_seq: a.number("as_of_seq"),
+                    since: a.text("since"),
+                    last: a.flag("last").unwrap_or_default(),
+                };
+                Answer::One(Value::Binary(on.prove_find(a.object("filter").unwrap(), &options)?))
+            }
+            "find_verified" => {
+                let history = a.flag("history").unwrap_or_default();
+                let options = FindVerifiedOptions { history, as_of_seq: a.number("as_of_seq") };
+                Answer::records(on.find_verified(a.object("filter").unwrap(), options)?)?
+            }
+            "count_verified" => {
+                let (filter, sum) = (a.object("filter").unwrap(), a.text("sum"));
+                Answer::of(&on.count_verified(filter, sum.as_deref())?)?
+            }
             "describe" => Answer::of(&on.describe()?)?,
             "stats" => Answer::of(&on.stats()?)?,
             "configure" => {
@@ -379,6 +408,29 @@ fn update(on: &Collection, a: &mut Arguments) -> Result<Record> {
         None => on.update(&key, change),
         Some(default) => on.update_or(&key, Document::from_value(&default)?, change),
     }
+}
+
+/// Checks an answer. As in the other languages, a filter or a key without a form expects records.
+fn check_answer(keys: &VerifierKeys, a: &mut Arguments) -> Result<Answer> {
+    let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
+    let (key, since, sum) = (a.text("key"), a.text("since"), a.text("sum"));
+    let form = if a.flag("history") == Some(true) {
+        Some(Form::History)
+    } else if a.flag("totals") == Some(true) || sum.is_some() {
+        Some(Form::Totals)
+    } else {
+        (filter.is_some() || key.is_some()).then_some(Form::Records)
+    };
+    let options = AnswerOptions {
+        log: CheckOptions { key: key.as_deref(), since: since.as_deref(), ..Default::default() },
+        filter: filter.as_ref(),
+        form,
+        as_of_seq: a.number("as_of_seq"),
+        sum: sum.as_deref(),
+        ..AnswerOptions::default()
+    };
+    answer::checked_answer(blockdb::check_answer(&a.bytes("answer"), keys, options)?)
+        .map(Answer::One)
 }
 
 fn verify(db: &Db, collection: Option<String>, a: &mut Arguments) -> Result<Answer> {
