@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -101,6 +102,8 @@ def told(value: Any) -> Any:
         return [told(each) for each in value]
     if isinstance(value, datetime):
         return _text(value)
+    if isinstance(value, Decimal):
+        return format(value, "f")
     return document(value)
 
 

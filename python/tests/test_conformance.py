@@ -89,7 +89,7 @@ class Play:
             arguments["function"] = lambda document: {**document, **fields}
         if operation == "next":
             arguments["timeout_ms"] = 10_000
-        if operation == "check":
+        if operation in ("check", "check_answer"):
             arguments.setdefault("verifier_key", self.key)
         if operation == "page":
             page = {name: arguments.pop(name) for name in ("limit", "cursor") if name in arguments}

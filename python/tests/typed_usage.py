@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from decimal import Decimal
 
 from typing_extensions import assert_type
 
@@ -25,6 +26,8 @@ def blocking(db: blockdb.Database) -> Iterator[str]:
         assert_type(tx["events"].insert({}), str)
     assert_type(tx.committed, results.CommitInfo | None)
     assert_type(blockdb.check(events.prove("a")).record, blockdb.Record)
+    assert_type(blockdb.check_answer(events.prove_find({"n": 1})).records, list[blockdb.Record])
+    assert_type(events.count_verified({"n": 1}, sum="n").sum, Decimal | None)
     for record in events.scan(prefix="a"):
         yield record.key
 
@@ -36,6 +39,8 @@ async def awaiting(db: aio.Database) -> AsyncIterator[str]:
     assert_type(await events.get("a", revision=1), blockdb.Record | None)
     assert_type(await events.find({}).count(), int)
     assert_type(await events.scan().all(), list[blockdb.Record])
+    assert_type(await events.prove_find({"n": 1}, totals=True), bytes)
+    assert_type(await events.find_verified({"n": 1}).all(), list[blockdb.Record])
 
     async def count(tx: aio.Transaction) -> int:
         return await tx["events"].count()

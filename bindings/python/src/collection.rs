@@ -5,10 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use blockdb::shard::read::KeyRange;
-use blockdb::{Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, Keyed, ProveOptions};
+use blockdb::{
+    Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, Keyed,
+    ProveFindOptions, ProveOptions,
+};
 use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 
+use crate::answers;
 use crate::argument::{Arg, place};
 use crate::bulk::Bulk;
 use crate::database::Home;
@@ -392,6 +396,61 @@ impl Collection {
         let (style, model) = (handle.home.style, handle.model.clone());
         let scan = move |_| handle.scan_verified(after.0, until.0);
         Ok(Answer::of_records(style, &model, scan))
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
+    fn prove_find(
+        &self,
+        py: Python<'_>,
+        filter: &Bound<'_, PyAny>,
+        history: Arg<bool>,
+        totals: Arg<bool>,
+        sum: Arg<Option<String>>,
+        as_of_seq: Arg<Option<u64>>,
+        since: Arg<Option<String>>,
+        last: Arg<bool>,
+        timeout_ms: Arg<Option<u64>>,
+    ) -> Given {
+        let filter = answers::filter(filter)?;
+        let options = ProveFindOptions {
+            history: history.0,
+            totals: totals.0,
+            sum: sum.0,
+            as_of_seq: as_of_seq.0,
+            since: since.0,
+            last: last.0,
+        };
+        self.call(py, timeout_ms.0, move |collection| {
+            collection.prove_find(filter.clone(), &options)
+        })
+    }
+
+    fn find_verified(
+        &self,
+        py: Python<'_>,
+        filter: &Bound<'_, PyAny>,
+        history: Arg<bool>,
+        as_of_seq: Arg<Option<u64>>,
+    ) -> PyResult<Answer> {
+        let filter = answers::filter(filter)?;
+        let options = FindVerifiedOptions { history: history.0, as_of_seq: as_of_seq.0 };
+        let handle = self.0.get().or_raise(py)?.clone();
+        let (style, model) = (handle.home.style, handle.model.clone());
+        let find = move |_| handle.find_verified(filter.clone(), options);
+        Ok(Answer::of_records(style, &model, find))
+    }
+
+    fn count_verified(
+        &self,
+        py: Python<'_>,
+        filter: &Bound<'_, PyAny>,
+        sum: Arg<Option<String>>,
+        timeout_ms: Arg<Option<u64>>,
+    ) -> Given {
+        let filter = answers::filter(filter)?;
+        self.call(py, timeout_ms.0, move |collection| {
+            told(&collection.count_verified(filter.clone(), sum.0.as_deref())?)
+        })
     }
 
     fn erase(

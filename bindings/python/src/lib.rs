@@ -16,6 +16,7 @@
     reason = "this crate is not part of the engine; its threads and clocks need no replay"
 )]
 
+mod answers;
 mod argument;
 mod arrow;
 mod bulk;
@@ -49,6 +50,8 @@ mod native {
     use blockdb::api::catalogue::OPERATIONS;
     use pyo3::prelude::*;
 
+    #[pymodule_export]
+    use crate::answers::check_answer;
     #[pymodule_export]
     use crate::argument::{flag, mapping, operands, text, texts, whole};
     #[pymodule_export]

@@ -57,7 +57,7 @@ from blockdb.errors import (
 from blockdb.excel import read_excel
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore
 from blockdb.parquet import read_parquet
-from blockdb.receipts import check, unpack
+from blockdb.receipts import check, check_answer, unpack
 from blockdb.records import Find, Records, Watch
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, TransactionCollection
@@ -111,6 +111,7 @@ __all__ = [
     "Violation",
     "Watch",
     "check",
+    "check_answer",
     "connect",
     "open",
     "read_excel",

@@ -37,6 +37,7 @@ __all__ = [
     "arrow_of",
     "await_threads",
     "check",
+    "check_answer",
     "check_output",
     "codes",
     "connect",
@@ -102,6 +103,21 @@ def check(
     key: str | None,
     witnesses: int,
     timestamp_authority: _Path | None,
+) -> dict[str, Any]: ...
+def check_answer(
+    answer: bytes,
+    verifier_key: str | None,
+    since: str | None,
+    origin: str | None,
+    key: str | None,
+    witnesses: int,
+    filter: _Document | None,
+    history: bool,
+    totals: bool,
+    sum: str | None,
+    as_of_seq: int | None,
+    auditor: str | None,
+    audits: str | None,
 ) -> dict[str, Any]: ...
 def unpack(receipt: bytes) -> dict[str, bytes]: ...
 def arrow_of(records: Sequence[Record[Any]], schema: list[tuple[str, str]]) -> object: ...
@@ -310,6 +326,19 @@ class Collection:
     def verify_against(self, note: str, timeout_ms: int | None) -> str: ...
     def get_verified(self, key: str, timeout_ms: int | None) -> Record[Any]: ...
     def scan_verified(self, after: int | None, until: int | None) -> Answer: ...
+    def prove_find(
+        self,
+        filter: _Document,
+        history: bool,
+        totals: bool,
+        sum: str | None,
+        as_of_seq: int | None,
+        since: str | None,
+        last: bool,
+        timeout_ms: int | None,
+    ) -> bytes: ...
+    def find_verified(self, filter: _Document, history: bool, as_of_seq: int | None) -> Answer: ...
+    def count_verified(self, filter: _Document, sum: str | None, timeout_ms: int | None) -> str: ...
     def erase(
         self,
         keys: list[str],

@@ -428,6 +428,69 @@ class Collection(Generic[D]):
         """Returns records in a range of the log, and verifies that none is changed or missing."""
         return Records(self._native.scan_verified(after, until), f"verified scan of {self.name}")
 
+    def make_provable(
+        self, index: str, sum: str | None = None, *, timeout_ms: int | None = None
+    ) -> results.IndexInfo:
+        """Makes an index provable, and with it the collection. Totals add up the field `sum`.
+
+        From now on, a record is refused if it has an array in a field of the index, or another
+        value than an amount or `None` in `sum`.
+
+        >>> _ = events.create_index("by_user", "user")
+        >>> events.make_provable("by_user", sum="amount_cents").provable
+        True
+        """
+        index, sum = text("index", index), None if sum is None else text("sum", sum)
+        answer = self._perform("make_provable", timeout_ms, index=index, sum=sum)
+        return results.read(results.IndexInfo, answer)
+
+    def prove_find(
+        self,
+        filter: Mapping[str, Any],
+        *,
+        history: bool = False,
+        totals: bool = False,
+        sum: str | None = None,
+        as_of_seq: int | None = None,
+        since: str | None = None,
+        last: bool = False,
+        timeout_ms: int | None = None,
+    ) -> bytes:
+        """Returns an answer: the records of a filter, with the proof that none was left out.
+
+        `blockdb.check_answer` checks it offline. The filter is a condition on `$key`. Or it has
+        equalities on the first fields of a provable index, and at most one range or `$prefix` on
+        the next one. `PreconditionFailed` is raised if the collection cannot prove it.
+
+        `history` proves all revisions of one key. `totals` proves only the count, and `sum` also
+        the sum of this field. `since` is an earlier checkpoint, as in `prove`. With `last`, the
+        call writes nothing, and the answer can be older.
+        """
+        question = (filter, history, totals, sum, as_of_seq)
+        return self._native.prove_find(*question, since, last, timeout_ms)
+
+    def find_verified(
+        self, filter: Mapping[str, Any], *, history: bool = False, as_of_seq: int | None = None
+    ) -> Records[D]:
+        """Returns the records of a filter, and verifies that none is changed or left out.
+
+        The arguments are those of `prove_find`. The result is complete only if the iteration ends
+        without an exception. Erased records are left out. It raises `Unverified` if the database
+        was opened without `verifier_key`.
+        """
+        answer = self._native.find_verified(filter, history, as_of_seq)
+        return Records(answer, f"verified query of {self.name}")
+
+    def count_verified(
+        self, filter: Mapping[str, Any], *, sum: str | None = None, timeout_ms: int | None = None
+    ) -> results.VerifiedCount:
+        """Returns the number of the records of a filter, and the sum of their field `sum`.
+
+        Both are verified as in `find_verified`. The filter needs a provable index with this sum.
+        """
+        told = self._native.count_verified(filter, sum, timeout_ms)
+        return results.read(results.VerifiedCount, told)
+
     def verify(
         self,
         *,

@@ -1,8 +1,11 @@
-"""Checks receipts offline, without a database or a network. The sender need not be trusted."""
+"""Checks receipts and answers offline, without a database. The sender need not be trusted."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any
 
 from blockdb import _native, results
 
@@ -37,12 +40,60 @@ def check(
         ...
     blockdb.IntegrityViolation: ...
     """
-    if verifier_key is None:
-        verifier_key = os.environ.get("BLOCKDB_VERIFIER_KEY") or None
-    trusted = None if verifier_key is None else os.fspath(verifier_key)
+    trusted = _trusted(verifier_key)
     data = receipt.encode() if isinstance(receipt, str) else receipt
     fields = _native.check(data, trusted, since, origin, key, witnesses, timestamp_authority)
     return results.Checked(**fields)
+
+
+def check_answer(
+    answer: bytes,
+    *,
+    verifier_key: str | os.PathLike[str] | None = None,
+    since: str | None = None,
+    origin: str | None = None,
+    key: str | None = None,
+    witnesses: int = 0,
+    filter: Mapping[str, Any] | None = None,
+    history: bool = False,
+    totals: bool = False,
+    sum: str | None = None,
+    as_of_seq: int | None = None,
+    auditor: str | None = None,
+    audits: str | None = None,
+) -> results.CheckedAnswer:
+    """Checks an answer of `Collection.prove_find`, and returns the verified content.
+
+    The arguments up to `witnesses` are those of `check`. With `filter` or `key`, it must answer
+    exactly the question that `history`, `totals`, `sum` and `as_of_seq` describe. An invalid
+    answer, or the answer to another question, raises `IntegrityViolation`.
+
+    `auditor` is the line with the public key of a monitor, and `audits` the text of its file
+    `audits`. The monitor must then have signed the statement of the answer. `Unverified` means
+    that something is missing: a signature, the last pages, or leaves of the checkpoint `since`.
+
+    >>> _ = events.configure(provable=True)
+    >>> answer = events.prove_find({"$key": "e-9"})
+    >>> blockdb.check_answer(answer, verifier_key=db.verifier_key(), key="e-9").records
+    []
+    >>> blockdb.check_answer(answer, verifier_key=db.verifier_key(), key="e-1")
+    Traceback (most recent call last):
+        ...
+    blockdb.IntegrityViolation: it answers another question than the expected one: ...
+    """
+    of_log = (_trusted(verifier_key), since, origin, key, witnesses)
+    question = (filter, history, totals, sum, as_of_seq)
+    fields = _native.check_answer(answer, *of_log, *question, auditor, audits)
+    fields["sum"] = None if fields["sum"] is None else Decimal(fields["sum"])
+    erased = results.read(list[results.ErasedRevision], fields.pop("erased_revisions"))
+    return results.CheckedAnswer(**fields, erased_revisions=erased)
+
+
+def _trusted(verifier_key: str | os.PathLike[str] | None) -> str | None:
+    """Returns the given keys or their file, or else those of the environment."""
+    if verifier_key is None:
+        return os.environ.get("BLOCKDB_VERIFIER_KEY") or None
+    return os.fspath(verifier_key)
 
 
 def unpack(receipt: bytes) -> dict[str, bytes]:

@@ -32,6 +32,8 @@ class Settings(TypedDict, total=False):
     columns: str | None
     """Fields that always have columns, such as `"action,user"`. A leading `-` forbids a field, and
     `-*` all others."""
+    provable: bool
+    """Whether it can prove that an answer is complete (default: no)."""
     confirm: bool
     """Not stored. Confirms a change that erases records at once, hides held records, or sets a
     minimum of more than ten years."""

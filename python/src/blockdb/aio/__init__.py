@@ -26,7 +26,7 @@ from blockdb.aio.transaction import Transaction, TransactionCollection
 from blockdb.excel import read_excel
 from blockdb.opening import opened
 from blockdb.parquet import read_parquet
-from blockdb.receipts import check, unpack
+from blockdb.receipts import check, check_answer, unpack
 
 __all__ = [
     "Collection",
@@ -37,6 +37,7 @@ __all__ = [
     "TransactionCollection",
     "Watch",
     "check",
+    "check_answer",
     "connect",
     "open",
     "read_excel",

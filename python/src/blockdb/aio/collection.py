@@ -32,6 +32,9 @@ class Collection(Generic[D]):
     block = awaited(blockdb.Collection.block)
     checkpoint = awaited(blockdb.Collection.checkpoint)
     prove = awaited(blockdb.Collection.prove)
+    make_provable = awaited(blockdb.Collection.make_provable)
+    prove_find = awaited(blockdb.Collection.prove_find)
+    count_verified = awaited(blockdb.Collection.count_verified)
     consistency = awaited(blockdb.Collection.consistency)
     ask_witnesses = awaited(blockdb.Collection.ask_witnesses)
     verify = awaited(blockdb.Collection.verify)
@@ -245,6 +248,12 @@ class Collection(Generic[D]):
     def scan_verified(self, after: int | None = None, until: int | None = None) -> Records[D]:
         """`blockdb.Collection.scan_verified`"""
         return Records(self._twin.scan_verified(after, until))
+
+    def find_verified(
+        self, filter: Mapping[str, Any], *, history: bool = False, as_of_seq: int | None = None
+    ) -> Records[D]:
+        """`blockdb.Collection.find_verified`"""
+        return Records(self._twin.find_verified(filter, history=history, as_of_seq=as_of_seq))
 
     def __repr__(self) -> str:
         return repr(self._twin)

@@ -7,11 +7,13 @@ group them by topic, and add methods and the remaining classes.
 
 from __future__ import annotations
 
+from blockdb.results.answers import CheckedAnswer, ErasedRevision, VerifiedCount
 from blockdb.results.collections import (
     ArchiveInfo,
     BlockInfo,
     CollectionInfo,
     IndexInfo,
+    MapInfo,
     SchemaInfo,
     SettingsInfo,
     TlogExport,
@@ -91,6 +93,7 @@ __all__ = [
     "BulkError",
     "BulkResult",
     "Checked",
+    "CheckedAnswer",
     "CollectionInfo",
     "CollectionStats",
     "CommitInfo",
@@ -103,6 +106,7 @@ __all__ = [
     "EraseResult",
     "ErasedBy",
     "ErasedFrom",
+    "ErasedRevision",
     "ErasureEntry",
     "ExpiryReport",
     "Explain",
@@ -116,6 +120,7 @@ __all__ = [
     "IndexStats",
     "Interrupted",
     "Lost",
+    "MapInfo",
     "OperationStats",
     "Page",
     "PreviewField",
@@ -138,6 +143,7 @@ __all__ = [
     "Tombstone",
     "TransactionStats",
     "VerifiedCollection",
+    "VerifiedCount",
     "VerifyReport",
     "ViolationInfo",
     "WitnessFailure",

@@ -1,0 +1,108 @@
+//! Checks answers without a database.
+
+use blockdb::proof::answer::Form;
+use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Document, Error};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use crate::argument::Arg;
+use crate::error::{OrRaise, told};
+use crate::proof::keys;
+use crate::record::Record;
+use crate::value;
+use crate::wait::quick;
+
+/// Converts the filter of a question.
+pub fn filter(given: &Bound<'_, PyAny>) -> PyResult<Document> {
+    let filter = value::filter("filter", given);
+    filter.and_then(|filter| Document::from_value(&filter)).or_raise(given.py())
+}
+
+/// Implements `blockdb.check_answer`. Returns the fields of `CheckedAnswer`.
+#[pyfunction]
+#[allow(clippy::too_many_arguments, reason = "the arguments of the function in Python")]
+pub fn check_answer<'py>(
+    py: Python<'py>,
+    answer: Arg<&[u8]>,
+    verifier_key: Arg<Option<&str>>,
+    since: Arg<Option<&str>>,
+    origin: Arg<Option<&str>>,
+    key: Arg<Option<&str>>,
+    witnesses: Arg<usize>,
+    filter: Option<&Bound<'py, PyAny>>,
+    history: Arg<bool>,
+    totals: Arg<bool>,
+    sum: Arg<Option<&str>>,
+    as_of_seq: Arg<Option<u64>>,
+    auditor: Arg<Option<&str>>,
+    audits: Arg<Option<&str>>,
+) -> PyResult<Bound<'py, PyDict>> {
+    let filter = filter.map(self::filter).transpose()?;
+    let is_named = filter.is_some() || key.0.is_some();
+    let options = AnswerOptions {
+        log: CheckOptions {
+            since: since.0,
+            origin: origin.0,
+            key: key.0,
+            witnesses_min: witnesses.0,
+            known: None,
+        },
+        filter: filter.as_ref(),
+        form: expected_form(is_named, history.0, totals.0 || sum.0.is_some()).or_raise(py)?,
+        as_of_seq: as_of_seq.0,
+        sum: sum.0,
+        auditor: required_auditor(auditor.0, audits.0).or_raise(py)?,
+        expect: None,
+    };
+    let checked = quick(py, || {
+        let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), keys)?;
+        blockdb::check_answer(answer.0, &keys, options)
+    })?;
+    fields(py, checked)
+}
+
+/// A caller who names the question always expects one form. Otherwise totals could pass for an answer without records.
+fn expected_form(is_named: bool, history: bool, totals: bool) -> blockdb::Result<Option<Form>> {
+    match (history, totals) {
+        (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
+        (true, false) => Ok(Some(Form::History)),
+        (false, true) => Ok(Some(Form::Totals)),
+        (false, false) => Ok(is_named.then_some(Form::Records)),
+    }
+}
+
+fn required_auditor<'a>(
+    key: Option<&'a str>,
+    audits: Option<&'a str>,
+) -> blockdb::Result<Option<Auditor<'a>>> {
+    if key.is_some() != audits.is_some() {
+        return Err(Error::invalid("only one of auditor and audits is given; give both"));
+    }
+    Ok(key.zip(audits).map(|(key, audits)| Auditor { key, audits }))
+}
+
+/// `sum` is decimal text, and `erased_revisions` is JSON.
+fn fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
+    let fields = PyDict::new(py);
+    fields.set_item("origin", checked.origin)?;
+    fields.set_item("collection", checked.collection)?;
+    fields.set_item("filter", value::Dict(checked.filter))?;
+    fields.set_item("form", checked.form)?;
+    fields.set_item("as_of_seq", checked.as_of_seq)?;
+    fields.set_item("records", checked.records.into_iter().map(Record::new).collect::<Vec<_>>())?;
+    fields.set_item("erased_revisions", told(&checked.erased_revisions).or_raise(py)?)?;
+    fields.set_item("count", checked.count)?;
+    fields.set_item("sum", checked.sum)?;
+    fields.set_item("sum_field", checked.sum_field)?;
+    fields.set_item("covered", checked.covered)?;
+    fields.set_item("time", value::datetime(py, checked.time)?)?;
+    fields.set_item("size", checked.size)?;
+    fields.set_item("statement_seq", checked.statement_seq)?;
+    fields.set_item("erased", checked.erased)?;
+    fields.set_item("witnesses", checked.witnesses)?;
+    fields.set_item("auditor", checked.auditor)?;
+    fields.set_item("since", checked.since)?;
+    fields.set_item("replaces", checked.replaces.map(|began| began.to_string()))?;
+    Ok(fields)
+}
