@@ -40,7 +40,8 @@ for (const name of ['forUpdate', 'unique', 'sparse', 'background', 'ifNotExists'
   OPTIONS.set(name, FLAG)
 for (const name of ['tenant', 'reason', 'erasures', 'masterKey', 'token', 'ca', 'reads'])
   OPTIONS.set(name, TEXT)
-OPTIONS.set('dryRun', FLAG).set('confirm', FLAG)
+for (const name of ['dryRun', 'confirm', 'history', 'totals', 'last']) OPTIONS.set(name, FLAG)
+OPTIONS.set('auditor', TEXT).set('audits', TEXT)
 
 function check(name: string, value: unknown, kind: Kind): void {
   if (!kind.accepts(value)) {
@@ -72,6 +73,11 @@ export function checkOptions(options: object | undefined, ...known: string[]): v
 export function textOf(name: string, value: unknown): string {
   check(name, value, TEXT)
   return value as string
+}
+
+/** Like `textOf`, but the argument can be omitted. */
+export function optionalTextOf(name: string, value: unknown): string | undefined {
+  return value === undefined || value === null ? undefined : textOf(name, value)
 }
 
 /** Checks an argument that is a non-negative integer. */

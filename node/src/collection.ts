@@ -2,11 +2,18 @@
 // servers, and in `blockdb` and `blockdb/sync`.
 
 import {
+  type FindVerifiedOptions,
+  proveFindArguments,
+  type ProveFindOptions,
+  type VerifiedCount,
+} from './answers.js'
+import {
   checkOptions,
   keyOf,
   keysOf,
   limitOf,
   namesOf,
+  optionalTextOf,
   optionalWholeOf,
   textOf,
   wholeOf,
@@ -53,6 +60,7 @@ import { type Named, performing, readAnswer } from './perform.js'
 import {
   type AggregateOptions,
   aggregateArguments,
+  type Field,
   type Filter,
   type FindOptions,
   findArguments,
@@ -472,6 +480,62 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
         checkOptions(options, 'after', 'until')
         const { after, until } = options
         return [optionalWholeOf('after', after), optionalWholeOf('until', until)]
+      },
+      options,
+    )
+  }
+
+  /**
+   * Makes an index provable, and with it the collection. Totals add up the field `sum`. From now on, a record is refused
+   * if it has an array in a field of the index, or another value than an amount or `null` in `sum`.
+   */
+  makeProvable(index: string, options: { sum?: Field<D> } & Waiting = {}): Answer<M, IndexInfo> {
+    return this.#perform('make_provable', options, () => {
+      checkOptions(options, 'sum')
+      return { index: textOf('index', index), sum: optionalTextOf('sum', options.sum) }
+    })
+  }
+
+  /**
+   * Returns an answer: the records of a filter or their totals, with the proof that nothing was left out. `checkAnswer`
+   * needs only the answer and a verifier key. The filter is a condition on `$key`. Or it has equalities on the first
+   * fields of a provable index, and at most one range or `$prefix` on the next one. Fails with `precondition_failed` if
+   * the collection cannot prove it.
+   */
+  proveFind(filter: Filter<D>, options: ProveFindOptions<D> & Waiting = {}): Answer<M, Buffer> {
+    const args = () => proveFindArguments(filter, options)
+    return this.#ask('prove_find', readValue<Buffer>, args, options)
+  }
+
+  /**
+   * Returns the records of a filter as `proveFind` proves them, and verifies that none is changed or left out. The result
+   * is complete only if the iteration ends without an error. Erased records are left out. Needs a `verifierKey`.
+   */
+  findVerified(
+    filter: Filter<D>,
+    options: FindVerifiedOptions & Waiting = {},
+  ): Found<M, Record<D>> {
+    return this.#found(
+      'find_verified',
+      () => {
+        checkOptions(options, 'history', 'asOfSeq')
+        return [new Encoded(filter, true), options.history, options.asOfSeq]
+      },
+      options,
+    )
+  }
+
+  /** Returns the number of the records of a filter, and the sum of their field `sum`, verified like `findVerified`. */
+  countVerified(
+    filter: Filter<D>,
+    options: { sum?: Field<D> } & Waiting = {},
+  ): Answer<M, VerifiedCount> {
+    return this.#ask(
+      'count_verified',
+      readInfo<VerifiedCount>,
+      () => {
+        checkOptions(options, 'sum')
+        return [new Encoded(filter, true), optionalTextOf('sum', options.sum)]
       },
       options,
     )

@@ -4,6 +4,7 @@ export {
   AbortError,
   BlockDBError,
   check,
+  checkAnswer,
   connect,
   Feed,
   open,

@@ -35,6 +35,8 @@ export interface Settings {
   endedField?: string | null
   /** Fields that always have columns, such as `action,user`. A leading `-` forbids a field, and `-*` all others. */
   columns?: string | null
+  /** Whether it can prove that an answer is complete (default false). */
+  provable?: boolean
   /** Not stored. Confirms a change that erases records at once, hides held records, or sets a minimum above ten years. */
   confirm?: boolean
 }

@@ -1,5 +1,15 @@
 // The common exports of `blockdb` and `blockdb/sync`.
 
+export {
+  checkAnswer,
+  type CheckAnswerOptions,
+  type CheckedAnswer,
+  type ErasedRevision,
+  type FindVerifiedOptions,
+  type ProveFindOptions,
+  type QuestionOptions,
+  type VerifiedCount,
+} from './answers.js'
 export type * from './collection.js'
 export type * from './options.js'
 export type * from './database.js'

@@ -4,6 +4,7 @@ export {
   AbortError,
   BlockDBError,
   check,
+  checkAnswer,
   Feed,
   open,
   repair,

@@ -83,7 +83,7 @@ impl Items {
         self.text(&text)
     }
 
-    /// Writes documents to the end of the response. Unlike those of records, they are written as they are.
+    /// Writes documents one after the other. Unlike those of records, they are written as they are.
     pub fn documents(mut self, documents: &[Document]) -> Self {
         documents.iter().for_each(|document| self.bytes.extend_from_slice(document.as_bytes()));
         self

@@ -3,6 +3,7 @@
 //! validates strictly. `node/src/writer.ts` encodes requests.
 
 use blockdb::api::range::Keyed;
+use blockdb::proof::CheckOptions;
 use blockdb::shard::read::KeyRange;
 use blockdb::{
     Aggregate, Document, Error, FindQuery, LogBound, Object, Result, TransactionOptions, Value,
@@ -145,6 +146,17 @@ impl<'a> Request<'a> {
     /// Reads the description of groups.
     pub fn aggregate(&mut self) -> Result<Aggregate> {
         self.document()?.deserialize()
+    }
+
+    /// Reads the requirements that receipts and answers have in common.
+    pub fn check_options(&mut self) -> Result<CheckOptions<'a>> {
+        Ok(CheckOptions {
+            since: self.optional(Self::text)?,
+            origin: self.optional(Self::text)?,
+            key: self.optional(Self::text)?,
+            witnesses_min: self.optional(Self::number)?.unwrap_or_default() as usize,
+            known: None,
+        })
     }
 
     /// Reads the options of a transaction.

@@ -154,6 +154,12 @@ export class Play {
           replaces: 'replaces' in checked,
         }
       }
+      case 'check_answer': {
+        const { answer, filter, ...rest } = args
+        const options = { verifierKey: this.verifierKey, filter, ...renamed(rest, camel) }
+        const checked = this.module.checkAnswer(answer, options)
+        return { ...info(checked), filter: checked.filter, records: checked.records.map(record) }
+      }
       case 'unpack':
         return new Many(Object.keys(this.module.unpack(receipt)))
       case 'restore':
@@ -270,6 +276,14 @@ export class Play {
         return info(await on.verifyAgainst(args.note))
       case 'get_verified':
         return record(await on.getVerified(key))
+      case 'make_provable':
+        return info(await on.makeProvable(args.index, { sum: args.sum }))
+      case 'prove_find':
+        return on.proveFind(filter, options)
+      case 'find_verified':
+        return records(on.findVerified(filter, options))
+      case 'count_verified':
+        return info(await on.countVerified(filter, options))
       case 'configure':
         return info(await on.configure(options))
       case 'set_schema':

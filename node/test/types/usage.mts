@@ -4,6 +4,7 @@ import {
   type BlockInfo,
   type BulkResult,
   check,
+  checkAnswer,
   type Database,
   open,
   type Record,
@@ -53,7 +54,11 @@ export async function promises(): Promise<void> {
   anything?.document.whatever
   const checked = check<Event>(await events.prove('e-1'), { verifierKey: './auditor.key' })
   checked.record.document.amountCents + checked.size
-  void [place, cents, micros, first, all, result, n, block]
+  const answer = await events.proveFind({ user: 'u1' }, { asOfSeq: 5 })
+  const proven: Record<Event>[] = checkAnswer<Event>(answer, { verifierKey: 'key' }).records
+  const sum: string | null = (await events.countVerified({}, { sum: 'amountCents' })).sum
+  const verified: Record<Event>[] = await events.findVerified({ $key: 'e-1' }).all()
+  void [place, cents, micros, first, all, result, n, block, proven, sum, verified]
 
   // @ts-expect-error the document lacks a field
   await events.insert({ user: 'u1' })
@@ -69,6 +74,8 @@ export async function promises(): Promise<void> {
   events.find({}, { sort: '-amount' })
   // @ts-expect-error the documents have no such field
   events.find({}, { fields: ['user', 'amount'] })
+  // @ts-expect-error the documents have no such field
+  events.countVerified({}, { sum: 'amount' })
   const users = db.collection('users', z.object({ name: z.string(), age: z.number().optional() }))
   ;(await users.findOne({ age: 7 }, { sort: '-name' }))?.document.name.toUpperCase()
   // @ts-expect-error the type of zod has no such field

@@ -1,7 +1,10 @@
 //! The operations of a collection.
 
 use blockdb::api::results::InsertMany;
-use blockdb::{Collection, EraseOptions, ErasedRevisions, OnError, ProveOptions, Result};
+use blockdb::{
+    Collection, EraseOptions, ErasedRevisions, FindVerifiedOptions, OnError, ProveFindOptions,
+    ProveOptions, Result,
+};
 
 use crate::answer::{Answer, Items};
 use crate::operations::cursor::{Cursor, Feed};
@@ -99,6 +102,27 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "scan_verified" => {
             let (after, until) = (ask.optional(Request::number)?, ask.optional(Request::number)?);
             records(events.scan_verified(after, until)?)
+        }
+        "prove_find" => {
+            let filter = ask.document()?;
+            let options = ProveFindOptions {
+                history: ask.flag()?,
+                totals: ask.flag()?,
+                sum: ask.optional(Request::text)?.map(str::to_owned),
+                as_of_seq: ask.optional(Request::number)?,
+                since: ask.optional(Request::text)?.map(str::to_owned),
+                last: ask.flag()?,
+            };
+            Items::new().bytes(&events.prove_find(filter, &options)?).into()
+        }
+        "find_verified" => {
+            let (filter, history) = (ask.document()?, ask.flag()?);
+            let as_of_seq = ask.optional(Request::number)?;
+            records(events.find_verified(filter, FindVerifiedOptions { history, as_of_seq })?)
+        }
+        "count_verified" => {
+            let (filter, sum) = (ask.document()?, ask.optional(Request::text)?);
+            Items::new().info(&events.count_verified(filter, sum)?).into()
         }
         "erase" => {
             let (keys, reason) = (ask.texts()?, ask.text()?.to_owned());

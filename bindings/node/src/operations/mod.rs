@@ -2,6 +2,7 @@
 //! same names as in that API. A request contains the name of the operation, the collection or `null`, and the
 //! arguments. `perform` executes any operation of `blockdb::api::operation` by its name.
 
+mod answers;
 mod collection;
 mod cursor;
 mod database;

@@ -1,18 +1,17 @@
-//! Operations that need no open database: opening one, restoring and repairing, and receipts.
+//! Operations that need no open database: opening one, restoring and repairing, and checking receipts and answers.
 
 use std::sync::Arc;
 
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
-use blockdb::proof::CheckOptions;
 use blockdb::{
     ConnectOptions, Durability, MasterKey, Options, Result, Timestamp, Trust, check_with, unpack,
 };
 use blockdb_audit::timestamp::{self, Authority};
 
 use crate::answer::{Answer, Items};
-use crate::operations::{Resource, unknown};
+use crate::operations::{Resource, answers, unknown};
 use crate::request::Request;
 
 pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
@@ -20,6 +19,7 @@ pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
         "open" => open(ask),
         "connect" => connect(ask),
         "check" => check(ask),
+        "check_answer" => answers::check(ask),
         "unpack" => {
             let mut ask = ask;
             let files = unpack(ask.bytes()?)?;
@@ -101,13 +101,7 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
-    let options = CheckOptions {
-        since: ask.optional(Request::text)?,
-        origin: ask.optional(Request::text)?,
-        key: ask.optional(Request::text)?,
-        witnesses_min: ask.optional(Request::number)?.unwrap_or_default() as usize,
-        known: None,
-    };
+    let options = ask.check_options()?;
     let (checked, existed_before) = match ask.optional(Request::text)? {
         None => (check_with(receipt, trust.keys(), options)?, None),
         Some(path) => {

@@ -1,0 +1,81 @@
+// The types and arguments of answers. `tests/conformance/answers.scenario` has their behaviour.
+
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { checkAnswer, open, Timestamp } from 'blockdb'
+import { after } from './support/after.mjs'
+
+/** It has more digits than a `number`. */
+const LARGE = '12345678901234567890.123456789012'
+/** Long texts of records are sent separately, and must not be confused with those of the filter. */
+const CUSTOMER = 'a customer with a long name, '.repeat(4)
+
+async function begin(t) {
+  const db = await open(':memory:')
+  after(t, () => db.close())
+  const payments = await db.createCollection('payments', { provable: true })
+  await payments.createIndex('by_customer', ['customer_name', 'paid_at'])
+  await payments.makeProvable('by_customer', { sum: 'amount' })
+  const paid = { customer_name: CUSTOMER, paid_at: new Date(1000), amount: LARGE }
+  await payments.insert(paid, { key: 'p-1' })
+  await payments.insert({ customer_name: 'Ada', amount: 1 }, { key: 'p-2' })
+  return { db, payments, verifierKey: await db.verifierKey() }
+}
+
+test('a sum is exact text', async t => {
+  const { payments, verifierKey } = await begin(t)
+  const filter = { customer_name: CUSTOMER }
+  const totals = await payments.countVerified(filter, { sum: 'amount' })
+  assert.deepEqual(totals, { count: 1, sum: LARGE })
+  const answer = await payments.proveFind(filter, { sum: 'amount' })
+  assert.equal(checkAnswer(answer, { verifierKey }).sum, LARGE)
+})
+
+test('results have the types of the package', async t => {
+  const { db, payments, verifierKey } = await begin(t)
+  const { seq } = await payments.get('p-2')
+  await payments.erase('p-2', { reason: 'request 1' })
+  const filter = { customer_name: CUSTOMER, paid_at: { $gte: new Timestamp(1000) } }
+  const checked = checkAnswer(await payments.proveFind(filter), { verifierKey, filter })
+  assert.deepEqual(checked.records, [await payments.get('p-1')])
+  assert.deepEqual(checked.filter, filter)
+  assert.ok(checked.time instanceof Timestamp)
+
+  const answer = await payments.proveFind({ $key: 'p-2' })
+  const [{ erasureSeq, ...erased }] = checkAnswer(answer, { verifierKey }).erasedRevisions
+  assert.deepEqual(erased, { key: 'p-2', seq, revision: 1, reason: 'request 1' })
+  assert.ok(erasureSeq > seq)
+
+  const modelled = db.collection('payments', { parse: ({ amount }) => ({ parsed: amount }) })
+  assert.deepEqual((await modelled.findVerified(filter).first()).document, { parsed: LARGE })
+})
+
+test('a check refuses a missing audit, totals for an empty filter, and wrong options', async t => {
+  const { payments, verifierKey } = await begin(t)
+  const answer = await payments.proveFind({}, { totals: true })
+  const [auditor] = verifierKey.split('\n')
+  for (const [options, code, detail] of [
+    [{ auditor, audits: '' }, 'unverified', /has not signed its statement/],
+    [{ filter: {} }, 'integrity_violation', /it has the form totals/],
+    [{ auditor }, 'invalid_argument', /only one of auditor and audits/],
+    [{ audits: '' }, 'invalid_argument', /only one of auditor and audits/],
+    [{ history: true, sum: 'amount' }, 'invalid_argument', /a history or totals, but not both/],
+    [{ totals: 'yes' }, 'invalid_argument', /totals must be true or false/],
+    [{ filter: '' }, 'invalid_argument', /object/],
+    [{ filtre: {} }, 'invalid_argument', /there is no option "filtre"/],
+  ]) {
+    assert.throws(() => checkAnswer(answer, { verifierKey, ...options }), { code, detail })
+  }
+  assert.throws(() => checkAnswer('text', { verifierKey }), /must be a Buffer or Uint8Array/)
+  assert.throws(() => checkAnswer(answer), /needs options with a verifierKey/)
+})
+
+test('a collection names a wrong argument', async t => {
+  const { payments } = await begin(t)
+  const refused = (call, detail) => assert.rejects(call, { code: 'invalid_argument', detail })
+  await refused(payments.makeProvable('by_customer', { sum: ['amount'] }), /sum must be a string/)
+  await refused(payments.makeProvable('by_customer', 'amount'), /options are sum/)
+  await refused(payments.proveFind('p-1'), /object/)
+  await refused(payments.findVerified({}, { asOfSeq: -1 }).all(), /asOfSeq must be a whole/)
+  await refused(payments.countVerified({}, { sum: true }), /sum must be a string/)
+})
