@@ -20,6 +20,7 @@
 //! | `receipts` | Receipts and checkpoints of a real engine stay valid after crashes, faults and maintenance. No two signed statements contradict each other. A client that remembers a checkpoint detects rollbacks and forks. |
 //! | `history` | An attacker without the signing key can rewrite or roll back a database so that it is consistent in itself. Every client that holds a verifier key, a checkpoint or a receipt rejects it. |
 //! | `proofs` | For all pairs of tree sizes up to 1,024, the engine and [`auditor`], a verifier that shares no code with it, give the same verdict on inclusion and consistency proofs. Both reject every altered proof. |
+//! | `answers` | Every known lie in an answer is refused, or reported by the audit of its statement. Answers agree with queries after writes, erasures and crashes, and no run keeps a trace of an erased value. |
 //! | `vectors` | The engine and [`auditor`] both give the verdict recorded in each case of `tests/vectors`, and the generator reproduces the files. |
 //! | `foreign` | Third-party crates accept the database's checkpoints, proofs, tile folders and COSE receipts, and reject each after a bit flip in any field. `cargo xtask foreign` also runs packages of Python, Node and Go. |
 //! | `golden` | Databases written by released formats stay readable. They can be encrypted, and records can be erased from them. In `cli/tests`, it also continues the folders of a witness, a monitor and a cluster. |

@@ -25,5 +25,6 @@ pub use entries::{Batch, Facts};
 pub use evaluate::{Comparison, Expected};
 pub use folder::{FOLDER, Folder};
 pub use prove::{Prover, show};
+pub use reader::Scan;
 pub use run::{Footer, Run};
 pub use writer::Writer;

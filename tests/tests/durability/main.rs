@@ -1,5 +1,6 @@
 //! The suites about crashes, backups and stored formats. `tests/lib.rs` lists their claims.
 
+mod answers;
 mod archive;
 mod backup;
 mod crash;

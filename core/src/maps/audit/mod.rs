@@ -39,6 +39,8 @@ pub struct Audit<'a> {
     ledger: &'a Ledger,
     folder: &'a Folder,
     proceed: &'a dyn Fn() -> Result<()>,
+    /// Whether an erasure names a position. A database removes documents also while the erasure's leaf is in no block yet.
+    pub is_erased: &'a dyn Fn(u64) -> bool,
     is_continued: bool,
     log: Log,
     runs: Vec<Arc<Run>>,
@@ -57,7 +59,17 @@ impl<'a> Audit<'a> {
         proceed: &'a dyn Fn() -> Result<()>,
     ) -> Self {
         let (log, runs, erased) = Default::default();
-        Audit { ledger, folder, proceed, is_continued: false, log, runs, erased, lost_seq: None }
+        Audit {
+            ledger,
+            folder,
+            proceed,
+            is_erased: &|_| false,
+            is_continued: false,
+            log,
+            runs,
+            erased,
+            lost_seq: None,
+        }
     }
 
     /// Whether `folder` has the progress of an audit.
@@ -241,7 +253,11 @@ impl<'a> Audit<'a> {
             (Ok(()), _) => (found != *map).then(|| {
                 Finding::Wrong(seq, format!("{name} differs from the one that the log gives"))
             }),
-            (Err(_), Some(lost)) if self.log.erased.contains(lost) || self.ledger.hides(lost) => {
+            (Err(_), Some(lost))
+                if self.log.erased.contains(lost)
+                    || self.ledger.hides(lost)
+                    || (self.is_erased)(lost) =>
+            {
                 self.lost_seq = Some(lost);
                 Some(unchecked(lost))
             }

@@ -286,3 +286,29 @@ fn a_database_with_a_plain_archive_is_not_encrypted() {
     assert!(db.encrypt().unwrap().is_encrypted);
     assert_clean(&db);
 }
+
+#[test]
+fn answers_include_archived_records_and_totals_need_no_request() {
+    let site = Site::new(8);
+    let db = site.archived(200);
+    let things = db.collection("things");
+    things.make_provable("by_text", Some("n")).unwrap();
+    let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
+    let ask = |filter, totals| {
+        let answer = things
+            .prove_find(filter, &blockdb::ProveFindOptions { totals, ..Default::default() })?;
+        blockdb::check_answer(&answer, &keys, Default::default())
+    };
+    let all = things.scan(..).all().unwrap();
+    assert_eq!(ask(doc! {}, false).unwrap().records, all);
+    things
+        .erase(&["k33"], &blockdb::EraseOptions { reason: "asked".into(), ..Default::default() })
+        .unwrap();
+    assert_eq!(ask(doc! { "text": text_of(33) }, false).unwrap().count, 0);
+    assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
+    assert_clean(&db);
+
+    site.stores.held().away_from = Some(0);
+    assert_eq!(ask(doc! {}, true).unwrap().count, all.len() as u64 - 1);
+    assert_eq!(ask(doc! { "$key": "k33b" }, false).unwrap().count, 0);
+}
