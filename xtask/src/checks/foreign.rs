@@ -39,6 +39,7 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
             steps.push(step.arg(word(&corpora.join(corpus))));
         }
     }
+    steps.push(answers()?);
     if let Some(programs) = witness()? {
         let tests = ["--test", "servers", "--", "witness::", "--ignored", "--nocapture"];
         let step = Step::tree("foreign witness", ["test"], tests);
@@ -60,6 +61,13 @@ fn interpreter() -> anyhow::Result<PathBuf> {
 pub fn python() -> anyhow::Result<Step> {
     let own = interpreter()?;
     Ok(Step::cargo("foreign python", []).program(own).arg(word(&source("python").join("check.py"))))
+}
+
+/// Checks the vectors of answers and maps with a verifier and an audit that follow only the format pages.
+fn answers() -> anyhow::Result<Step> {
+    let step = Step::cargo("foreign python, answers", []).program(interpreter()?);
+    let vectors = workspace::root().join("tests/vectors");
+    Ok(step.arg(word(&source("python").join("answers"))).arg(word(&vectors)))
 }
 
 /// The Node checks, without the path of the corpus.
