@@ -1,4 +1,4 @@
-//! The exported functions, and the encoding of requests and answers.
+//! The exported functions, and the encoding of requests and results.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,14 +7,14 @@ use serde::Deserialize;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::proof::{self, CheckOptions, CoseStanding, Progress, Verdict, VerifierKeys};
+use crate::proof::{self, CheckOptions, CoseStanding, Leaf, Progress, Verdict, VerifierKeys};
 
-const VEC_WRITES: &str = "writing to a vector cannot fail";
+pub const VEC_WRITES: &str = "writing to a vector cannot fail";
 
 /// The text of every signing key begins with this.
 const SECRET_MARK: &str = "PRIVATE+KEY+";
 
-/// The request, and after the call the answer. JavaScript reads and writes its bytes.
+/// The request, and after the call the result. JavaScript reads and writes its bytes.
 static EXCHANGE: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 fn exchange() -> MutexGuard<'static, Vec<u8>> {
@@ -30,18 +30,29 @@ pub extern "C" fn reserve(length: usize) -> *mut u8 {
     exchange.as_mut_ptr()
 }
 
-/// Checks the receipt in the request. Its first `options` bytes are the options. Returns the address of the answer.
+/// Checks the receipt in the request. Its first `options` bytes are the options. Returns the address of the result.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn check(options: usize) -> *const u8 {
     let mut exchange = exchange();
     let request = std::mem::take(&mut *exchange);
     let (options, receipt) = request.split_at(options);
-    *exchange = answer(options, receipt).unwrap_or_else(|error| refusal(&error));
+    *exchange = checked(options, receipt).unwrap_or_else(|error| refusal(&error));
     exchange.as_ptr()
 }
 
-/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys. Returns the address of the answer,
+/// Like [`check`], for an answer.
+#[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
+#[unsafe(no_mangle)]
+pub extern "C" fn check_answer(options: usize) -> *const u8 {
+    let mut exchange = exchange();
+    let request = std::mem::take(&mut *exchange);
+    let (options, answer) = request.split_at(options);
+    *exchange = crate::answer::checked(options, answer).unwrap_or_else(|error| refusal(&error));
+    exchange.as_ptr()
+}
+
+/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys. Returns the address of the result,
 /// a text with the report in JSON.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
@@ -53,19 +64,45 @@ pub extern "C" fn report(keys: usize) -> *const u8 {
     exchange.as_ptr()
 }
 
-/// The options of `check` in `node/verifier`.
+/// The options of `check` and `checkAnswer` in `node/verifier`. Those after `witnesses` are only for answers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Options {
+pub struct Options {
     verifier_key: Option<String>,
     since: Option<String>,
     origin: Option<String>,
     key: Option<String>,
     witnesses: Option<u64>,
+    /// As JSON text, because the parser of documents keeps the types of numbers.
+    pub filter: Option<String>,
+    pub history: Option<bool>,
+    pub totals: Option<bool>,
+    pub sum: Option<String>,
+    pub as_of_seq: Option<u64>,
+    pub auditor: Option<String>,
+    pub audits: Option<String>,
 }
 
 impl Options {
-    fn keys(&self) -> Result<VerifierKeys> {
+    pub fn parse(json: &[u8]) -> Result<Options> {
+        serde_json::from_slice(json)
+            .map_err(|error| Error::invalid(format!("invalid options: {error}")))
+    }
+
+    /// The requirements for the checkpoint and the key.
+    pub fn required(&self) -> CheckOptions<'_> {
+        CheckOptions {
+            since: self.since.as_deref(),
+            origin: self.origin.as_deref(),
+            key: self.key.as_deref(),
+            witnesses_min: self
+                .witnesses
+                .map_or(0, |witnesses| witnesses.try_into().unwrap_or(usize::MAX)),
+            known: None,
+        }
+    }
+
+    pub fn keys(&self) -> Result<VerifierKeys> {
         let Some(text) = &self.verifier_key else {
             let detail = "no verifier key is given, so nothing can be proven: set verifierKey to the line that \
                           `blockdb verifier-key` prints on the database's machine";
@@ -94,47 +131,31 @@ pub fn take_document(verdict: &mut Verdict) -> Result<Option<Document>> {
         .map_err(|error| Error::new(Code::IntegrityViolation, format!("body: {}", error.detail())))
 }
 
-/// Checks a receipt. The answer is an array of the verdict's fields in the order in which `node/verifier/src/check.ts`
+/// Checks a receipt. The result is an array of the verdict's fields in the order in which `node/verifier/src/check.ts`
 /// reads them. Absent values are null.
-fn answer(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
-    let options: Options = serde_json::from_slice(options)
-        .map_err(|error| Error::invalid(format!("invalid options: {error}")))?;
-    let required = CheckOptions {
-        since: options.since.as_deref(),
-        origin: options.origin.as_deref(),
-        key: options.key.as_deref(),
-        witnesses_min: options
-            .witnesses
-            .map_or(0, |witnesses| witnesses.try_into().unwrap_or(usize::MAX)),
-        known: None,
-    };
-    let mut verdict = proof::check(receipt, &options.keys()?, required)?;
+fn checked(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
+    let options = Options::parse(options)?;
+    let mut verdict = proof::check(receipt, &options.keys()?, options.required())?;
     let document = take_document(&mut verdict)?;
-    let mut answer = Vec::new();
-    encode(&verdict, &mut Encoder::new(&mut answer)).expect(VEC_WRITES);
+    let mut result = Vec::new();
+    encode(&verdict, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
     match document {
-        Some(document) => answer.extend_from_slice(document.as_bytes()),
-        None => drop(Encoder::new(&mut answer).map(0).expect(VEC_WRITES)),
+        Some(document) => result.extend_from_slice(document.as_bytes()),
+        None => drop(Encoder::new(&mut result).map(0).expect(VEC_WRITES)),
     }
-    Ok(answer)
+    Ok(result)
 }
 
+/// The result of writing CBOR to a vector.
+pub type Written = std::result::Result<(), minicbor::encode::Error<std::convert::Infallible>>;
+
 /// Writes all fields but the last one, the document.
-fn encode(
-    verdict: &Verdict,
-    out: &mut Encoder<&mut Vec<u8>>,
-) -> std::result::Result<(), minicbor::encode::Error<std::convert::Infallible>> {
-    let leaf = &verdict.leaf;
+fn encode(verdict: &Verdict, out: &mut Encoder<&mut Vec<u8>>) -> Written {
     let cose = match verdict.cose {
         CoseStanding::Absent => "absent",
         CoseStanding::PathHolds => "path_holds",
         CoseStanding::Signed => "signed",
     };
-    let since = verdict.since.map(|progress| match progress {
-        Progress::Same => "same",
-        Progress::Ahead => "ahead",
-        Progress::Behind => "behind",
-    });
     out.array(17)?
         .str(&verdict.origin)?
         .str(&verdict.collection)?
@@ -143,16 +164,30 @@ fn encode(
         .bool(verdict.body_matches)?
         .str(cose)?
         .encode(verdict.block.as_ref().map(|header| header.id))?
-        .encode(since)?
-        .encode(verdict.replaces.as_ref().map(ToString::to_string))?
-        .str(&verdict.key)?
+        .encode(verdict.since.map(progress_word))?
+        .encode(verdict.replaces.as_ref().map(ToString::to_string))?;
+    encode_record(&verdict.key, &verdict.leaf, out)
+}
+
+/// Writes the seven fields of a record that come before its document.
+pub fn encode_record(key: &str, leaf: &Leaf, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+    out.str(key)?
         .u64(leaf.seq)?
         .u64(leaf.revision.unwrap_or(1))?
         .i64(leaf.time_us)?
         .encode(leaf.schema.filter(|version| *version > 0))?
         .encode(leaf.txn.as_deref().map(transaction_id))?
-        .encode(&leaf.actor)?;
-    Ok(())
+        .encode(&leaf.actor)?
+        .ok()
+}
+
+/// The value of `since` in a result.
+pub fn progress_word(progress: Progress) -> &'static str {
+    match progress {
+        Progress::Same => "same",
+        Progress::Ahead => "ahead",
+        Progress::Behind => "behind",
+    }
 }
 
 /// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
@@ -163,7 +198,7 @@ pub fn transaction_id(bytes: &[u8]) -> String {
     }
 }
 
-/// The answer for an error: a text with the properties of `BlockDBError` as JSON.
+/// The result for an error: a text with the properties of `BlockDBError` as JSON.
 fn refusal(error: &Error) -> Vec<u8> {
     let told = serde_json::json!({
         "code": error.code(),
@@ -172,7 +207,7 @@ fn refusal(error: &Error) -> Vec<u8> {
         "retryable": error.retryable(),
         "errors": error.errors(),
     });
-    let mut answer = Vec::new();
-    Encoder::new(&mut answer).str(&told.to_string()).expect(VEC_WRITES);
-    answer
+    let mut result = Vec::new();
+    Encoder::new(&mut result).str(&told.to_string()).expect(VEC_WRITES);
+    result
 }

@@ -1,5 +1,5 @@
-//! The report that the pages of `node/verifier/page` show for a receipt or an evidence file. `report.ts` has its type.
-//! The verdict is decided here, and the pages only put it into words.
+//! The report that the pages of `node/verifier/page` show for a receipt, an answer or an evidence file. `report.ts` has its
+//! type. The verdict is decided here, and the pages only put it into words.
 //!
 //! Numbers from the data are texts, because JavaScript rounds large integers.
 
@@ -8,14 +8,18 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
 use crate::call::{refuse_secret, take_document, transaction_id};
+use crate::completeness::Complete;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
+use crate::proof::answer::{AnswerOptions, Pieces, check_answer, is_answer};
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{
-    self, CheckOptions, KeyKind, Note, Receipt, TlogProof, VerifiedCheckpoint, VerifierKeys,
+    self, CheckOptions, Cosigner, KeyKind, Leaf, Note, Receipt, TlogProof, VerifiedCheckpoint,
+    VerifierKeys,
 };
-use crate::reader::file::{EvidenceFile, Remarks, is_html};
+use crate::reader::completeness::Completeness;
+use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
 use crate::reader::proofs::{Findings, examine, fingerprint, fingerprints_of_signers};
 use crate::text::{decode, hex};
 
@@ -33,6 +37,8 @@ enum Verdict {
     NeedsKey,
     /// Everything is valid, but the user's keys require more witnesses.
     NeedsWitnesses,
+    /// An answer is valid as far as it goes, but it lacks pages or leaves.
+    Partial,
     /// The file is consistent with its own keys, but not with the user's.
     OtherKey,
     /// The data is changed, or a proof is invalid.
@@ -56,6 +62,13 @@ struct Report {
     remarks: Option<Remarks>,
     log: Option<Log>,
     records: Vec<Record>,
+    /// The claim of an answer.
+    complete: Option<Complete>,
+    /// Why the answer in an evidence file proves nothing, although the records are proven.
+    unverified_answer: Option<String>,
+    /// Whether `unverified` would be about the content of an answer, and not about witnesses.
+    #[serde(skip)]
+    lacks_pages: bool,
 }
 
 #[derive(Serialize)]
@@ -114,11 +127,13 @@ pub fn of(keys: &[u8], file: &[u8]) -> String {
     report.given_keys = logs.map(fingerprint).collect();
     let checked = match is_html(file) {
         true => report.check_evidence(file, keys.as_ref()),
+        false if is_answer(file) => report.check_answer(file, keys.as_ref()),
         false => report.check_receipt(file, keys.as_ref()),
     };
     if let Err(error) = checked {
         report.detail = Some(error.detail().to_owned());
         report.verdict = match error.code() {
+            Code::Unverified if report.lacks_pages => Verdict::Partial,
             Code::Unverified => Verdict::NeedsWitnesses,
             Code::IntegrityViolation if report.signers.is_empty() => Verdict::Invalid,
             Code::IntegrityViolation => Verdict::OtherKey,
@@ -139,12 +154,15 @@ fn read_keys(bytes: &[u8]) -> Result<Option<VerifierKeys>> {
 
 impl Report {
     fn check_evidence(&mut self, html: &[u8], keys: Option<&VerifierKeys>) -> Result<()> {
-        let EvidenceFile { mut remarks, receipts, page_hash } = EvidenceFile::read(html)?;
+        let EvidenceFile { mut remarks, answer, receipts, page_hash } = EvidenceFile::read(html)?;
         // The pages never get these keys, so that they cannot offer them as the user's own.
         let enclosed = enclosed_keys(&std::mem::take(&mut remarks.keys));
         (self.page_hash, self.remarks) = (Some(page_hash), Some(remarks));
+        if let (Some(answer), []) = (&answer, &receipts[..]) {
+            self.lacks_pages = keys.is_none_or(|keys| has_witnesses(answer, keys));
+        }
         let check_with = |keys: &VerifierKeys| {
-            examine(&receipts, keys, CheckOptions::default(), |one, options| {
+            examine(&receipts, answer.as_deref(), keys, CheckOptions::default(), |one, options| {
                 record(one, keys, options)
             })
         };
@@ -170,21 +188,68 @@ impl Report {
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
         let (anchor, fingerprints) =
             (signed.checkpoint().clone(), fingerprints_of_signers(&signed, keys));
-        self.show(Verdict::Proven, Findings { records, anchor, fingerprints });
+        let completeness = Completeness::NotClaimed;
+        self.show(Verdict::Proven, Findings { records, anchor, fingerprints, completeness });
+        Ok(())
+    }
+
+    fn check_answer(&mut self, bytes: &[u8], keys: Option<&VerifierKeys>) -> Result<()> {
+        // As for the command, only an answer with a readable head can be invalid.
+        let head = Pieces(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
+        let Some(keys) = keys else { return Ok(()) };
+        self.lacks_pages = has_witnesses(bytes, keys);
+        let verdict = check_answer(bytes, keys, AnswerOptions::default())?;
+        let shown = verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
+        let count = shown.clone().count();
+        if count > RECORDS_MAX {
+            let error = Error::too_large(
+                "the number of records on a page",
+                count as u64,
+                RECORDS_MAX as u64,
+            );
+            return Err(error.note("use `blockdb check`"));
+        }
+        let records = shown.map(|(found, document)| {
+            Record::of(&found.key, &found.leaf, Some(document), &verdict.witnesses)
+        });
+        let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
+        let findings = Findings {
+            records: records.collect::<Result<_>>()?,
+            anchor: verdict.checkpoint.clone(),
+            fingerprints: fingerprints_of_signers(&signed, keys),
+            completeness: Completeness::Stated(Box::new(verdict)),
+        };
+        self.show(Verdict::Proven, findings);
         Ok(())
     }
 
     fn show(&mut self, verdict: Verdict, findings: Findings<Record>) {
-        let Findings { records, anchor, fingerprints } = findings;
+        let Findings { records, anchor, fingerprints, completeness } = findings;
+        let mut replaces = records.first().and_then(|record| record.replaces.clone());
+        match completeness {
+            Completeness::NotClaimed => {}
+            Completeness::Unverified(why) => self.unverified_answer = Some(why),
+            Completeness::Stated(answer) => {
+                replaces = answer.replaces.as_ref().map(ToString::to_string);
+                self.complete = Some(Complete::of(&answer));
+            }
+        }
         self.log = Some(Log {
             collection: proof::LogName::of(&anchor.origin).collection().to_owned(),
             size: anchor.size.to_string(),
             root: hex(&anchor.root),
-            replaces: records.first().and_then(|record| record.replaces.clone()),
+            replaces,
             origin: anchor.origin,
         });
         (self.verdict, self.signers, self.records) = (verdict, fingerprints, records);
     }
+}
+
+/// Whether the checkpoint of an answer has as many witnesses as `keys` require.
+fn has_witnesses(answer: &[u8], keys: &VerifierKeys) -> bool {
+    let head = Pieces(answer).head();
+    let signed = head.and_then(|head| VerifiedCheckpoint::verify(&head.checkpoint, keys));
+    signed.is_ok_and(|signed| signed.witnesses().len() >= keys.witnesses_min())
 }
 
 /// The keys for logs among those in a file. Witnesses and rules are left out, because only the user can choose them.
@@ -202,26 +267,40 @@ fn enclosed_keys(text: &str) -> Result<VerifierKeys> {
 
 fn record(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Record> {
     let mut verdict = proof::check(receipt, keys, options)?;
-    let content = take_document(&mut verdict)?.as_ref().map(content).transpose()?;
+    let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
     let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
-    let time_of = |seconds: u64| {
-        let micros = i64::try_from(seconds).ok()?.checked_mul(1_000_000)?;
-        (micros > 0).then(|| Timestamp::from_micros(micros).to_string())
-    };
-    let leaf = verdict.leaf;
     Ok(Record {
-        key: verdict.key,
-        seq: leaf.seq.to_string(),
-        revision: leaf.revision.unwrap_or(1).to_string(),
-        time: Timestamp::from_micros(leaf.time_us).to_string(),
-        actor: leaf.actor,
-        transaction: leaf.txn.as_deref().map(transaction_id),
-        witnesses: verdict.witnesses.into_iter().map(|it| (it.name, time_of(it.time_s))).collect(),
         has_stamp: note.signatures().iter().any(is_stamp),
-        content,
         replaces: verdict.replaces.as_ref().map(ToString::to_string),
+        ..Record::of(&verdict.key, &verdict.leaf, document.as_ref(), &verdict.witnesses)?
     })
+}
+
+impl Record {
+    fn of(
+        key: &str,
+        leaf: &Leaf,
+        document: Option<&Document>,
+        witnesses: &[Cosigner],
+    ) -> Result<Record> {
+        let time_of = |seconds: u64| {
+            let micros = i64::try_from(seconds).ok()?.checked_mul(1_000_000)?;
+            (micros > 0).then(|| Timestamp::from_micros(micros).to_string())
+        };
+        Ok(Record {
+            key: key.to_owned(),
+            seq: leaf.seq.to_string(),
+            revision: leaf.revision.unwrap_or(1).to_string(),
+            time: Timestamp::from_micros(leaf.time_us).to_string(),
+            actor: leaf.actor.clone(),
+            transaction: leaf.txn.as_deref().map(transaction_id),
+            witnesses: witnesses.iter().map(|it| (it.name.clone(), time_of(it.time_s))).collect(),
+            has_stamp: false,
+            content: document.map(content).transpose()?,
+            replaces: None,
+        })
+    }
 }
 
 fn content(document: &Document) -> Result<Content> {

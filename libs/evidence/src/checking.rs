@@ -31,7 +31,7 @@ impl CheckedEvidence {
 }
 
 /// Checks an evidence file with the keys that the caller trusts. The keys in the file are not used. Each record must meet
-/// `options`.
+/// `options`. In a file without records, the answer must meet them.
 ///
 /// Errors: `integrity_violation` if the data is changed or a proof is invalid; `unverified` without a key, or if witnesses
 /// are missing; `invalid_argument` if the file contains no evidence; `unsupported` for a newer format.
@@ -40,8 +40,8 @@ pub fn check(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<CheckedEvidence> {
-    let EvidenceFile { remarks, receipts, page_hash } = EvidenceFile::read(html)?;
+    let EvidenceFile { remarks, answer, receipts, page_hash } = EvidenceFile::read(html)?;
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, keys, options);
-    let findings = examine(&receipts, keys, options, check_one)?;
+    let findings = examine(&receipts, answer.as_deref(), keys, options, check_one)?;
     Ok(CheckedEvidence { findings, receipts, remarks, is_page_known: pages::is_known(&page_hash) })
 }

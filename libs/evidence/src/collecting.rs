@@ -1,16 +1,22 @@
-//! Makes an evidence file: finds the records, requests their receipts, and checks these as the reader of the file will.
+//! Makes an evidence file: finds the records, requests their answer and their receipts, and checks these as the reader of the
+//! file will.
 
-use blockdb::proof::{CheckOptions, Checkpoint, Note, Receipt, TlogProof, VerifierKeys};
+use std::collections::HashMap;
+
+use blockdb::proof::{
+    CheckOptions, Checkpoint, ConsistencyProof, Note, Receipt, TlogProof, VerifierKeys,
+};
 use blockdb::{
     Code, Collection, Db, Document, Error, Find, LogBound, Object, ProveOptions, Record, Result,
     Timestamp, check_with,
 };
 
+use crate::answering::{Answered, Unanswered, ask};
 use crate::pages::evidence_page;
 use crate::reader::file::{RECORDS_MAX, Remarks};
 use crate::reader::proofs::examine;
 
-/// Bytes of all receipts in one file. There is room for the largest document.
+/// Bytes of all receipts and the answer in one file. There is room for the largest document.
 pub const RECEIPTS_BYTES_MAX: usize = 20 << 20;
 
 const NARROW: &str = "narrow the filter or the period, and make several files";
@@ -67,37 +73,81 @@ pub struct Evidence {
     pub records: usize,
     /// The fingerprints of the keys that have signed them.
     pub fingerprints: Vec<String>,
+    /// Why the file does not prove that no other record matches. `None` if it has an answer.
+    pub unanswered: Option<Unanswered>,
 }
 
 /// Makes the evidence file for the selected records of the collection `name`. `now` is stated as the time of making.
 ///
-/// Errors: `not_found` if no record matches; `too_large` beyond [`RECORDS_MAX`] or [`RECEIPTS_BYTES_MAX`]; `conflict` if a
-/// record is erased meanwhile; and those of [`Collection::find`] and [`Collection::prove`].
+/// If the collection has an answer to the selection, the file contains it and has exactly its records, which can be none.
+///
+/// Errors: `not_found` if no record matches and no answer proves this, or `read_only` if only a statement is missing
+/// for it; `too_large` beyond [`RECORDS_MAX`] or
+/// [`RECEIPTS_BYTES_MAX`]; `conflict` if a record is erased meanwhile; and those of [`Collection::find`] and
+/// [`Collection::prove`].
 pub fn collect(db: &Db, name: &str, selection: &Selection, now: Timestamp) -> Result<Evidence> {
-    let collection = db.collection(name);
-    let records = matches(&selection.find(&collection)?)?;
-    let receipts = prove_all(&collection, &records)?;
+    complete(db, name, selection, matches(&db.collection(name), selection)?, now)
+}
+
+/// The records that a query has found.
+pub(crate) struct Matches {
+    records: Vec<Record>,
+    /// Whether more records match than the selection's limit.
+    is_cut: bool,
+}
+
+/// Makes the file. The collection can have changed since the query that returned `found`.
+pub(crate) fn complete(
+    db: &Db,
+    name: &str,
+    selection: &Selection,
+    found: Matches,
+    now: Timestamp,
+) -> Result<Evidence> {
+    let (collection, key_lines) = (db.collection(name), db.verifier_key()?);
+    let keys = VerifierKeys::parse(&key_lines)?;
+    let mut answered = match found.is_cut {
+        true => Err(Unanswered::by_limit()),
+        false => ask(db, name, selection, &keys)?,
+    };
+    let records = match &mut answered {
+        Ok(answered) => in_order(&collection, selection, answered, found.records)?,
+        Err(why) if found.records.is_empty() => return Err(no_match(why)),
+        Err(_) => found.records,
+    };
+    let held = answered.as_ref().ok().map(|answered| &answered.head.checkpoint[..]);
+    let (receipts, link) = prove_all(&collection, &records, held)?;
+    let room = RECEIPTS_BYTES_MAX - receipts.iter().map(Vec::len).sum::<usize>();
+    let answer = answered.map(|answered| answered.encode(link)).and_then(|answer| {
+        if answer.len() <= room { Ok(answer) } else { Err(Unanswered::by_size()) }
+    });
 
     // A file that its reader would refuse is never written.
-    let key_lines = db.verifier_key()?;
-    let keys = VerifierKeys::parse(&key_lines)?;
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, &keys, options);
-    let findings = examine(&receipts, &keys, CheckOptions::default(), check_one)?;
+    let included = answer.as_deref().ok();
+    let findings = examine(&receipts, included, &keys, CheckOptions::default(), check_one)?;
     for (found, proven) in records.iter().zip(&findings.records) {
-        let is_same = found.seq == proven.record.seq && found.document == proven.record.document;
-        if !is_same || !proven.body_matches {
+        if found.seq != proven.record.seq || found.document != proven.record.document {
             return Err(removed(found));
         }
     }
-    let html = evidence_page(&selection.remarks(key_lines, now)?, &receipts);
-    Ok(Evidence { html, records: records.len(), fingerprints: findings.fingerprints })
+    Ok(Evidence {
+        html: evidence_page(&selection.remarks(key_lines, now)?, included, &receipts),
+        records: records.len(),
+        fingerprints: findings.fingerprints,
+        unanswered: answer.err(),
+    })
 }
 
-/// Reads the records of a query. It stops at the first record beyond a limit.
-fn matches(find: &Find) -> Result<Vec<Record>> {
+/// Reads the records of a selection. It stops at the first record beyond a limit.
+pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<Matches> {
+    let limit = selection.limit.map(|limit| limit.saturating_add(1));
     let (mut records, mut bytes) = (Vec::new(), 0);
-    for record in find.iter()? {
+    for record in (Selection { limit, ..selection.clone() }).find(collection)?.iter()? {
         let record = record?;
+        if selection.limit == Some(records.len() as u64) {
+            return Ok(Matches { records, is_cut: true });
+        }
         if records.len() == RECORDS_MAX {
             let detail =
                 format!("more than {RECORDS_MAX} records match, the limit of an evidence file");
@@ -107,19 +157,48 @@ fn matches(find: &Find) -> Result<Vec<Record>> {
         check_bytes(bytes)?;
         records.push(record);
     }
+    Ok(Matches { records, is_cut: false })
+}
+
+/// Takes the records of an answer, in the order of the query that has `found` them. Those that a query leaves out, such as
+/// the revision that ends a record, come last.
+fn in_order(
+    collection: &Collection,
+    selection: &Selection,
+    answered: &mut Answered,
+    found: Vec<Record>,
+) -> Result<Vec<Record>> {
+    let places_in = |found: &[Record]| -> HashMap<u64, usize> {
+        found.iter().map(|record| record.seq).zip(0..).collect()
+    };
+    let (mut records, mut places) = (std::mem::take(&mut answered.records), places_in(&found));
+    if !selection.sort.is_empty() && records.iter().any(|it| !places.contains_key(&it.seq)) {
+        // Records were written after the query. It is repeated for the state that the answer shows.
+        let then = Selection { as_of_seq: Some(answered.last_seq), ..selection.clone() };
+        places = places_in(&matches(collection, &then)?.records);
+    }
+    records.sort_by_key(|record| places.get(&record.seq).copied().unwrap_or(usize::MAX));
     Ok(records)
 }
 
 /// Requests a receipt for each record. The record that is last in the log is proven first, and its checkpoint is the anchor.
 /// The other receipts keep the checkpoints that the database chooses, because witnesses may have signed only those.
-fn prove_all(collection: &Collection, records: &[Record]) -> Result<Vec<Vec<u8>>> {
-    let last = records.iter().max_by_key(|record| record.seq).ok_or_else(|| {
-        let detail = "no record matches, and an evidence file cannot prove that none exists; change the filter or the period";
-        Error::new(Code::NotFound, detail)
-    })?;
-    let anchor_receipt = prove(collection, last, None)?;
+///
+/// Also returns the consistency proof from the anchor to `other`, the checkpoint of an answer, if their sizes differ.
+pub(crate) fn prove_all(
+    collection: &Collection,
+    records: &[Record],
+    other: Option<&str>,
+) -> Result<(Vec<Vec<u8>>, Option<ConsistencyProof>)> {
+    let Some(last) = records.iter().max_by_key(|record| record.seq) else {
+        return Ok((Vec::new(), None));
+    };
+    let mut anchor_receipt = prove(collection, last, other)?;
     let anchor = TlogProof::parse(&anchor_receipt.proof)?;
     let anchor_size = size_of_log(&anchor)?;
+    // The path between two sizes is the same in both directions.
+    let link = anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
+    let link = link.map(|proof| ConsistencyProof { held_size: anchor_size, ..proof });
     let (mut receipts, mut bytes) = (Vec::with_capacity(records.len()), 0);
     for record in records {
         let mut receipt = match record.seq == last.seq {
@@ -134,17 +213,19 @@ fn prove_all(collection: &Collection, records: &[Record]) -> Result<Vec<Vec<u8>>
         check_bytes(bytes)?;
         receipts.push(receipt);
     }
-    Ok(receipts)
+    Ok((receipts, link))
 }
 
-fn prove(collection: &Collection, record: &Record, anchor: Option<&str>) -> Result<Receipt> {
-    let (revision, since) = (Some(record.revision), anchor.map(str::to_owned));
-    match collection
+/// The receipt of a record with its document. A file never withholds a document, because its answer would show it.
+fn prove(collection: &Collection, record: &Record, held: Option<&str>) -> Result<Receipt> {
+    let (revision, since) = (Some(record.revision), held.map(str::to_owned));
+    let receipt = match collection
         .prove_with(&record.key, &ProveOptions { revision, since, ..Default::default() })
     {
         Err(error) if error.code() == Code::NotFound => Err(removed(record).note(error.detail())),
         receipt => Receipt::decode(&receipt?),
-    }
+    }?;
+    if receipt.opening.is_some() { Ok(receipt) } else { Err(removed(record)) }
 }
 
 fn size_of_log(proof: &TlogProof) -> Result<u64> {
@@ -159,6 +240,12 @@ fn check_bytes(bytes: usize) -> Result<()> {
     let detail =
         format!("the records and their proofs exceed {mib} MiB, the limit of an evidence file");
     Err(Error::new(Code::TooLarge, detail).note(NARROW))
+}
+
+fn no_match(why: &Unanswered) -> Error {
+    let detail = "no record matches; change the filter or the period";
+    let code = if why.code == Code::ReadOnly { Code::ReadOnly } else { Code::NotFound };
+    Error::new(code, detail).note(format!("the file cannot prove that none exists: {}", why.detail))
 }
 
 fn removed(record: &Record) -> Error {

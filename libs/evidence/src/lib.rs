@@ -8,7 +8,7 @@
 //! | term | meaning |
 //! |---|---|
 //! | evidence file | a page with one data block |
-//! | data block | the receipts, and unsigned remarks; `docs/audit/evidence.md` specifies it |
+//! | data block | the receipts, an answer if the collection has one, and unsigned remarks; `docs/audit/evidence.md` specifies it |
 //! | page | the HTML around the data block. It is the same in all files that one version writes |
 //! | checker | a page without data, which checks a dropped file |
 //! | anchor | the checkpoint of the record that is last in the log. All records of a file are proven to be in it |
@@ -36,6 +36,7 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
+mod answering;
 mod checking;
 mod collecting;
 mod pages;
@@ -46,8 +47,10 @@ mod tests;
 // `reader` finds the engine's modules under these names, here and in `bindings/web`.
 use blockdb::{error, proof, text};
 
+pub use answering::Unanswered;
 pub use checking::{CheckedEvidence, check};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect};
 pub use pages::checker_page;
+pub use reader::completeness::{Completeness, earlier_position};
 pub use reader::file::{RECORDS_MAX, Remarks, is_html};
 pub use reader::proofs::Findings;

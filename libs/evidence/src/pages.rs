@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::reader::file::{OPENING, Remarks, VERSION_LINE, checksum_line};
+use crate::reader::file::{ANSWER_VERSION_LINE, OPENING, Remarks, VERSION_LINE, checksum_line};
 
 /// The verifier as WebAssembly. Both pages contain it, in the place of [`VERIFIER_MARK`].
 const VERIFIER: &[u8] = include_bytes!("../pages/verifier.wasm.gz");
@@ -16,18 +16,20 @@ const KNOWN_PAGES: &str = include_str!("../pages/known-pages.txt");
 static CHECKER: LazyLock<String> =
     LazyLock::new(|| complete(include_str!("../pages/checker.html")));
 
-/// The checker: one HTML file that checks a dropped receipt or evidence file. It contains its Content-Security-Policy.
+/// The checker: one HTML file that checks a dropped receipt, answer or evidence file. It contains its Content-Security-Policy.
 pub fn checker_page() -> &'static str {
     &CHECKER
 }
 
 /// An evidence file with this content.
-pub fn evidence_page(remarks: &Remarks, receipts: &[Vec<u8>]) -> String {
+pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u8>]) -> String {
     let remarks = serde_json::to_vec(remarks).expect("texts can always be written");
-    let mut block = format!("{VERSION_LINE}\nremarks {}\n", STANDARD.encode(remarks));
-    for receipt in receipts {
-        block.push_str("receipt ");
-        STANDARD.encode_string(receipt, &mut block);
+    let version = if answer.is_some() { ANSWER_VERSION_LINE } else { VERSION_LINE };
+    let mut block = format!("{version}\nremarks {}\n", STANDARD.encode(remarks));
+    let receipts = receipts.iter().map(|receipt| ("receipt ", &receipt[..]));
+    for (name, bytes) in answer.map(|answer| ("answer ", answer)).into_iter().chain(receipts) {
+        block.push_str(name);
+        STANDARD.encode_string(bytes, &mut block);
         block.push('\n');
     }
     let page = complete(include_str!("../pages/evidence.html"));

@@ -1,5 +1,7 @@
 //! Makes evidence files of real databases, changes them, and checks them. `node/verifier/test` opens them in a browser.
 
+mod answers;
+
 use blockdb::proof::{CheckOptions, Receipt, VerifierKeys};
 use blockdb::{Code, Collection, CollectionOptions, Db, Error, Record, Result, Timestamp, doc};
 use tempfile::TempDir;
@@ -51,7 +53,7 @@ impl Shop {
 
     /// The error for a well-formed file with these receipts.
     fn refusal(&self, receipts: &[Vec<u8>]) -> Error {
-        let error = self.check(evidence_page(&Remarks::default(), receipts)).unwrap_err();
+        let error = self.check(evidence_page(&Remarks::default(), None, receipts)).unwrap_err();
         assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
         error
     }
@@ -171,7 +173,10 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
     shop.orders.checkpoint().unwrap();
     let options = blockdb::ProveOptions { since, ..Default::default() };
     let later = shop.orders.prove_with("o-2", &options).unwrap();
-    assert_eq!(shop.records(evidence_page(&Remarks::default(), &[later, anchor.clone()])).len(), 2);
+    assert_eq!(
+        shop.records(evidence_page(&Remarks::default(), None, &[later, anchor.clone()])).len(),
+        2
+    );
 
     let other = shop.db.create_collection("other", Default::default()).unwrap();
     other.insert(("x", doc! {})).unwrap();

@@ -1,7 +1,7 @@
 // The result of a check, as `bindings/web/src/report.rs` writes it. Numbers from the data are texts.
 
 export type Verdict =
-  'proven' | 'needs-key' | 'needs-witnesses' | 'other-key' | 'invalid' | 'unreadable'
+  'proven' | 'needs-key' | 'needs-witnesses' | 'partial' | 'other-key' | 'invalid' | 'unreadable'
 
 export interface Report {
   verdict: Verdict
@@ -19,6 +19,33 @@ export interface Report {
   log: Log | null
   /** Empty unless all proofs are valid. */
   records: CheckedRecord[]
+  /** The claim of a valid answer. `records` are then exactly its records. */
+  complete: Complete | null
+  /** Why the answer in an evidence file proves nothing, although the records are proven. */
+  unverifiedAnswer: string | null
+}
+
+/** The question of an answer, and up to where it is complete. */
+export interface Complete {
+  /** As JSON. */
+  filter: string
+  form: 'records' | 'history' | 'totals'
+  /** The time of the last leaf that the statement covers. */
+  time: string
+  /** If set, the answer ignores the leaves after this position, and `time` does not apply. */
+  earlierPosition: string | null
+  /** The position of the statement. */
+  statement: string
+  /** The count of totals. */
+  count: string | null
+  sum: [field: string, amount: string] | null
+  /** The number of erased records of the whole collection. */
+  erased: string
+  /** The first revisions of the result whose documents were erased, and the number of the others. */
+  erasedRevisions: [key: string, revision: string, reason: string][]
+  erasedUnlisted: number
+  /** The user's witnesses that have signed the answer's checkpoint. */
+  witnesses: string[]
 }
 
 /** The unsigned description in an evidence file. */

@@ -1,5 +1,6 @@
 // The state of a page: a file, the user's keys, and the report for both. Nothing is stored or sent.
 
+import { answerSection } from './answer.js'
 import { byId, counted, element, visible } from './elements.js'
 import { recordList } from './records.js'
 import type { Report } from './report.js'
@@ -50,7 +51,7 @@ export class Session {
   }
 
   #show(report: Report): void {
-    const { keyError, log, remarks, records, pageHash } = report
+    const { complete, keyError, log, remarks, records, pageHash } = report
     byId('key').setAttribute('aria-invalid', String(keyError !== null))
     byId('key-error').replaceChildren(
       ...(keyError === null ? [] : ['This is not a verifier key: ', visible(keyError)]),
@@ -68,8 +69,14 @@ export class Session {
       document.title = `Evidence: ${byId('title').textContent}`
     }
     if (log !== null) {
-      const described = remarks === null ? [] : [selection(remarks)]
-      byId('report').append(claims(report, log), ...described, recordList(report), signedLog(log))
+      const sections = [
+        complete !== null && answerSection(report, complete, log),
+        claims(report, log),
+        remarks !== null && selection(remarks, complete !== null),
+        records.length > 0 && recordList(report),
+        signedLog(log),
+      ]
+      byId('report').append(...sections.filter(section => section !== false))
     }
     const isDoubtful = isPageForeign && report.verdict === 'proven'
     document.body.dataset['state'] = isDoubtful ? 'foreign-page' : report.verdict

@@ -1,5 +1,6 @@
 // Puts the verdict of a report into words.
 
+import { resultOf, until } from './answer.js'
 import { byId, type Child, counted, element, terms, visible } from './elements.js'
 import type { Report } from './report.js'
 
@@ -25,7 +26,7 @@ export function announce(tone: Tone, heading: string, ...more: Child[]): void {
 }
 
 export function showVerdict(report: Report, viewer: Viewer): void {
-  const { verdict, records, detail } = report
+  const { verdict, records, detail, complete, log } = report
   const reason = detail !== null && element('p.reason', 'Reason: ', visible(detail))
   const say = (text: string) => element('p', text)
   const signers = (term: string) => terms('keys', [term, fingerprints(report.signers)])
@@ -40,7 +41,19 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         foreign
           ? 'The records are proven, but the page around them is not'
           : 'Proven with your key',
-        foreign || say(`${subject} unchanged, and in a log whose signature matches your key.`),
+        foreign ||
+          say(
+            records.length > 0
+              ? `${subject} unchanged, and in a log whose signature matches your key.`
+              : 'The answer is unchanged, and from a log whose signature matches your key.',
+          ),
+        complete !== null &&
+          element(
+            'p',
+            element('b', `Complete up to ${until(complete)}.`),
+            ` ${resultOf(complete, records.length)} This rests on a signed statement of the operator ` +
+              'until it is audited. Compare the question below with yours.',
+          ),
         signers('Fingerprint of your key'),
         !viewer.isChecker &&
           element(
@@ -54,9 +67,9 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         'open',
         'Not proven yet: your key is needed',
         say(
-          records.length === 0
-            ? 'The file has the form of a receipt. Only your verifier key can show whether it is genuine.'
-            : 'The records match the key that came with them. Anyone can make such a file with a key ' +
+          log === null
+            ? 'The file has the form of a receipt or an answer. Only your verifier key can show whether it is genuine.'
+            : 'The data matches the key that came with it. Anyone can make such a file with a key ' +
                 'of their own, so this proves nothing until you give the key that you trust.',
         ),
         foreign,
@@ -67,6 +80,13 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         'open',
         'Not proven: signatures of witnesses are missing',
         say('Your keys require more witnesses than have signed. Ask the sender for a new file.'),
+        reason,
+      )
+    case 'partial':
+      return announce(
+        'open',
+        'Not proven: a part of the answer is missing',
+        say('The file does not show the whole result. Ask the sender for a new file.'),
         reason,
       )
     case 'other-key':
@@ -99,7 +119,7 @@ export function showVerdict(report: Report, viewer: Viewer): void {
       return announce(
         'bad',
         'Not proven: the file cannot be read',
-        say('It is not a receipt or an evidence file that this page can check.'),
+        say('It is not a receipt, an answer or an evidence file that this page can check.'),
         reason,
       )
   }

@@ -1,5 +1,11 @@
 // The exports of the package in every environment.
 
+export {
+  checkAnswer,
+  type CheckAnswerOptions,
+  type CheckedAnswer,
+  type ErasedRevision,
+} from './answer.js'
 export { check, type CheckOptions } from './check.js'
 export { BlockDBError, type Code, type Violation } from '../../src/errors.js'
 export type { Checked } from '../../src/receipt.js'

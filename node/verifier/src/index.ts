@@ -2,7 +2,7 @@
 // bundlers need no setting.
 
 import bytes from '../dist/verifier.wasm'
-import { loadWith } from './check.js'
+import { loadWith } from './native.js'
 
 loadWith(() => new WebAssembly.Module(bytes))
 

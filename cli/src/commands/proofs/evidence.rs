@@ -26,8 +26,11 @@ Example:
 
 The file contains the whole records that find shows with the same arguments, at most 5,000 and
 20 MiB. It opens offline in a browser, and checks itself with the reader's verifier key. Give that
-key to the reader separately. Records that are not signed yet are signed first, as by prove. The
-file does not prove that no other record matches.")]
+key to the reader separately. Records that are not signed yet are signed first, as by prove.
+
+If the collection can prove the filter, as for prove --filter, the file also proves that no other
+record matches, or that none does. Otherwise a note gives the reason. This proof is not possible
+with --as-of, with a --limit that leaves records out, or with --all-revisions for several keys.")]
 pub struct Evidence {
     /// Name of the collection
     name: String,
@@ -64,18 +67,27 @@ impl Evidence {
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions,
         };
-        let make = |db: &Db| self.make(db, &selection, cli);
-        let already = |db: &Db| match make(db) {
-            Err(error) if error.code() == Code::ReadOnly => Ok(None),
-            made => made.map(Some),
+        let collect = |db: &Db| {
+            let now = Timestamp::from_micros(Host::real().clock.wall_us());
+            collect(db, &self.name, &selection, now)
         };
-        let evidence = cli.signed(already, make)?;
+        let explain = |db: &Db, made| self.explain(db, &selection, made, cli);
+        // A missing signature or statement needs write access.
+        let already = |db: &Db| match collect(db) {
+            Err(error) if error.code() == Code::ReadOnly => Ok(None),
+            Ok(made) if made.unanswered.as_ref().is_some_and(|why| why.code == Code::ReadOnly) => {
+                Ok(None)
+            }
+            made => explain(db, made).map(Some),
+        };
+        let evidence = cli.signed(already, |db| explain(db, collect(db)))?;
+        let is_complete = evidence.unanswered.is_none();
         let Some(path) = path else { return Ok(output.raw(evidence.html.as_bytes())?) };
         files::write(path, evidence.html.as_bytes())?;
         if output.is_json() {
             let (records, fingerprints) = (evidence.records, evidence.fingerprints);
             let file = path.to_string_lossy();
-            let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints });
+            let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints, "complete": is_complete });
             return Ok(output.object(&summary)?);
         }
         let mut rows = vec![
@@ -85,6 +97,10 @@ impl Evidence {
         rows.extend(
             evidence.fingerprints.into_iter().map(|key| vec!["key fingerprint".to_owned(), key]),
         );
+        if is_complete {
+            let says = "the file has the proof that no other record matches";
+            rows.push(vec!["complete".to_owned(), says.to_owned()]);
+        }
         output.rows(&[], rows)?;
         output.flush()?;
         note(
@@ -94,17 +110,19 @@ impl Evidence {
         Ok(())
     }
 
-    /// Makes the file, with the notes that `find` prints about a filter that may miss records.
-    fn make(
+    /// Prints the notes of `find` about a filter that may miss records, and why the file has no answer. Returns `made`.
+    fn explain(
         &self,
         db: &Db,
         selection: &Selection,
+        made: blockdb::Result<blockdb_evidence::Evidence>,
         cli: &Cli,
     ) -> blockdb::Result<blockdb_evidence::Evidence> {
-        let now = Timestamp::from_micros(Host::real().clock.wall_us());
-        let (made, collection) =
-            (collect(db, &self.name, selection, now), db.collection(&self.name));
-        let is_empty = made.as_ref().is_err_and(|error| error.code() == Code::NotFound);
+        let collection = db.collection(&self.name);
+        let is_empty = match &made {
+            Ok(made) => made.records == 0,
+            Err(error) => error.code() == Code::NotFound,
+        };
         if is_empty {
             let sentences =
                 similar::unknown_fields_in(&collection, &selection.filter, self.all_revisions)?;
@@ -118,6 +136,10 @@ impl Evidence {
                     "another process has the database open, so only records in closed blocks were searched",
                 );
             }
+        }
+        if let Some(why) = made.as_ref().ok().and_then(|made| made.unanswered.as_ref()) {
+            let lack = "the file does not prove that no other record matches";
+            note(cli.output, &format!("{lack}: {}", why.detail));
         }
         made
     }

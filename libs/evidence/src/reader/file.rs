@@ -1,4 +1,4 @@
-//! The format `blockdb/evidence@1`: finds the data block in an HTML file and parses it. No proof is checked here.
+//! The format of evidence files: finds the data block in an HTML file and parses it. No proof is checked here.
 //!
 //! The block is found by its bytes, without an HTML parser. Its lines contain only base64 and hexadecimal digits, so no
 //! data can end the element or become markup.
@@ -23,6 +23,8 @@ pub const OPENING: &str = "<script type=\"application/vnd.blockdb.evidence\">\n"
 const CLOSING: &str = "</script>";
 /// The first line of the data block.
 pub const VERSION_LINE: &str = "blockdb/evidence@1";
+/// The first line of a data block with an answer. Readers without answers then report a newer format, and no damage.
+pub const ANSWER_VERSION_LINE: &str = "blockdb/evidence@2";
 
 /// How the maker of a file describes it. Nothing of this is signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +51,9 @@ pub struct Remarks {
 pub struct EvidenceFile {
     /// The unsigned description.
     pub remarks: Remarks,
-    /// The receipts in CBOR. There is at least one.
+    /// The answer that proves that no record was left out.
+    pub answer: Option<Vec<u8>>,
+    /// The receipts in CBOR. Without an answer, there is at least one.
     pub receipts: Vec<Vec<u8>>,
     /// SHA-256 of the file without the lines of the data block, in hexadecimal digits.
     pub page_hash: String,
@@ -74,9 +78,8 @@ impl EvidenceFile {
         let html = decode(bytes).map_err(|error| changed(&format!("it is {}", error.detail())))?;
         let html = html.replace("\r\n", "\n").replace('\r', "\n");
         let (before, block, after) = split(&html)?;
-        let (remarks, receipts) = parse_block(block)?;
         let page_hash = hex(&Sha256::new().chain_update(before).chain_update(after).finalize());
-        Ok(EvidenceFile { remarks, receipts, page_hash })
+        parse_block(block, page_hash)
     }
 }
 
@@ -102,33 +105,37 @@ fn split(html: &str) -> Result<(&str, &str, &str)> {
     Ok((before, &rest[..end], &rest[end..]))
 }
 
-fn parse_block(block: &str) -> Result<(Remarks, Vec<Vec<u8>>)> {
+fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
     // All versions end with the checksum, so that damage is never reported as a newer version.
     let covered = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
     if block[covered.len()..] != checksum_line(covered) {
         return Err(changed("its data does not match the checksum"));
     }
-    let mut lines = covered.split_terminator('\n');
-    match lines.next() {
-        Some(VERSION_LINE) => {}
+    let mut lines = covered.split_terminator('\n').peekable();
+    let allows_answer = match lines.next() {
+        Some(VERSION_LINE) => false,
+        Some(ANSWER_VERSION_LINE) => true,
         Some(line) if line.starts_with("blockdb/evidence@") => {
             let detail =
                 "the evidence file has a newer format; check it with a newer version of BlockDB";
             return Err(Error::new(Code::Unsupported, detail));
         }
         _ => return Err(changed(&format!("its data does not begin with {VERSION_LINE}"))),
-    }
+    };
     let remarks = serde_json::from_slice(&value_of("remarks", lines.next().unwrap_or_default())?)
         .map_err(|error| changed(&format!("its remarks are invalid: {error}")))?;
+    let answer = lines.next_if(|line| allows_answer && line.starts_with("answer "));
+    let answer = answer.map(|line| value_of("answer", line)).transpose()?;
     match lines.clone().count() {
-        0 => return Err(changed("it contains no record")),
-        1..=RECORDS_MAX => {}
+        0 if answer.is_none() => return Err(changed("it contains no record")),
+        0..=RECORDS_MAX => {}
         count => {
             let (found, max) = (count as u64, RECORDS_MAX as u64);
             return Err(Error::too_large("the number of records in the file", found, max));
         }
     }
-    Ok((remarks, lines.map(|line| value_of("receipt", line)).collect::<Result<_>>()?))
+    let receipts = lines.map(|line| value_of("receipt", line)).collect::<Result<_>>()?;
+    Ok(EvidenceFile { remarks, answer, receipts, page_hash })
 }
 
 /// Decodes the line `NAME BASE64`.

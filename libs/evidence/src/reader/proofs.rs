@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+use super::completeness::{Completeness, absence, refusal};
 use crate::error::{Code, Error, Result};
+use crate::proof::answer::Pieces;
 use crate::proof::{
     CheckOptions, Checkpoint, Receipt, TlogProof, VerifiedCheckpoint, VerifierKey, VerifierKeys,
     compare,
@@ -19,21 +21,29 @@ use crate::text::hex;
 pub struct Findings<T> {
     /// The result for each receipt, in the order of the file.
     pub records: Vec<T>,
-    /// The signed checkpoint that contains all records.
+    /// The signed checkpoint that contains all records. In a file without records, it is that of the answer.
     pub anchor: Checkpoint,
     /// The fingerprints of the caller's keys that have signed the anchor.
     pub fingerprints: Vec<String>,
+    /// Whether no record was left out.
+    pub completeness: Completeness,
 }
 
-/// Checks `receipts` with `keys`. `check_one` must check one receipt completely, with these keys and the given options.
+/// Checks `receipts` and `answer` with `keys`. `check_one` must check one receipt completely, with these keys and the given
+/// options.
 ///
-/// Errors name the record: those of `check_one`, and `integrity_violation` for a duplicate or another history.
+/// Errors name the record or the answer: those of `check_one`, and `integrity_violation` for a duplicate, another history, or
+/// other records than those of the answer.
 pub fn examine<T>(
     receipts: &[Vec<u8>],
+    answer: Option<&[u8]>,
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
     check_one: impl Fn(&[u8], CheckOptions<'_>) -> Result<T>,
 ) -> Result<Findings<T>> {
+    if let (Some(answer), []) = (answer, receipts) {
+        return examine_absence(answer, keys, options);
+    }
     let at = |place: usize| {
         move |error: Error| {
             let (number, count, detail) = (place + 1, receipts.len(), error.detail());
@@ -43,6 +53,9 @@ pub fn examine<T>(
     let mut proofs = Vec::with_capacity(receipts.len());
     for (place, bytes) in receipts.iter().enumerate() {
         let receipt = Receipt::decode(bytes).map_err(at(place))?;
+        if answer.is_some() && receipt.opening.is_none() {
+            return Err(refusal(&format!("record {} lacks its document", place + 1)));
+        }
         proofs.push((TlogProof::parse(&receipt.proof).map_err(at(place))?, receipt.since));
     }
     let last = proofs.iter().map(|(proof, _)| proof).max_by_key(|proof| proof.index);
@@ -69,11 +82,30 @@ pub fn examine<T>(
             Err(error) => return Err(error),
         }
     }
+    let completeness = match answer {
+        Some(answer) => Completeness::of(answer, (anchor.checkpoint(), &seen), keys, options)?,
+        None => Completeness::NotClaimed,
+    };
     if let Some(error) = lack {
         return Err(error);
     }
     let fingerprints = fingerprints_of_signers(&anchor, keys);
-    Ok(Findings { records, anchor: anchor.checkpoint().clone(), fingerprints })
+    Ok(Findings { records, anchor: anchor.checkpoint().clone(), fingerprints, completeness })
+}
+
+fn examine_absence<T>(
+    answer: &[u8],
+    keys: &VerifierKeys,
+    options: CheckOptions<'_>,
+) -> Result<Findings<T>> {
+    let verdict = absence(answer, keys, options)?;
+    let signed = VerifiedCheckpoint::verify(&Pieces(answer).head()?.checkpoint, keys)?;
+    Ok(Findings {
+        records: Vec::new(),
+        anchor: verdict.checkpoint.clone(),
+        fingerprints: fingerprints_of_signers(&signed, keys),
+        completeness: Completeness::Stated(Box::new(verdict)),
+    })
 }
 
 /// The fingerprints of those `keys` that have signed a checkpoint.

@@ -47,7 +47,7 @@ execFileSync(process.execPath, [build, '--checker', path('checker.html')])
 
 /** Changes the lines of an evidence file as a forger would, with a new checksum. */
 export function forged(html, change) {
-  return html.replace(/^(blockdb\/evidence@1\n[^<]*)\nsha256 \w+$/m, (_, block) => {
+  return html.replace(/^(blockdb\/evidence@\d\n[^<]*)\nsha256 \w+$/m, (_, block) => {
     const lines = `${change(block.split('\n')).join('\n')}\n`
     return `${lines}sha256 ${createHash('sha256').update(lines).digest('hex')}`
   })

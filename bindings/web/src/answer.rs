@@ -1,0 +1,68 @@
+//! `checkAnswer` of `node/verifier`: the question that its options expect, and the encoding of its result.
+
+use minicbor::Encoder;
+
+use crate::call::{Options, VEC_WRITES, Written, encode_record, progress_word};
+use crate::document::Document;
+use crate::error::{Error, Result};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Auditor, check_answer};
+
+/// Checks an answer. The result is an array of the verdict's fields in the order in which `node/verifier/src/answer.ts`
+/// reads them. Absent values are null.
+pub fn checked(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
+    let options = Options::parse(options)?;
+    let filter = options.filter.as_deref().map(Document::from_json).transpose();
+    let filter =
+        filter.map_err(|error| Error::new(error.code(), format!("filter: {}", error.detail())))?;
+    let expected = AnswerOptions {
+        log: options.required(),
+        filter: filter.as_ref(),
+        as_of_seq: options.as_of_seq,
+        sum: options.sum.as_deref(),
+        auditor: Auditor::of(options.auditor.as_deref(), options.audits.as_deref())?,
+        ..AnswerOptions::default()
+    };
+    let expected =
+        expected.with_form(options.history == Some(true), options.totals == Some(true))?;
+    let verdict = check_answer(answer, &options.keys()?, expected)?;
+    let mut result = Vec::new();
+    encode(&verdict, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
+    Ok(result)
+}
+
+fn encode(verdict: &AnswerVerdict, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+    let (claim, found) = (&verdict.claim, &verdict.records);
+    let records = found.iter().filter(|found| found.content.is_ok()).count() as u64;
+    let sum = verdict.totals.zip(claim.definition.sum());
+    out.array(19)?.str(&verdict.checkpoint.origin)?.str(&verdict.collection)?;
+    out.writer_mut().extend_from_slice(claim.question.filter.as_bytes());
+    out.str(claim.question.form.as_str())?
+        .encode(claim.question.as_of_seq)?
+        .u64(verdict.totals.map_or(records, |totals| totals.count))?
+        .encode(sum.map(|(totals, _)| totals.sum.to_string()))?
+        .encode(sum.map(|(_, field)| field))?
+        .u64(claim.covered)?
+        .i64(claim.time_us)?
+        .u64(verdict.checkpoint.size)?
+        .u64(claim.statement.seq)?
+        .u64(claim.erased)?
+        .u64(verdict.witnesses.len() as u64)?
+        .encode(&verdict.auditor)?
+        .encode(verdict.since.map(progress_word))?
+        .encode(verdict.replaces.as_ref().map(ToString::to_string))?;
+    out.array(records)?;
+    for found in found {
+        if let Ok(document) = &found.content {
+            encode_record(&found.key, &found.leaf, out.array(8)?)?;
+            out.writer_mut().extend_from_slice(document.as_bytes());
+        }
+    }
+    out.array(found.len() as u64 - records)?;
+    for found in found {
+        if let Err((erasure_seq, reason)) = &found.content {
+            let (seq, revision) = (found.leaf.seq, found.leaf.revision.unwrap_or(1));
+            out.encode((&found.key, seq, revision, erasure_seq, reason))?;
+        }
+    }
+    Ok(())
+}

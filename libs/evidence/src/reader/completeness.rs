@@ -1,0 +1,95 @@
+//! Checks the answer of an evidence file, which proves that no record was left out.
+//!
+//! The claim holds only if the receipts are those of exactly the answer's records, in the same history. The receipts do not
+//! depend on the answer, so a file from which it was removed only loses the claim.
+
+use std::collections::BTreeSet;
+
+use crate::error::{Code, Error, Result};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Claim, Form, Pieces, check_answer};
+use crate::proof::{CheckOptions, Checkpoint, VerifierKeys, compare};
+
+/// Whether the records of a file are all that match a question.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Completeness {
+    /// The file has no answer.
+    NotClaimed,
+    /// Its answer lacks signatures of witnesses, or its last pages. The text says which.
+    Unverified(String),
+    /// They are all records of this answer, if the operator's statement is right.
+    Stated(Box<AnswerVerdict>),
+}
+
+impl Completeness {
+    /// Checks `answer` for a file whose receipts prove `seqs` in the log of `anchor`, each with its document.
+    pub(super) fn of(
+        answer: &[u8],
+        (anchor, seqs): (&Checkpoint, &BTreeSet<u64>),
+        keys: &VerifierKeys,
+        options: CheckOptions<'_>,
+    ) -> Result<Completeness> {
+        // An expected key is compared with each record. The question can be any filter that matches them.
+        let verdict = match verdict_of(answer, keys, CheckOptions { key: None, ..options }) {
+            // Witnesses sign a new statement some seconds later. The records are proven without it.
+            Err(error) if error.code() == Code::Unverified => {
+                return Ok(Completeness::Unverified(error.detail().to_owned()));
+            }
+            verdict => verdict?,
+        };
+        let link = Pieces(answer).head()?.since;
+        compare(anchor, &verdict.checkpoint, link.as_ref()).map_err(|error| {
+            let detail = "it is not shown to be of the same history as the records";
+            refusal(&format!("{detail}: {}", error.detail()))
+        })?;
+        let shown = verdict.records.iter().filter(|found| found.content.is_ok());
+        let shown: BTreeSet<u64> = shown.map(|found| found.leaf.seq).collect();
+        if let Some(seq) = shown.symmetric_difference(seqs).next() {
+            return Err(match shown.contains(seq) {
+                true => left_out(*seq),
+                false => refusal(&format!("it does not have leaf {seq}, which the file shows")),
+            });
+        }
+        Ok(Completeness::Stated(Box::new(verdict)))
+    }
+}
+
+/// Checks the answer of a file without receipts. It must prove that no record matches, except erased ones.
+pub(super) fn absence(
+    answer: &[u8],
+    keys: &VerifierKeys,
+    options: CheckOptions<'_>,
+) -> Result<AnswerVerdict> {
+    let verdict = verdict_of(answer, keys, options)?;
+    match verdict.records.iter().find(|found| found.content.is_ok()) {
+        Some(found) => Err(left_out(found.leaf.seq)),
+        None => Ok(verdict),
+    }
+}
+
+/// The position after which an answer ignores leaves, unless these can only be the header of the statement's last block.
+/// Such an answer is complete up to this position, and not up to the time of the statement.
+pub fn earlier_position(claim: &Claim) -> Option<u64> {
+    claim.question.as_of_seq.filter(|seq| seq.saturating_add(2) < claim.statement.end)
+}
+
+fn verdict_of(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<AnswerVerdict> {
+    let options = AnswerOptions { log, ..AnswerOptions::default() };
+    let verdict = check_answer(answer, keys, options).map_err(|error| match error.code() {
+        Code::Unverified | Code::Unsupported => {
+            Error::new(error.code(), format!("the answer: {}", error.detail()))
+        }
+        _ => refusal(error.detail()),
+    })?;
+    match verdict.claim.question.form {
+        Form::Totals => Err(refusal("it has totals instead of records")),
+        Form::Records | Form::History => Ok(verdict),
+    }
+}
+
+fn left_out(seq: u64) -> Error {
+    refusal(&format!("it has the record of leaf {seq}, which the file leaves out"))
+}
+
+pub(super) fn refusal(detail: &str) -> Error {
+    Error::new(Code::IntegrityViolation, format!("the answer: {detail}"))
+}

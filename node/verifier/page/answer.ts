@@ -1,0 +1,66 @@
+// Shows the question of an answer and its result.
+
+import { counted, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import type { Complete, Log, Report } from './report.js'
+
+const ASKED: Record<Complete['form'], string> = {
+  records: 'The newest revision of each key',
+  history: 'All revisions',
+  totals: 'Totals of the newest revisions',
+}
+
+/** Up to where the answer is complete. */
+export function until({ time, earlierPosition }: Complete): string {
+  return earlierPosition === null ? readableTime(time) : `position ${earlierPosition} of the log`
+}
+
+/** The result as a sentence. `records` is the number of those that the page shows. */
+export function resultOf({ count, erased }: Complete, records: number): string {
+  const others = erased === '0' ? '' : ', apart from erased ones'
+  if (count !== null)
+    return `The question has ${counted(Number(count), 'matching record')}${others}.`
+  return `No ${records > 0 ? 'other ' : ''}record matches the question${others}.`
+}
+
+export function answerSection(
+  { verdict, records }: Report,
+  complete: Complete,
+  log: Log,
+): HTMLElement {
+  const { filter, form, sum, erased, erasedRevisions, erasedUnlisted, witnesses } = complete
+  const [tag, mark] = verdict === 'proven' ? ['', 'No audit shown'] : ['.open', 'Not proven']
+  const revisions = erasedRevisions.map(([key, revision, reason]) =>
+    element('div', visible(key), `, revision ${revision}. Reason: `, visible(reason)),
+  )
+  const more =
+    erasedUnlisted > 0 && element('div', `And ${erasedUnlisted.toLocaleString('en')} more`)
+  const shown = records.length > 0 ? `The ${counted(records.length, 'record')} below. ` : ''
+  return element(
+    'section.answer',
+    element('h2', 'The question and its answer ', element(`span.tag${tag}`, mark)),
+    element(
+      'p.note',
+      'The sender has chosen this question. Other questions can have other records.',
+    ),
+    terms(
+      'facts',
+      ['Collection', element('code', visible(log.collection))],
+      ['Filter', filter === '{}' ? 'None' : element('code', element('bdi', escapedJson(filter)))],
+      ['Revisions', ASKED[form]],
+      ['Result', shown + resultOf(complete, records.length)],
+      [
+        'Sum',
+        sum !== null &&
+          element('span', element('b', sum[1]), ' in the field ', element('code', visible(sum[0]))),
+      ],
+      ['Complete up to', until(complete)],
+      ['Erased', erased !== '0' && `${counted(Number(erased), 'record')} of the whole collection`],
+      ['Erased matches', revisions.length > 0 && element('div', ...revisions, more)],
+      [
+        'Witnessed by',
+        witnesses.length > 0 &&
+          element('div', ...witnesses.map(name => element('div', visible(name)))),
+      ],
+    ),
+  )
+}
