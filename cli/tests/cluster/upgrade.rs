@@ -1,5 +1,7 @@
 //! Upgrades a cluster that an earlier build has founded, one node after the other, while a client writes.
 
+mod answers;
+
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -3,6 +3,7 @@
 #[path = "../shell/mod.rs"]
 mod shell;
 
+mod answers;
 mod archive;
 mod command;
 mod damage;

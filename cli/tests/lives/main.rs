@@ -23,7 +23,7 @@
 //! | | embedded | server | cluster |
 //! |---|---|---|---|
 //! | calls go to | the engine | a real server in this process, by gRPC | the leader of three nodes with real Raft on a simulated network, without servers and with one group |
-//! | records, indexes, schemas, rules, erasures, drops, backups, restores, wrong clocks, kills | yes | yes | yes |
+//! | records, indexes, provable answers, schemas, rules, erasures, drops, backups, restores, wrong clocks, kills | yes | yes | yes |
 //! | kills in the middle of a call, read-only opens, days without a process, later encryption, new master and signing keys | yes | yes | no; a cluster can begin encrypted |
 //! | tokens | by the engine's checks | the same; the server demands no tokens | the same |
 //! | cheats | copy, restore, drop | copy, restore, drop | restore |
@@ -122,5 +122,33 @@ fn a_commit_and_restarts_do_not_make_a_wrong_clock_look_right() {
     for number in 0..12 {
         let lived = life::play(Way::Embedded, mixed(0, number), Plan::Fixed(STORY));
         lived.unwrap_or_else(|what| panic!("{what}"));
+    }
+}
+
+/// Few random lives have an erasure, a restore and a kill while they have maps.
+#[test]
+fn answers_stay_right_through_erasures_expiry_restores_and_restarts() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "write records",
+        "add maps",
+        "ask for answers",
+        "make a backup",
+        "write records",
+        "erase a key",
+        "ask for answers",
+        "restart",
+        "restore an earlier backup",
+        "write records",
+        "ask for answers",
+        "erase a person",
+        "days pass",
+        "ask for answers",
+    ];
+    for (way, lives) in [(Way::Embedded, 3), (Way::Server, 1), (Way::Cluster, 2)] {
+        for number in 0..lives {
+            let lived = life::play(way, mixed(1, number), Plan::Fixed(STORY));
+            lived.unwrap_or_else(|what| panic!("{what}"));
+        }
     }
 }

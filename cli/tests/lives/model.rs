@@ -40,11 +40,23 @@ pub struct Log {
     /// Whether the schema marks the field with the person.
     pub marks_person: bool,
     pub has_index: bool,
+    pub maps: Maps,
+    /// An answer that a client has kept.
+    pub answer: Option<Vec<u8>>,
     pub min_days: i64,
     pub max_days: i64,
     pub holds: BTreeMap<String, Hold>,
     /// All records in their order, also erased ones.
     pub entries: Vec<Entry>,
+}
+
+/// The maps with which a collection proves answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Maps {
+    #[default]
+    None,
+    Keys,
+    KeysAndIndex,
 }
 
 /// The records that a legal hold protects.
@@ -113,6 +125,12 @@ impl Log {
     /// The records that are not erased.
     pub fn live(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.fate != Fate::Erased)
+    }
+
+    /// The newest revision of each key among the records up to the number `until`, also if it is erased.
+    pub fn newest(&self, until: u64) -> impl Iterator<Item = &Entry> {
+        let mut keys = BTreeSet::new();
+        self.entries.iter().rev().filter(move |it| it.number <= until && keys.insert(it.key))
     }
 
     pub fn is_held(&self, entry: &Entry) -> bool {

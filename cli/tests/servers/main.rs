@@ -8,6 +8,7 @@ mod postgres;
 mod shell;
 
 mod alarms;
+mod answers;
 mod crowd;
 mod direct_backups;
 mod follow;

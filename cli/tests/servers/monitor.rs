@@ -90,7 +90,7 @@ fn a_server_that_was_rolled_back_is_an_alarm() {
 }
 
 /// Answers one request for each status, and returns the messages.
-fn receive(statuses: &'static [&'static str]) -> (String, JoinHandle<Vec<Value>>) {
+pub fn receive(statuses: &'static [&'static str]) -> (String, JoinHandle<Vec<Value>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/alarms", listener.local_addr().unwrap());
     let take = |mut stream: TcpStream, status: &str| {

@@ -92,7 +92,7 @@ impl World {
         Ok(())
     }
 
-    fn wait_for_leader(&mut self) -> Result<NodeId, String> {
+    pub(super) fn wait_for_leader(&mut self) -> Result<NodeId, String> {
         while self.now_us < HEALED_MS * 1000 {
             self.pass(100)?;
             if let Some(leader) = NODES.into_iter().find(|node| self.leads(*node)) {

@@ -73,6 +73,13 @@ fn a_node_that_lacks_deleted_entries_copies_the_ledgers_once() {
 }
 
 #[test]
+fn a_node_that_has_copied_the_ledgers_builds_its_maps_and_gives_the_same_answers() {
+    let mut world = World::new(1).unwrap();
+    world.answer_after_copying().unwrap();
+    world.finish().unwrap();
+}
+
+#[test]
 fn a_node_keeps_its_data_if_a_paused_leader_requests_a_copy_after_another_one_was_elected() {
     // In this walk, a leader keeps almost nothing of its log for nodes that are away.
     let mut world = World::new(1).unwrap();

@@ -23,6 +23,8 @@ use self::clients::Doubt;
 use super::network::{Network, Types, Wires};
 use super::runtime::Runtime;
 
+#[path = "answers.rs"]
+mod answers;
 #[path = "checks.rs"]
 mod checks;
 #[path = "clients.rs"]

@@ -5,6 +5,7 @@
 //! change and lose their branches, former leaders go on answering for a while, and crashed nodes open their folders again.
 //! A wait for a lock fails at once. The module `two_phase` tests the steps of a commit on single shards.
 
+mod answers;
 mod backups;
 mod bucket;
 mod chores;

@@ -50,8 +50,7 @@ fn find(life: &mut Life) -> Outcome {
     let (name, key) = life.pick_record();
     let filter = doc! { "person": address(key % PEOPLE) };
     let found = checks::by_number(life.db().collection(&name).find(filter)?.into_iter())?;
-    let mut keys = BTreeSet::new();
-    let newest = life.model.logs[&name].entries.iter().rev().filter(|it| keys.insert(it.key));
+    let newest = life.model.logs[&name].newest(u64::MAX);
     let wanted = newest.filter(|it| it.fate != Fate::Erased && it.key % PEOPLE == key % PEOPLE);
     let wanted: BTreeSet<u64> = wanted.map(|entry| entry.number).collect();
     require!(found.keys().eq(&wanted), "{name}: found {:?}, not {wanted:?}", found.keys());

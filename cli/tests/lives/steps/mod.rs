@@ -17,6 +17,7 @@ macro_rules! features {
 features!(
     records,
     access,
+    answers,
     audits,
     backups,
     cheats,

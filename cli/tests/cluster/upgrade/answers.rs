@@ -1,0 +1,47 @@
+//! Verifiers and monitors of an earlier build accept a log with statements. An engine without maps refuses a folder with runs,
+//! because its erasures would not reach them.
+
+use crate::shell::Shell;
+use crate::shell::server::Server;
+
+#[test]
+#[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
+fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
+    let shell = Shell::new();
+    let older = format!("'{}'", std::env::var("BLOCKDB_OLDER").unwrap());
+    shell.ok(&format!("{older} create payments --revisions && {older} verifier-key > log.key"));
+    let server = Server::start_with(&shell.path(""), &[]);
+    let (newer, url) = (format!("blockdb --db {}", server.url), &server.url);
+    let monitor = format!("{older} monitor {url} --verifier-key log.key --once --patience 0");
+    shell.ok(&format!("{newer} index create payments by_customer customer --provable --sum n"));
+    for n in 1..=3 {
+        shell.ok(&format!("{newer} checkpoint payments > held"));
+        shell.ok(&format!(r#"{newer} put payments p-{n} '{{"customer":17,"n":{n}}}'"#));
+        shell.ok(&format!(r#"{newer} prove payments --filter '{{"customer":17}}' -o a.answer"#));
+        if n == 2 {
+            shell.ok(&format!("{newer} erase payments p-1 --reason 'request 17' --yes"));
+        }
+        shell.ok(&format!("{newer} prove payments p-{n} --since held --block -o p.receipt"));
+        shell.ok(&format!("{older} check p.receipt --verifier-key log.key --since held"));
+        for options in ["--folder plain", "--folder copying --copy copy"] {
+            let ran = shell.run(&format!("{monitor} {options}"));
+            assert!(ran.status == 0 && !ran.stderr.contains(" alarm: "), "{ran:?}");
+        }
+    }
+    assert!(server.terminate().success());
+
+    // The copy of the earlier monitor has all that an audit of the newest statement needs.
+    shell.ok("blockdb --db again restore copy");
+    shell.ok("blockdb --db again verify --verifier-key log.key --expect a.answer");
+
+    let files = shell.database();
+    assert!(files.iter().any(|(path, _)| path.extension() == Some("run".as_ref())));
+    if shell.ok(&format!("{older} prove --help")).contains("--newest") {
+        shell.ok(&format!("{older} verify --expect a.answer"));
+        return;
+    }
+    let ran = shell.run(&format!("{older} erase payments p-2 --reason 'request 18' --yes"));
+    assert!(ran.status == 1 && ran.stderr.contains("newer"), "{ran:?}");
+    let is_unchanged = |file| shell.database().contains(file);
+    assert!(files.iter().filter(|(path, _)| !path.ends_with("LOCK")).all(is_unchanged));
+}
