@@ -1,8 +1,7 @@
 //! Answers, which prove that nothing was left out: the calls of a collection, and the offline check.
 
-use blockdb::proof::answer::Form;
 use blockdb::{
-    AnswerOptions, Auditor, CheckedAnswer, Document, Error, FindVerifiedOptions, ProveFindOptions,
+    AnswerOptions, Auditor, CheckedAnswer, Document, FindVerifiedOptions, ProveFindOptions,
 };
 
 use crate::database::{NativeDatabase, json};
@@ -24,19 +23,6 @@ pub struct NativeQuestion {
     pub sum: Option<String>,
     /// The leaves after this one are ignored.
     pub as_of_seq: Option<i64>,
-}
-
-impl NativeQuestion {
-    /// The form that a check requires. A filter or a key always requires one, so that totals cannot pass for an empty
-    /// list of records.
-    fn expected_form(&self, has_key: bool) -> blockdb::Result<Option<Form>> {
-        match (self.history, self.totals || self.sum.is_some()) {
-            (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
-            (true, false) => Ok(Some(Form::History)),
-            (false, true) => Ok(Some(Form::Totals)),
-            (false, false) => Ok((has_key || self.filter.is_some()).then_some(Form::Records)),
-        }
-    }
 }
 
 fn position(as_of_seq: Option<i64>) -> Result<Option<u64>> {
@@ -162,20 +148,16 @@ pub fn check_answer_offline(
     auditor: Option<String>,
     audits: Option<String>,
 ) -> Result<NativeCheckedAnswer> {
-    let auditor = match (&auditor, &audits) {
-        (Some(key), Some(audits)) => Some(Auditor { key, audits }),
-        (None, None) => None,
-        _ => return Err(Error::invalid("give both `auditor` and `audits`, or neither").into()),
-    };
     let filter = question.filter.as_deref().map(Document::from_json).transpose()?;
     let expected = AnswerOptions {
         log: options.requirements()?,
         filter: filter.as_ref(),
-        form: question.expected_form(options.key.is_some())?,
+        form: None,
         as_of_seq: position(question.as_of_seq)?,
         sum: question.sum.as_deref(),
-        auditor,
+        auditor: Auditor::of(auditor.as_deref(), audits.as_deref())?,
         expect: None,
-    };
+    }
+    .with_form(question.history, question.totals)?;
     NativeCheckedAnswer::of(blockdb::check_answer(&answer, &options.keys()?, expected)?)
 }

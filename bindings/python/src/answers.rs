@@ -1,8 +1,7 @@
 //! Checks answers without a database.
 
-use blockdb::proof::answer::Form;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Document, Error};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Document};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -39,7 +38,6 @@ pub fn check_answer<'py>(
     audits: Arg<Option<&str>>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let filter = filter.map(self::filter).transpose()?;
-    let is_named = filter.is_some() || key.0.is_some();
     let options = AnswerOptions {
         log: CheckOptions {
             since: since.0,
@@ -49,37 +47,17 @@ pub fn check_answer<'py>(
             known: None,
         },
         filter: filter.as_ref(),
-        form: expected_form(is_named, history.0, totals.0 || sum.0.is_some()).or_raise(py)?,
+        form: None,
         as_of_seq: as_of_seq.0,
         sum: sum.0,
-        auditor: required_auditor(auditor.0, audits.0).or_raise(py)?,
+        auditor: Auditor::of(auditor.0, audits.0).or_raise(py)?,
         expect: None,
     };
     let checked = quick(py, || {
         let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), keys)?;
-        blockdb::check_answer(answer.0, &keys, options)
+        blockdb::check_answer(answer.0, &keys, options.with_form(history.0, totals.0)?)
     })?;
     fields(py, checked)
-}
-
-/// A caller who names the question always expects one form. Otherwise totals could pass for an answer without records.
-fn expected_form(is_named: bool, history: bool, totals: bool) -> blockdb::Result<Option<Form>> {
-    match (history, totals) {
-        (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
-        (true, false) => Ok(Some(Form::History)),
-        (false, true) => Ok(Some(Form::Totals)),
-        (false, false) => Ok(is_named.then_some(Form::Records)),
-    }
-}
-
-fn required_auditor<'a>(
-    key: Option<&'a str>,
-    audits: Option<&'a str>,
-) -> blockdb::Result<Option<Auditor<'a>>> {
-    if key.is_some() != audits.is_some() {
-        return Err(Error::invalid("only one of auditor and audits is given; give both"));
-    }
-    Ok(key.zip(audits).map(|(key, audits)| Auditor { key, audits }))
 }
 
 /// `sum` is decimal text, and `erased_revisions` is JSON.

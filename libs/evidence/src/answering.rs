@@ -133,6 +133,7 @@ fn unanswered(error: Error) -> Result<Unanswered> {
         // This process or node cannot make a statement, or is still building the maps.
         | Code::ReadOnly
         | Code::NotLeader
+        | Code::RateLimited
         | Code::StorageFull
         | Code::Unsupported
         | Code::Unavailable => {

@@ -14,6 +14,8 @@ pub struct CheckedEvidence {
     pub findings: Findings<Checked>,
     /// The receipt of each record, in CBOR.
     pub receipts: Vec<Vec<u8>>,
+    /// Its answer, as `check_answer` takes it.
+    pub answer: Option<Vec<u8>>,
     /// The maker's description, which is not proven.
     pub remarks: Remarks,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
@@ -43,5 +45,11 @@ pub fn check(
     let EvidenceFile { remarks, answer, receipts, page_hash } = EvidenceFile::read(html)?;
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, keys, options);
     let findings = examine(&receipts, answer.as_deref(), keys, options, check_one)?;
-    Ok(CheckedEvidence { findings, receipts, remarks, is_page_known: pages::is_known(&page_hash) })
+    Ok(CheckedEvidence {
+        findings,
+        receipts,
+        answer,
+        remarks,
+        is_page_known: pages::is_known(&page_hash),
+    })
 }

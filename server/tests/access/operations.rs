@@ -56,6 +56,10 @@ collection.consistency        + + + - - -
 collection.ask_witnesses      - - - + - -
 collection.get_verified       + + + - - -
 collection.scan_verified      + + + - - -
+collection.prove_find         + + - - - -
+collection.find_verified      + + + - - -
+collection.count_verified     + + - - - -
+collection.make_provable      - - - + - -
 collection.verify_against     + + + - - -
 collection.describe           + + + + + +
 collection.stats              + + + + + +
@@ -176,6 +180,13 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "collection.scan_verified" => {
             events.scan_verified(None, None)?.try_for_each(|one| one.map(drop))
         }
+        // An auditor may not read, and can only ask for one key.
+        "collection.prove_find" => events.prove_find(all(), &Default::default()).map(drop),
+        "collection.find_verified" => {
+            events.find_verified(doc! { "$key": "e-1" }, Default::default()).map(drop)
+        }
+        "collection.count_verified" => events.count_verified(doc! { "n": 1 }, None).map(drop),
+        "collection.make_provable" => events.make_provable("proven", None).map(drop),
         "collection.verify_against" => {
             let note = served.db.collection("events").checkpoint().unwrap();
             events.verify_against(&note).map(drop)
@@ -275,6 +286,11 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
             Value::Null
         }
         "collection.find" | "collection.page" => json!({}),
+        "collection.prove_find" => json!({ "filter": {} }),
+        "collection.make_provable" => {
+            path = path.replace("{index}", "proven");
+            json!({})
+        }
         "collection.explain" => json!({ "explain": true }),
         "collection.count" | "collection.aggregate" | "collection.configure" => json!({}),
         "collection.consistency" => {
@@ -342,6 +358,9 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
 fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_others() {
     let served = Served::with_master_key();
+    let events = served.db.collection("events");
+    events.create_index("proven", &["n"], IndexOptions::default()).unwrap();
+    events.make_provable("proven", None).unwrap();
     let expected = expected_of(EXPECTED);
     let mut wrong = Vec::new();
     for (column, (role, _, _)) in BUILT_IN.iter().enumerate() {

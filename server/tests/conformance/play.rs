@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb::proof::answer::Form;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::text::hex;
 use blockdb::{
@@ -410,25 +409,17 @@ fn update(on: &Collection, a: &mut Arguments) -> Result<Record> {
     }
 }
 
-/// Checks an answer. As in the other languages, a filter or a key without a form expects records.
 fn check_answer(keys: &VerifierKeys, a: &mut Arguments) -> Result<Answer> {
     let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
     let (key, since, sum) = (a.text("key"), a.text("since"), a.text("sum"));
-    let form = if a.flag("history") == Some(true) {
-        Some(Form::History)
-    } else if a.flag("totals") == Some(true) || sum.is_some() {
-        Some(Form::Totals)
-    } else {
-        (filter.is_some() || key.is_some()).then_some(Form::Records)
-    };
     let options = AnswerOptions {
         log: CheckOptions { key: key.as_deref(), since: since.as_deref(), ..Default::default() },
         filter: filter.as_ref(),
-        form,
         as_of_seq: a.number("as_of_seq"),
         sum: sum.as_deref(),
         ..AnswerOptions::default()
-    };
+    }
+    .with_form(a.flag("history") == Some(true), a.flag("totals") == Some(true))?;
     answer::checked_answer(blockdb::check_answer(&a.bytes("answer"), keys, options)?)
         .map(Answer::One)
 }

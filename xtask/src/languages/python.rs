@@ -148,7 +148,8 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
     install(&python, &wheel(&python)?)?;
     let settings = word(&source().join("pyproject.toml"));
     let parts = ["src/blockdb", "tests", "examples"].map(|part| word(&source().join(part)));
-    let scripts = [settings.clone(), word(&source().join("../tests/archive"))];
+    let verifier = word(&source().join("../tests/foreign/python/answers"));
+    let scripts = [settings.clone(), word(&source().join("../tests/archive")), verifier.clone()];
     Ok(vec![
         module("python ruff", &python, "ruff").arg("check").arg(word(&source())),
         module("python format", &python, "ruff")
@@ -160,6 +161,10 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
         module("scripts format", &python, "ruff")
             .args(words(["format", "--check", "--config"]))
             .args(scripts),
+        // Its libraries are in the environment of the part `foreign`.
+        module("scripts mypy", &python, "mypy")
+            .args(words(["--strict", "--ignore-missing-imports"]))
+            .arg(verifier),
         module("python mypy", &python, "mypy")
             .args(["--config-file".to_owned(), settings.clone()])
             .args(parts),

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use blockdb::disk::Vfs;
 use blockdb::disk::real::RealVfs;
-use blockdb::proof::answer::Form;
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Error, Result, Trust};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Result, Trust};
 
 use crate::answer::{Answer, Items};
 use crate::request::Request;
@@ -17,37 +16,17 @@ pub fn check(mut ask: Request<'_>) -> Result<Answer> {
     trust.require_key()?;
     let (log, filter) = (ask.check_options()?, ask.optional(Request::document)?);
     let (history, totals, sum) = (ask.flag()?, ask.flag()?, ask.optional(Request::text)?);
-    let is_named = filter.is_some() || log.key.is_some();
     let options = AnswerOptions {
         log,
         filter: filter.as_ref(),
-        form: expected_form(is_named, history, totals || sum.is_some())?,
+        form: None,
         sum,
         as_of_seq: ask.optional(Request::number)?,
-        auditor: required_auditor(ask.optional(Request::text)?, ask.optional(Request::text)?)?,
+        auditor: Auditor::of(ask.optional(Request::text)?, ask.optional(Request::text)?)?,
         expect: None,
     };
-    Ok(items(&blockdb::check_answer(answer, trust.keys(), options)?).into())
-}
-
-/// A caller who names the question always expects one form. Otherwise totals could pass for an answer without records.
-fn expected_form(is_named: bool, history: bool, totals: bool) -> Result<Option<Form>> {
-    match (history, totals) {
-        (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
-        (true, false) => Ok(Some(Form::History)),
-        (false, true) => Ok(Some(Form::Totals)),
-        (false, false) => Ok(is_named.then_some(Form::Records)),
-    }
-}
-
-fn required_auditor<'a>(
-    key: Option<&'a str>,
-    audits: Option<&'a str>,
-) -> Result<Option<Auditor<'a>>> {
-    if key.is_some() != audits.is_some() {
-        return Err(Error::invalid("only one of auditor and audits is given; give both"));
-    }
-    Ok(key.zip(audits).map(|(key, audits)| Auditor { key, audits }))
+    Ok(items(&blockdb::check_answer(answer, trust.keys(), options.with_form(history, totals)?)?)
+        .into())
 }
 
 /// Writes the plain fields as a report, then the filter, and then the records.

@@ -95,11 +95,11 @@ impl Check {
         if blockdb::proof::answer::is_answer(&bytes) {
             return self.run_on_answer(&bytes, &trust, output);
         }
-        self.of_answer.refuse()?;
         #[cfg(feature = "server")]
         if blockdb_evidence::is_html(&bytes) {
             return self.run_on_evidence(&bytes, &trust, output);
         }
+        self.of_answer.refuse()?;
         let receipt = receipt::parse(&bytes, &self.receipt)?;
         let since = self.since.as_deref().map(read_checkpoint).transpose()?;
         let mut checked = self.check(&bytes, &receipt, since.as_deref(), &trust)?;

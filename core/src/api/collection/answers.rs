@@ -50,9 +50,14 @@ impl Collection {
     /// Errors are those of [`Collection::prove_find`] and [`Collection::get_verified`].
     ///
     /// ```
-    /// use blockdb::{Db, doc};
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// use blockdb::{Options, doc};
     ///
-    /// let db = Db::open(":memory:")?;
+    /// # let path = dir.path().join("data");
+    /// # let db = blockdb::Db::open(&path)?;
+    /// # let line = db.verifier_key()?;
+    /// # db.close()?;
+    /// let db = Options::new().verifier_key(&line).open(&path)?;
     /// let payments = db.create_collection("payments", Default::default())?;
     /// payments.create_index("by_customer", &["customer"], Default::default())?;
     /// payments.make_provable("by_customer", Some("amount"))?;

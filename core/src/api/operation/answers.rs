@@ -87,14 +87,7 @@ impl Answer for AnswerPiece {}
 impl ProveFind {
     /// The question. A sum implies totals.
     pub fn question(&self) -> Result<Question> {
-        let form = match (self.history, self.totals || self.sum.is_some()) {
-            (true, true) => {
-                return Err(Error::invalid("an answer has a history or totals, but not both"));
-            }
-            (true, false) => Form::History,
-            (false, true) => Form::Totals,
-            (false, false) => Form::Records,
-        };
+        let form = Form::of(self.history, self.totals || self.sum.is_some())?;
         Ok(Question { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
     }
 }

@@ -57,7 +57,7 @@ impl MapCheck {
             true => Err(Error::new(Code::Closed, "the run was interrupted")),
             false => Ok(()),
         };
-        let mut notes = Vec::new();
+        let (mut notes, mut uncompared) = (Vec::new(), expected);
         let mut check = || {
             for error in core.maps.folder.check(&proceed)? {
                 add_error(name, core.maps.folder.dir(), error, faults)?;
@@ -76,6 +76,7 @@ impl MapCheck {
             };
             if let Some(expected) = expected {
                 compare(view, expected, &proceed, &mut wrong, &mut notes)?;
+                uncompared = None;
             }
             let asked_seq = expected.map(|it| it.claim.statement.seq);
             self.audit((view, host), asked_seq, &proceed, &mut wrong, &mut notes)
@@ -83,7 +84,11 @@ impl MapCheck {
         match check() {
             // The ledger was read before, so this concerns the temporary folder, the archive, or a purge.
             Err(error) if error.code() != Code::Internal => {
-                notes.push(format!("its statements: {}", error.detail()))
+                let answer = |it: &Expected| {
+                    format!("the answer given of {} leaves, and ", it.claim.covered)
+                };
+                let answer = uncompared.map(answer).unwrap_or_default();
+                notes.push(format!("{answer}its statements: {}", error.detail()))
             }
             checked => checked?,
         }
@@ -101,8 +106,11 @@ impl MapCheck {
     ) -> Result<()> {
         let (older, newest) = self.seqs.split_at(self.seqs.len().saturating_sub(STATEMENTS_MAX));
         let is_wanted = |seq: u64| newest.contains(&seq) || asked_seq == Some(seq);
+        let is_erased = |seq: u64| view.core.erasures_for_table().contains(seq);
         let findings = in_scratch(view, host, |folder| {
-            Audit::new(&view.core.ledger, folder, proceed).run(&is_wanted)
+            let mut audit = Audit::new(&view.core.ledger, folder, proceed);
+            audit.is_erased = &is_erased;
+            audit.run(&is_wanted)
         })?;
         let mut unchecked = Vec::new();
         for finding in findings {

@@ -45,12 +45,25 @@ pub struct Auditor<'a> {
     pub audits: &'a str,
 }
 
-impl Auditor<'_> {
+impl<'a> Auditor<'a> {
+    /// The auditor of a caller's two options, which need each other.
+    pub fn of(key: Option<&'a str>, audits: Option<&'a str>) -> Result<Option<Self>> {
+        if key.is_some() != audits.is_some() {
+            return Err(Error::invalid("only one of auditor and audits is given; give both"));
+        }
+        Ok(key.zip(audits).map(|(key, audits)| Auditor { key, audits }))
+    }
+
     /// Returns the name of the auditor. Fails with `unverified` if no note about this statement has the signature.
     pub(super) fn require(&self, audited: &Audited) -> Result<String> {
-        let key = VerifierKey::parse(self.key.trim_start_matches('\u{FEFF}').trim());
-        let key =
-            key.map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
+        let line = self.key.trim_start_matches('\u{FEFF}').trim();
+        if line.contains('\n') {
+            return Err(Error::invalid(
+                "the auditor's key has several lines; it is the one line of the file auditor.key in the monitor's folder",
+            ));
+        }
+        let key = VerifierKey::parse(line)
+            .map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
         expect_kind(&key, KeyKind::Log)?;
         let (text, audits) = (format!("{audited}\n"), self.audits.replace("\r\n", "\n"));
         for rest in audits.split(&text).skip(1) {

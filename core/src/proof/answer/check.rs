@@ -133,6 +133,14 @@ pub fn check_answer(
 }
 
 impl AnswerOptions<'_> {
+    /// Sets `form` from a caller's two flags. A sum implies totals. A filter or a key without a flag expects records, because totals
+    /// have none, and could pass for a proof of absence.
+    pub fn with_form(self, history: bool, totals: bool) -> Result<Self> {
+        let form = Form::of(history, totals || self.sum.is_some())?;
+        let is_named = form != Form::Records || self.filter.is_some() || self.log.key.is_some();
+        Ok(AnswerOptions { form: is_named.then_some(form), ..self })
+    }
+
     /// Refuses the answer to another question.
     pub fn compare(&self, claim: &Claim) -> Result<()> {
         let Question { filter, form, as_of_seq } = &claim.question;
@@ -141,8 +149,8 @@ impl AnswerOptions<'_> {
             || self.log.key.is_some_and(|key| claim.question.key().as_deref() != Some(key))
         {
             format!("the filter {filter}")
-        } else if self.form.is_some_and(|expected| expected != *form) {
-            format!("the form {}", form.as_str())
+        } else if let Some(expected) = self.form.filter(|expected| expected != form) {
+            format!("the form {}, and not {}", form.as_str(), expected.as_str())
         } else if is_named && self.as_of_seq != *as_of_seq {
             as_of_seq.map_or("no as_of_seq".to_owned(), |seq| format!("as_of_seq {seq}"))
         } else if self.sum.is_some()

@@ -26,6 +26,16 @@ pub enum Form {
 }
 
 impl Form {
+    /// The form that a caller's two flags name.
+    pub fn of(history: bool, totals: bool) -> Result<Form> {
+        match (history, totals) {
+            (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
+            (true, false) => Ok(Form::History),
+            (false, true) => Ok(Form::Totals),
+            (false, false) => Ok(Form::Records),
+        }
+    }
+
     /// The name in files and reports.
     pub fn as_str(self) -> &'static str {
         match self {

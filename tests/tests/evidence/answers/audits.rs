@@ -74,6 +74,21 @@ fn edges(forge: &mut Forge) {
     );
 }
 
+/// Texts that are amounts or times, and texts that only look so. Statements depend on this difference, so it must never change.
+fn spellings(forge: &mut Forge) {
+    let amounts = "5|+5|-05.50|.5|5.|1e+3|1E-03|1e3|1e+0003| 5|5 |1,5|1_000|0x10|NaN|-|\u{665}|99999999|100000000|9999999999|10000000000";
+    let clocks = "T12:00:00Z|t12:00z| 12:00:00 UTC|T12:00:00GMT|T12:00:00,5+01|T12:00:00.123456789-0130|T12:00 +01:00 CET|\
+                  T12:00:00+01:00[Europe/Paris]|T12:00:00||T12Z|T24:00:00Z|T23:59:60Z|T12:00:00+24:00|T12:00:00 CET|T12:00:00.Z|T1200Z";
+    let times = clocks.split('|').map(|clock| format!("2026-01-02{clock}"));
+    let days =
+        ["2026-02-29", "2028-02-29", "2026-1-2", "20260102"].map(|day| format!("{day}T12:00:00Z"));
+    *forge = Forge::new(1);
+    for (n, text) in amounts.split('|').map(str::to_owned).chain(times).chain(days).enumerate() {
+        forge.put(&format!("k{n}"), doc! { "v": text });
+    }
+    forge.state(&[Definition::new(&["$number(v)", "$time(v)"], None).unwrap()], &[]);
+}
+
 fn personal(forge: &mut Forge, erased: &[u64]) {
     *forge = Forge::new(1);
     forge.has_personal_keys = true;
@@ -91,6 +106,7 @@ const WRONG: &[&str] = &["wrong"];
 
 const LOGS: &[Log] = &[
     ("edges", &["right"], edges),
+    ("spellings", &["right"], spellings),
     ("erased records", &["right"], |it| (it.erase(&[1, 3]), tell(it)).1),
     ("an erased newest revision", &["right"], |it| (it.erase(&[7]), tell(it)).1),
     ("personal keys", &["right"], |it| personal(it, &[1, 3])),
@@ -100,6 +116,12 @@ const LOGS: &[Log] = &[
     ("28 an added entry", WRONG, |it| {
         lie(it, 0, |all| {
             all.push((b"\x20z\0".to_vec(), blockdb::maps::Facts { chain: [0; 32], ..all[0].1 }))
+        })
+    }),
+    ("28 a record that cannot be in the map", WRONG, |it| {
+        it.put("k9", doc! { "tags": ["a"] });
+        misstate(it, |statement| {
+            statement.maps[1].definition = Definition::new(&["tags"], None).unwrap()
         })
     }),
     ("29 an unsorted run", WRONG, |it| lie(it, 0, |all| all.swap(2, 5))),
@@ -129,6 +151,15 @@ const LOGS: &[Log] = &[
     }),
     ("32 a wrong number of erased records", WRONG, |it| {
         (it.erase(&[2]), misstate(it, |statement| statement.erased = 0)).1
+    }),
+    ("32 an erasure that names more records than it counts", WRONG, |it| {
+        it.erase_counting(&[2, 3], 1);
+        tell(it);
+    }),
+    ("32 an erasure of an erasure", WRONG, |it| {
+        let first = it.erase(&[2]);
+        it.erase(&[first]);
+        tell(it);
     }),
     ("33 a false statement between two true ones", &["right", "wrong", "right"], |it| {
         tell(it);

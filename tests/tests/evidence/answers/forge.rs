@@ -118,7 +118,12 @@ impl Forge {
 
     /// Adds an erasure, and removes the bodies of its leaves.
     pub fn erase(&mut self, seqs: &[u64]) -> u64 {
-        let (positions, records) = (seqs.iter().copied().collect(), seqs.len() as u64);
+        self.erase_counting(seqs, seqs.len() as u64)
+    }
+
+    /// [`Forge::erase`] with any number of records in the leaf.
+    pub fn erase_counting(&mut self, seqs: &[u64], records: u64) -> u64 {
+        let positions = seqs.iter().copied().collect();
         let erasure = Erasure { positions, records, keys: 0, reason: "asked".to_owned() };
         let seq = self.add(LeafKind::Erasure, &erasure.to_document().unwrap());
         self.seal();

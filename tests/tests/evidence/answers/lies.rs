@@ -4,11 +4,12 @@ use std::ops::Range;
 
 use blockdb::proof::answer::hashes::{chain, chain_end, hash};
 use blockdb::proof::answer::{
-    Answer, Bound, Content, Definition, Form, Page, Question, Running, ShownEntry, ShownRun, after,
-    key_bound,
+    Answer, Bound, Content, Definition, Form, Kinds, Page, Question, Running, ShownEntry, ShownRun,
+    after, key_bound,
 };
-use blockdb::proof::{ConsistencyProof, LeafKind, consistency_path};
+use blockdb::proof::{Checkpoint, ConsistencyProof, LeafKind, consistency_path};
 use blockdb::{Document, Timestamp, doc};
+use blockdb_tests::vectors::ORIGIN;
 
 use super::Case;
 use super::forge::{Forge, Stated};
@@ -251,6 +252,7 @@ pub fn lies() -> Vec<Case> {
         questions(&shop),
         unused(&shop),
         statements(),
+        kinds(),
     ]
     .concat()
 }
@@ -281,6 +283,8 @@ fn entries(shop: &Shop) -> Vec<Case> {
             &three,
             &keys_between("k00", "k01"),
         ),
+        shop.relabelled("1 an entry below the window", KEYS, &keys_between("k01", "k02"), &three),
+        shop.relabelled("1 an entry above the window", KEYS, &keys_between("k00", "k01"), &three),
         shop.edited("1 a middle entry is missing", KEYS, &three, |it| {
             hide(&mut it.pages[0], |seq, _| seq == firsts[1]);
             shop.with_leaves(it, &[firsts[0], firsts[2]]);
@@ -498,6 +502,14 @@ fn questions(shop: &Shop) -> Vec<Case> {
         shop.edited("18 the pages of a narrower filter", KEYS, &wide, |it| {
             it.pages = shop.answer(KEYS, &keys_between("k01", "k02")).pages;
         }),
+        shop.edited("24 an as_of_seq after the statement", KEYS, &key("k00"), |it| {
+            it.head.question.as_of_seq = Some(1000)
+        }),
+        shop.edited("22 the checkpoint of another origin", KEYS, &wide, |it| {
+            let Checkpoint { size, root, .. } = shop.forge.checkpoint(shop.forge.size());
+            let other = Checkpoint::new(&format!("{ORIGIN}s"), size, root).unwrap();
+            it.head.checkpoint = other.sign(&[&shop.forge.signers.log]).unwrap().to_string();
+        }),
         shop.edited("19 a map with other fields", CUSTOMERS, &totals, |it| {
             it.head.map = CITIES as u64
         }),
@@ -630,11 +642,49 @@ fn statements() -> Vec<Case> {
         since: Some(shop.forge.note(held)),
         ..fork.case("27 a forked checkpoint", &forked)
     });
+    fork.stated = fork.forge.state(&definitions(), &[]);
+    lies.push(Case {
+        since: Some(shop.forge.note(held)),
+        ..fork.case(
+            "27 a forked checkpoint with a new statement",
+            &fork.since(held, fork.answer(KEYS, &key("k20"))),
+        )
+    });
     lies.push(Case {
         witnesses_min: 1,
         ..fork.case("27 too few witnesses", &fork.answer(KEYS, &key("k20")))
     });
     lies
+}
+
+/// True windows of maps in which a query would also find values of another kind.
+fn kinds() -> Vec<Case> {
+    let (text, time) = ("2026-01-02T12:00:00Z", Timestamp::from_micros(1_767_355_200_000_000));
+    let lies = [
+        ("a range of numbers beside decimal text", doc! { "v": { "$gt": 1 } }, doc! { "v": "2.5" }),
+        ("a decimal beside decimal text", doc! { "v": { "$decimal": "2.5" } }, doc! { "v": "2.5" }),
+        ("a timestamp beside a time as text", doc! { "v": time }, doc! { "v": text }),
+        ("a timestamp beside a time as a number", doc! { "v": time }, doc! { "v": 1_767_355_200 }),
+        ("a range of times beside other text", doc! { "v": { "$gt": text } }, doc! { "v": "x" }),
+        (
+            "a range of times beside a time as a number",
+            doc! { "v": { "$lte": text } },
+            doc! { "v": 1_767_355_200 },
+        ),
+    ];
+    let lie = |(name, filter, document): (&str, Document, Document)| {
+        let (mut shop, map) = (Shop::new(1), Definition::new(&["v"], None).unwrap());
+        shop.forge.put("v", document);
+        let (stated, asked) =
+            (shop.forge.state(std::slice::from_ref(&map), &[]), question(filter, Form::Records));
+        let window = asked.window(&map, &[Kinds::default()]).unwrap();
+        let pages = vec![shop.forge.page(&stated.runs[0], &asked, window, 100)];
+        shop.case(
+            &format!("19 {name}"),
+            &Answer { head: shop.forge.head(&stated, 0, &asked), pages },
+        )
+    };
+    lies.map(lie).into()
 }
 
 #[test]

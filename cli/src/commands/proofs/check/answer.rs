@@ -23,6 +23,15 @@ pub struct Required {
     /// Required filter of an answer
     #[arg(long, value_name = "JSON", conflicts_with = "key")]
     filter: Option<String>,
+    /// Require all revisions of the key; with --filter or --key, the default is the newest ones
+    #[arg(long, conflicts_with_all = ["totals", "sum"])]
+    history: bool,
+    /// Require totals instead of records
+    #[arg(long)]
+    totals: bool,
+    /// Require totals with the sum of this field
+    #[arg(long, value_name = "FIELD")]
+    sum: Option<String>,
     /// Required position in the log as of which it answers; with --filter or --key, the default is none
     #[arg(long, value_name = "SEQ")]
     as_of_seq: Option<u64>,
@@ -38,19 +47,47 @@ pub struct Required {
 }
 
 impl Required {
-    /// Fails if one is given for a file that is not an answer. It must not look as if it held.
-    pub fn refuse(&self) -> blockdb::Result<()> {
-        match self.filter.is_some()
+    pub fn is_given(&self) -> bool {
+        self.filter.is_some()
+            || self.history
+            || self.totals
+            || self.sum.is_some()
             || self.as_of_seq.is_some()
             || self.auditor.is_some()
             || self.expect.is_some()
-        {
+    }
+
+    /// Fails if one is given for a receipt. It must not look as if it held.
+    pub fn refuse(&self) -> blockdb::Result<()> {
+        match self.is_given() {
             true => Err(Error::invalid(
-                "--filter, --as-of-seq, --auditor and --expect need an answer, and this file is not one; request it with \
-                 `blockdb prove --filter` or `--newest`",
+                "--filter, --history, --totals, --sum, --as-of-seq, --auditor and --expect need an answer, and this file is not one; \
+                 request it with `blockdb prove --filter` or `--newest`",
             )),
             false => Ok(()),
         }
+    }
+
+    /// Passes these options and those of the `log` to `check`.
+    pub fn with_options<T>(
+        &self,
+        trust: &Trust,
+        log: CheckOptions<'_>,
+        check: impl FnOnce(AnswerOptions<'_>) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let filter = self.filter.as_deref().map(parse_filter).transpose()?;
+        let filter = filter.as_ref().map(Document::from_value).transpose()?;
+        let (auditor, receipt) = (self.auditor()?, self.receipt(trust)?);
+        let options = AnswerOptions {
+            log,
+            filter: filter.as_ref(),
+            form: None,
+            as_of_seq: self.as_of_seq,
+            sum: self.sum.as_deref(),
+            auditor: auditor.as_ref().map(|(key, audits)| Auditor { key, audits }),
+            expect: receipt.as_ref(),
+        };
+        check(options.with_form(self.history, self.totals)?)
     }
 
     /// The auditor's key and audits.
@@ -98,10 +135,6 @@ impl Check {
             )),
             _ => error,
         })?;
-        let required = &self.of_answer;
-        let filter = required.filter.as_deref().map(parse_filter).transpose()?;
-        let filter = filter.as_ref().map(Document::from_value).transpose()?;
-        let (auditor, receipt) = (required.auditor()?, required.receipt(trust)?);
         let since = self.since.as_deref().map(read_checkpoint).transpose()?;
         let log = CheckOptions {
             since: since.as_deref(),
@@ -110,16 +143,9 @@ impl Check {
             witnesses_min: self.witnesses,
             known: None,
         };
-        let options = AnswerOptions {
-            log,
-            filter: filter.as_ref(),
-            as_of_seq: required.as_of_seq,
-            auditor: auditor.as_ref().map(|(key, audits)| Auditor { key, audits }),
-            expect: receipt.as_ref(),
-            ..AnswerOptions::default()
-        };
-        let verdict = check_answer(bytes, trust.keys(), options).map_err(|error| {
-            let alone = AnswerOptions { log: CheckOptions { since: None, ..log }, ..options };
+        let explain = |error: Error, options: AnswerOptions<'_>| {
+            let alone =
+                AnswerOptions { log: CheckOptions { since: None, ..options.log }, ..options };
             let held = since
                 .as_deref()
                 .and_then(|note| Checkpoint::parse_text(Note::parse(note).ok()?.text()).ok());
@@ -129,6 +155,9 @@ impl Check {
                 }
                 _ => Failure::of_receipt(error),
             }
+        };
+        let verdict = self.of_answer.with_options(trust, log, |options| {
+            check_answer(bytes, trust.keys(), options).map_err(|error| explain(error, options))
         })?;
         let stored =
             self.state.as_ref().map(|_| remember(trust, &head, &verdict)).transpose()?.flatten();
@@ -146,10 +175,10 @@ impl Check {
             &[],
             claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect(),
         )?;
-        match checked.records.is_empty() {
-            true => Ok(()),
-            false => output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok)),
+        if !checked.records.is_empty() {
+            output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok))?;
         }
+        Ok(())
     }
 }
 
@@ -179,6 +208,19 @@ fn remember(trust: &Trust, head: &Head, verdict: &AnswerVerdict) -> Outcome<Opti
     let progress = observed.map_err(Failure::of_receipt)?.progress;
     verdict.claim.require(held_size)?;
     Ok(progress.map(progress_word))
+}
+
+/// On whose word an answer is complete.
+pub(super) fn audit_claim(auditor: Option<&str>, statement_seq: u64) -> (&'static str, String) {
+    let says = match auditor {
+        Some(auditor) => format!(
+            "{auditor} has built the maps again from the log, and signed the statement in leaf {statement_seq}"
+        ),
+        None => format!(
+            "none shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the statement in leaf {statement_seq}"
+        ),
+    };
+    ("audit", says)
 }
 
 /// The result as claims and values. `known` is the number of configured witnesses.
@@ -219,12 +261,7 @@ fn claims(checked: &CheckedAnswer, known: usize) -> Vec<(&'static str, String)> 
         "complete",
         format!("up to {time}: for {share} signed leaves; later records can exist"),
     ));
-    claims.push(("audit", match &checked.auditor {
-        Some(auditor) => format!("{auditor} has built the maps again from the log, and signed the statement in leaf {statement_seq}"),
-        None => format!(
-            "none shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the statement in leaf {statement_seq}"
-        ),
-    }));
+    claims.push(audit_claim(checked.auditor.as_deref(), *statement_seq));
     claims.push((
         "witnesses",
         match known {

@@ -1,11 +1,12 @@
 //! `check` for an evidence file. The options apply to each of its records.
 
-use blockdb::proof::answer::{AnswerVerdict, Form};
+use blockdb::proof::answer::{AnswerVerdict, Form, check_answer};
 use blockdb::proof::{CheckOptions, Receipt};
 use blockdb::{Checked, CheckedAnswer, Code, Error, Timestamp, Trust};
 use blockdb_audit::timestamp::Authority;
 use blockdb_evidence::{CheckedEvidence, Completeness, earlier_position};
 
+use super::answer::audit_claim;
 use super::{Check, json_line};
 use crate::exit::{Failure, Outcome};
 use crate::output::{Columns, Output};
@@ -31,12 +32,24 @@ impl Check {
             witnesses_min: self.witnesses,
             ..CheckOptions::default()
         };
-        let evidence = blockdb_evidence::check(html, trust.keys(), options).map_err(|error| {
-            match error.code() {
-                Code::IntegrityViolation => Failure::Alarm(error.note(REFUSED)),
-                _ => error.into(),
-            }
-        })?;
+        let mut evidence =
+            blockdb_evidence::check(html, trust.keys(), options).map_err(|error| {
+                match error.code() {
+                    Code::IntegrityViolation => Failure::Alarm(error.note(REFUSED)),
+                    _ => error.into(),
+                }
+            })?;
+        if self.of_answer.is_given() {
+            let detail = "the records are proven, but the file has no answer, so it does not show that they are all";
+            let answer =
+                evidence.answer.as_ref().ok_or_else(|| Error::new(Code::Unverified, detail))?;
+            // Each record was compared with the expected key.
+            let log = CheckOptions { key: None, ..options };
+            let verdict = self.of_answer.with_options(trust, log, |options| {
+                check_answer(answer, trust.keys(), options).map_err(Failure::of_receipt)
+            })?;
+            evidence.findings.completeness = Completeness::Stated(Box::new(verdict));
+        }
         let stamps = self.stamps(&evidence.receipts)?;
         let records = &evidence.findings.records;
         if output.is_json() {
@@ -171,12 +184,7 @@ fn claims_of_answer(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
         );
         claims.push(("erasures", says));
     }
-    let says = format!(
-        "none shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the statement in \
-         leaf {}; witnesses do not audit",
-        claim.statement.seq
-    );
-    claims.push(("audit", says));
+    claims.push(audit_claim(verdict.auditor.as_deref(), claim.statement.seq));
     claims
 }
 

@@ -25,10 +25,10 @@ pub struct Asked {
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
     /// Prove only the count of these records, and their sum if the index has one
-    #[arg(long, requires = "filter")]
+    #[arg(long, requires = "filter", conflicts_with = "key")]
     totals: bool,
     /// Prove the count and the sum of this field
-    #[arg(long, value_name = "FIELD", requires = "filter")]
+    #[arg(long, value_name = "FIELD", requires = "filter", conflicts_with = "key")]
     sum: Option<String>,
     /// Answer as of this position in the log
     #[arg(long, value_name = "SEQ", requires = "question")]
