@@ -130,9 +130,11 @@ impl Machine {
         }
         let random = Arc::new(SimRandom::new(0));
         let vfs = EncryptedVfs::new(Arc::new(disk.clone()), random, master_key(&self.masters));
-        // A power loss can tear the key of a temporary file. Then its content is lost for everyone.
+        // A power loss can tear the key of a temporary file. Then its content is lost for everyone. The marker of a statement is
+        // not synced either: it is empty, and the engine only lists it.
         for path in disk.files() {
-            if path.extension() == Some("tmp".as_ref()) && vfs.open(&path, Access::Read).is_err() {
+            let is_unsynced = path.extension().is_some_and(|it| it == "tmp" || it == "statement");
+            if is_unsynced && vfs.open(&path, Access::Read).is_err() {
                 disk.unlink(&path)?;
             }
         }
