@@ -170,7 +170,9 @@ impl Check {
         claims.extend(
             self.history(checked.since).map(|says| ("history", says.replace("receipt", "answer"))),
         );
-        claims.extend(receipt.map(|_| ("receipt", "the answer does not contradict it".to_owned())));
+        let expected = self.of_answer.expect.as_ref();
+        claims
+            .extend(expected.map(|_| ("receipt", "the answer does not contradict it".to_owned())));
         output.rows(
             &[],
             claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect(),
