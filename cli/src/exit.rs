@@ -21,8 +21,7 @@ pub enum Failure {
     Error(Error),
     /// A receipt is invalid.
     Refused(Error),
-    /// A monitor has open alarms, or a time stamp is invalid. The error has its own advice.
-    #[cfg(feature = "server")]
+    /// A monitor has open alarms, or a time stamp or an answer is invalid. The error has its own advice.
     Alarm(Error),
     /// Standard output could not be written.
     Output(std::io::Error),
@@ -79,7 +78,6 @@ pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
         }
         Err(Failure::Rejected) => ExitCode::from(1),
         Err(Failure::Error(error)) => tell(&error, advice(error.code()).as_deref(), format),
-        #[cfg(feature = "server")]
         Err(Failure::Alarm(error)) => tell(&error, None, format),
         Err(Failure::Refused(error)) => tell(&error, Some(REFUSED), format),
     }
@@ -186,7 +184,7 @@ fn asks_for_json(words: impl Iterator<Item = String>) -> bool {
 }
 
 /// Advice for an invalid receipt.
-const REFUSED: &str = "this receipt proves nothing; keep it, and ask its sender. After a key rotation, you need the old \
+const REFUSED: &str = "this file proves nothing; keep it, and ask its sender. After a key rotation, you need the old \
                        and the new verifier key";
 
 fn tell(error: &Error, advice: Option<&str>, format: Format) -> ExitCode {

@@ -122,6 +122,9 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
         fails(&shell, &format!("{CHECK} {other}"), 3, "another question");
     }
     fails(&shell, "verify payments --expect a.answer --from 1", 1, "comparison was not made");
+    for same in [r#"{"$eq":17}"#, "17.0"] {
+        shell.ok(&format!(r#"blockdb {CHECK} --filter '{{"customer":{same}}}'"#));
+    }
     fails(&shell, "check a.answer", 1, "verifier key");
     shell.ok("blockdb --db other create payments && blockdb --db other verifier-key > other.key");
     fails(&shell, "check a.answer --verifier-key other.key", 3, "checkpoint");
@@ -148,10 +151,31 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     shell.ok("blockdb prove payments p-1 -o p-1.receipt");
     fails(
         &shell,
+        "check p-1.receipt --verifier-key log.key --key p-1 --newest",
+        2,
+        "need an answer",
+    );
+    fails(
+        &shell,
         &format!("check p-1.receipt --verifier-key log.key {OF_17}"),
         2,
         "need an answer",
     );
+}
+
+#[test]
+fn the_options_for_answers_apply_to_an_evidence_file() {
+    let shell = provable();
+    let check = "check case.html --verifier-key log.key";
+    shell.ok(&format!("blockdb evidence payments {OF_17} -o case.html"));
+    let told = shell.ok(&format!("blockdb {check} {OF_17}"));
+    assert!(told.contains("no other record matches"), "{told}");
+    fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another question");
+    shell.ok("blockdb verify --expect case.html");
+    shell.ok("head -n 1 log.key > monitor.key && touch audits");
+    fails(&shell, &format!("{check} --auditor monitor.key --audits audits"), 1, "has not signed");
+    shell.ok(&format!("blockdb evidence payments {OF_17} --limit 1 -o case.html"));
+    fails(&shell, &format!("{check} {OF_17}"), 1, "has no answer");
 }
 
 #[test]
@@ -183,6 +207,28 @@ fn an_answer_must_continue_and_cover_the_checkpoint_that_the_auditor_has() {
 }
 
 #[test]
+fn a_later_receipt_refuses_an_answer_that_would_have_its_record() {
+    let shell = provable();
+    prove(&shell, OF_17);
+    for (key, customer) in [("p-3", 17), ("q-2", 18)] {
+        put(&shell, key, customer, "2");
+        shell.ok(&format!("blockdb prove payments {key} -o {key}.receipt"));
+    }
+    fails(&shell, &format!("{CHECK} --expect p-3.receipt"), 1, "older than the record");
+    shell.ok(&format!("blockdb {CHECK} --expect q-2.receipt"));
+}
+
+#[test]
+fn a_zero_that_comes_from_a_type_or_a_name_has_a_note() {
+    let shell = provable();
+    let ran = shell.run(r#"blockdb prove payments --filter '{"customer":"17"}' -o a.answer"#);
+    assert!(ran.status == 0 && ran.stderr.contains("write the operand as 17"), "{ran:?}");
+    let ran =
+        shell.run("blockdb index create payments by_customer customer --provable --sum amout");
+    assert!(ran.status == 0 && ran.stderr.contains("amout"), "{ran:?}");
+}
+
+#[test]
 fn an_erasure_shows_in_answers_and_does_not_make_earlier_ones_false() {
     let shell = provable();
     shell.ok("blockdb prove payments p-2 -o p-2.receipt");
@@ -193,8 +239,9 @@ fn an_erasure_shows_in_answers_and_does_not_make_earlier_ones_false() {
     assert!(shell.ok(&format!("blockdb {with_receipt}")).contains("does not contradict"));
 
     shell.ok("blockdb erase payments p-2 --reason 'request 17' --yes");
-    let told = shell.ok("blockdb verify --expect a.answer");
-    assert!(told.contains("which were erased since"), "{told}");
+    let ran = shell.run("blockdb verify --expect a.answer");
+    assert!(ran.stdout.contains("which were erased since"), "{ran:?}");
+    assert!(ran.status == 1 && ran.stderr.contains("so request a new one"), "{ran:?}");
     let newest = ask(&shell, "p-2 --newest");
     assert!(newest["count"] == 0 && newest["erased_revisions"][0]["reason"] == "request 17");
     let left = ask(&shell, OF_17);

@@ -154,6 +154,21 @@ fn a_monitor_with_a_copy_signs_each_statement_that_it_has_audited() {
 }
 
 #[test]
+fn a_monitor_that_gets_a_key_or_has_lost_its_notes_signs_the_newest_statement() {
+    let served = Served::start(database());
+    served.ask("");
+    served.round("--copy copy", 0);
+    served.round(SIGNING, 0);
+    served.require_signed();
+    let notes = served.shell.read("seen/audits");
+    served.round(SIGNING, 0);
+    assert_eq!(served.shell.read("seen/audits"), notes);
+    served.shell.ok("rm seen/audits");
+    served.round(SIGNING, 0);
+    served.require_signed();
+}
+
+#[test]
 fn a_monitor_without_a_copy_says_that_it_does_not_audit() {
     let served = Served::start(database());
     assert!(!served.round("", 0).contains("not audited"));

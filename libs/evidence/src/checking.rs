@@ -53,3 +53,9 @@ pub fn check(
         is_page_known: pages::is_known(&page_hash),
     })
 }
+
+/// The answer in an evidence file, for a database that audits it. Nothing is verified. Fails with `invalid_argument` if it has none.
+pub fn answer_of(html: &[u8]) -> Result<Vec<u8>> {
+    let lacks = || Error::invalid("this evidence file has no answer; `check` verifies its records");
+    EvidenceFile::read(html)?.answer.ok_or_else(lacks)
+}

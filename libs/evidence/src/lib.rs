@@ -48,7 +48,7 @@ mod tests;
 use blockdb::{error, proof, text};
 
 pub use answering::Unanswered;
-pub use checking::{CheckedEvidence, check};
+pub use checking::{CheckedEvidence, answer_of, check};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect};
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};

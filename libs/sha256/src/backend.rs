@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use crate::Hash;
 use crate::code::{CODES, Code, Width};
-use crate::{lanes, pair};
+use crate::{lanes, pair, short};
 
 /// The environment variable that chooses a code by its name.
 const VARIABLE: &str = "BLOCKDB_SHA256";
@@ -102,6 +102,25 @@ impl Backend {
             Width::Four(functions) => lanes::hash_each(functions, messages, hashes),
             Width::Eight(functions) => lanes::hash_each(functions, messages, hashes),
             Width::Sixteen(functions) => lanes::hash_each(functions, messages, hashes),
+        }
+    }
+
+    /// [`hash_arrays`](crate::hash_arrays) with this code.
+    ///
+    /// # Panics
+    /// If `messages` and `hashes` have different lengths.
+    pub fn hash_arrays<const L: usize>(self, messages: &[[u8; L]], hashes: &mut [Hash]) {
+        assert_eq!(messages.len(), hashes.len(), "each message has one hash");
+        if L > short::BYTES_MAX {
+            let parts: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message[..]]).collect();
+            return self.hash_each(&parts, hashes);
+        }
+        match &self.0.width {
+            Width::One => short::hash_one_by_one(messages, hashes),
+            Width::Two(functions) => short::hash_each(functions, messages, hashes),
+            Width::Four(functions) => short::hash_each(functions, messages, hashes),
+            Width::Eight(functions) => short::hash_each(functions, messages, hashes),
+            Width::Sixteen(functions) => short::hash_each(functions, messages, hashes),
         }
     }
 

@@ -44,6 +44,7 @@ mod code;
 mod lanes;
 mod message;
 mod pair;
+mod short;
 #[cfg(test)]
 mod tests;
 
@@ -82,6 +83,14 @@ const INITIAL_STATE: [u32; 8] = [
 /// If `messages` and `hashes` have different lengths.
 pub fn hash_each<const PARTS: usize>(messages: &[[&[u8]; PARTS]], hashes: &mut [Hash]) {
     Backend::in_use().hash_each(messages, hashes);
+}
+
+/// [`hash_each`] for messages of one length. It is faster for up to 55 bytes.
+///
+/// # Panics
+/// If `messages` and `hashes` have different lengths.
+pub fn hash_arrays<const L: usize>(messages: &[[u8; L]], hashes: &mut [Hash]) {
+    Backend::in_use().hash_arrays(messages, hashes);
 }
 
 /// Writes `SHA-256(prefix || pairs[i][0] || pairs[i][1])` to `parents[i]`: one level of a Merkle tree.

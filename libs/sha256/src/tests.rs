@@ -66,6 +66,27 @@ fn batches_of_any_size_and_random_lengths_have_the_hashes_that_sha2_computes() {
 }
 
 #[test]
+fn arrays_of_one_and_of_two_blocks_have_the_hashes_that_sha2_computes() {
+    fn compare<const L: usize>(backend: Backend, count: usize, random: &mut StdRng) {
+        let (mut messages, mut found) = (vec![[0; L]; count], vec![[0; 32]; count]);
+        messages.iter_mut().for_each(|message| random.fill_bytes(message));
+        backend.hash_arrays(&messages, &mut found);
+        let expected: Vec<Hash> = messages.iter().map(|it| Sha256::digest(it).into()).collect();
+        assert!(found == expected, "{backend}: wrong hashes of {count} arrays of {L} bytes");
+    }
+    let mut random = StdRng::seed_from_u64(4);
+    for backend in Backend::all() {
+        for count in 0..50 {
+            compare::<0>(backend, count, &mut random);
+            compare::<34>(backend, count, &mut random);
+            compare::<55>(backend, count, &mut random);
+            compare::<56>(backend, count, &mut random);
+            compare::<65>(backend, count, &mut random);
+        }
+    }
+}
+
+#[test]
 fn one_long_message_among_short_ones_is_hashed_to_its_end() {
     let mut random = StdRng::seed_from_u64(3);
     for backend in Backend::all() {

@@ -55,7 +55,7 @@ amount in the field of --sum.")]
         /// Let `prove --filter` show that an answer is complete; also for an index that exists
         #[arg(long)]
         provable: bool,
-        /// Field that proven totals add up
+        /// Field that proven totals add up; it replaces an earlier one
         #[arg(long, value_name = "FIELD", requires = "provable")]
         sum: Option<String>,
     },
@@ -96,12 +96,16 @@ impl Index {
                     let collection = db.collection(name);
                     let mut info = collection.create_index(index, &fields, options)?;
                     if *provable {
+                        if let Some(earlier) = info.sum.as_ref().filter(|_| info.sum != *sum) {
+                            note(cli.output, &format!("the index has the sum of {earlier}, which this command replaces"));
+                        }
                         let made = collection.make_provable(index, sum.as_deref());
                         info = made.map_err(|error| {
                             error.note("the index exists, and works for queries")
                         })?;
                     }
-                    let unknown = match output.is_terminal() {
+                    // A mistyped sum would be proven as 0.
+                    let unknown = match output.is_terminal() || sum.is_some() {
                         true => unknown_fields(
                             &collection,
                             &[&fields[..], sum.as_deref().as_slice()].concat(),

@@ -109,10 +109,13 @@ impl Verify {
             (None, None, compared) => {
                 compared?;
                 if let Some(what) = uncompared(&report) {
-                    let detail = format!(
-                        "the comparison was not made: {what}. Verify again, through the server if one runs. If this stays, \
-                         the database may be an older copy"
-                    );
+                    let advice = match what.contains("was not audited") {
+                        true => "Nothing proves that this answer is complete, so request a new one",
+                        false => {
+                            "Verify again, through the server if one runs. If this stays, the database may be an older copy"
+                        }
+                    };
+                    let detail = format!("the comparison was not made: {what}. {advice}");
                     return Err(Error::new(Code::Unverified, detail).into());
                 }
                 Ok(keys.map_or(Ok(()), |keys| {

@@ -159,7 +159,7 @@ impl Verified {
             let observed =
                 suspension::blocking(|| collection.observe(&head.checkpoint))?.checkpoint;
             let checker = Checker::new(&head, observed.checkpoint())?;
-            AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker.claim)?;
+            AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker)?;
             if checker.claim.covered < held && held_before.is_none() {
                 held_before = Some(held);
                 continue;

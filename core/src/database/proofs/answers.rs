@@ -128,7 +128,7 @@ impl Database {
         let all = view.core.statements()?;
         all.iter().rfind(|it| it.seq < size).or(all.last()).cloned().ok_or_else(|| {
             let detail =
-                "this node has made no statement since the last erasure; ask without `last` first";
+                "this node has no statement to answer from: none was made, or an erasure, a crash or a new leader has ended it; ask without `last` first";
             Error::new(Code::PreconditionFailed, detail)
         })
     }

@@ -57,7 +57,7 @@ impl MapCheck {
             true => Err(Error::new(Code::Closed, "the run was interrupted")),
             false => Ok(()),
         };
-        let (mut notes, mut uncompared) = (Vec::new(), expected);
+        let mut notes = Vec::new();
         let mut check = || {
             for error in core.maps.folder.check(&proceed)? {
                 add_error(name, core.maps.folder.dir(), error, faults)?;
@@ -76,18 +76,13 @@ impl MapCheck {
             };
             if let Some(expected) = expected {
                 compare(view, expected, &proceed, &mut wrong, &mut notes)?;
-                uncompared = None;
             }
-            let asked_seq = expected.map(|it| it.claim.statement.seq);
-            self.audit((view, host), asked_seq, &proceed, &mut wrong, &mut notes)
+            self.audit((view, host), expected, &proceed, &mut wrong, &mut notes)
         };
         match check() {
             // The ledger was read before, so this concerns the temporary folder, the archive, or a purge.
             Err(error) if error.code() != Code::Internal => {
-                let answer = |it: &Expected| {
-                    format!("the answer given of {} leaves, and ", it.claim.covered)
-                };
-                let answer = uncompared.map(answer).unwrap_or_default();
+                let answer = expected.map(|it| format!("{}, and ", given(it))).unwrap_or_default();
                 notes.push(format!("{answer}its statements: {}", error.detail()))
             }
             checked => checked?,
@@ -99,12 +94,13 @@ impl MapCheck {
     fn audit(
         &self,
         (view, host): (&View, &Host),
-        asked_seq: Option<u64>,
+        expected: Option<&Expected>,
         proceed: &dyn Fn() -> Result<()>,
         wrong: &mut dyn FnMut(u64, String),
         notes: &mut Vec<String>,
     ) -> Result<()> {
         let (older, newest) = self.seqs.split_at(self.seqs.len().saturating_sub(STATEMENTS_MAX));
+        let asked_seq = expected.map(|it| it.claim.statement.seq);
         let is_wanted = |seq: u64| newest.contains(&seq) || asked_seq == Some(seq);
         let is_erased = |seq: u64| view.core.erasures_for_table().contains(seq);
         let findings = in_scratch(view, host, |folder| {
@@ -120,7 +116,10 @@ impl MapCheck {
                     seq,
                     format!("the statement is false, so its answers can be incomplete: {why}"),
                 ),
-                Finding::Unchecked(seq, why) => unchecked.push((seq, why)),
+                Finding::Unchecked(seq, why) => match expected.filter(|_| asked_seq == Some(seq)) {
+                    Some(it) => notes.push(format!("{} was not audited, because {why}", given(it))),
+                    None => unchecked.push((seq, why)),
+                },
             }
         }
         if let Some((_, why)) = unchecked.last() {
@@ -132,6 +131,11 @@ impl MapCheck {
         }
         Ok(())
     }
+}
+
+/// Names the caller's answer in a sentence that fails the command.
+fn given(expected: &Expected) -> String {
+    format!("the answer given of {} leaves", expected.claim.covered)
 }
 
 fn compare(

@@ -20,13 +20,16 @@ use crate::text::refuse_file_name;
 /// Limit of the headers after the statement's end that a head shows.
 const HEADERS_MAX: usize = 16;
 
+/// How the error about a valid answer to another question begins.
+pub const OTHER_QUESTION: &str = "it answers another question than the expected one";
+
 /// Requirements of the caller in addition to a valid answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AnswerOptions<'a> {
     /// Those for the checkpoint. With `since`, the answer must be complete for all of its leaves. With `key`, it must be about
     /// this key.
     pub log: CheckOptions<'a>,
-    /// The expected filter.
+    /// The expected filter. Another spelling of the same conditions is accepted.
     pub filter: Option<&'a Document>,
     /// The expected form. If only a filter or a key is given, the answer can have any.
     pub form: Option<Form>,
@@ -36,7 +39,7 @@ pub struct AnswerOptions<'a> {
     pub sum: Option<&'a str>,
     /// An auditor who must have signed the statement.
     pub auditor: Option<Auditor<'a>>,
-    /// A checked receipt. If its record belongs into the answer, the answer must have its entry.
+    /// A checked receipt. If its record matches the question, the answer must have its entry, and must not be older.
     pub expect: Option<&'a Verdict>,
 }
 
@@ -102,7 +105,7 @@ pub fn check_answer(
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
     let mut checker = Checker::new(&head, checkpoint)?;
-    options.compare(&checker.claim)?;
+    options.compare(&checker)?;
     let replaces = Replacement::of(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
     let since = check_since(options.log, head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
     let since = since.map_err(|error| in_part("since", error))?;
@@ -142,10 +145,15 @@ impl AnswerOptions<'_> {
     }
 
     /// Refuses the answer to another question.
-    pub fn compare(&self, claim: &Claim) -> Result<()> {
+    pub fn compare(&self, checker: &Checker) -> Result<()> {
+        let (claim, StatedMap { definition, kinds, .. }) = (&checker.claim, &checker.map);
         let Question { filter, form, as_of_seq } = &claim.question;
+        // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
+        let window = |filter: &Document| {
+            Question { filter: filter.clone(), ..claim.question }.window(definition, kinds).ok()
+        };
         let is_named = self.filter.is_some() || self.log.key.is_some() || self.as_of_seq.is_some();
-        let other = if self.filter.is_some_and(|expected| expected != filter)
+        let other = if self.filter.is_some_and(|expected| window(expected) != window(filter))
             || self.log.key.is_some_and(|key| claim.question.key().as_deref() != Some(key))
         {
             format!("the filter {filter}")
@@ -161,7 +169,7 @@ impl AnswerOptions<'_> {
         } else {
             return Ok(());
         };
-        Err(violation(format!("it answers another question than the expected one: it has {other}")))
+        Err(violation(format!("{OTHER_QUESTION}: it has {other}")))
     }
 }
 
@@ -286,8 +294,18 @@ impl Checker {
                 leaf.actor.as_deref(),
             );
             // A record that the map cannot contain was erased before, or the audit reports it.
-            let value = value.ok().filter(|_| leaf.seq < self.claim.statement.end);
-            self.expected = value.map(|bytes| (Bound { bytes, seq: leaf.seq }, is_erasable));
+            let place = value.ok().map(|bytes| Bound { bytes, seq: leaf.seq });
+            let is_asked = self.claim.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
+            let place = place.filter(|place| self.rest.contains(place));
+            if place.is_some() && is_asked && leaf.seq >= self.claim.statement.end {
+                let detail = format!(
+                    "the answer is older than the record of the receipt, leaf {}, and so lacks it; request a new one",
+                    leaf.seq
+                );
+                return Err(Error::new(Code::Unverified, detail));
+            }
+            let place = place.filter(|_| leaf.seq < self.claim.statement.end);
+            self.expected = place.map(|place| (place, is_erasable));
             return Ok(());
         };
         Err(Error::invalid(format!("the receipt cannot be compared with this answer: {why}")))

@@ -43,9 +43,8 @@ pub fn secret_of(hash: &Hash) -> Secret {
 /// Hashes many messages of one length side by side.
 pub fn hash_all<const N: usize>(messages: impl Iterator<Item = [u8; N]>) -> Vec<Hash> {
     let messages: Vec<[u8; N]> = messages.collect();
-    let parts: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message[..]]).collect();
-    let mut hashes = vec![[0; 32]; parts.len()];
-    blockdb_sha256::hash_each(&parts, &mut hashes);
+    let mut hashes = vec![[0; 32]; messages.len()];
+    blockdb_sha256::hash_arrays(&messages, &mut hashes);
     hashes
 }
 

@@ -30,7 +30,7 @@ mod statement;
 
 pub use amount::{Amount, Sum, Totals};
 pub use audited::{Audited, Auditor};
-pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, check_answer};
+pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
 pub use definition::{Definition, Kinds};
 pub use file::{
     ANSWER_MARK, Answer, Content, Head, Page, Pieces, Running, ShownEntry, ShownLeaf, ShownRun,

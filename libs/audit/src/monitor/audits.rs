@@ -1,7 +1,7 @@
 //! What a monitor does with audited statements: a false one is an alarm, one that it could not check is reported, and a right one is
 //! signed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use blockdb::disk::Access;
@@ -10,23 +10,37 @@ use blockdb::disk::replace::{Readers, Replacement, replace_file};
 use blockdb::host::Host;
 use blockdb::maps::audit::Finding;
 use blockdb::proof::answer::Audited;
-use blockdb::proof::{KeyKind, SigningKey};
+use blockdb::proof::{Hash, KeyKind, SigningKey};
 use blockdb::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::{Level, Monitor, MonitorOptions};
 
-/// The files in the monitor's folder: the secret key, the public key, and the signed notes.
+/// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest right statements.
 const SECRET: &str = "auditor.secret";
 const PUBLIC: &str = "auditor.key";
 const NOTES: &str = "audits";
+const NEWEST: &str = "audited.json";
 /// A key has about 400 bytes at most.
 const KEY_BYTES_MAX: usize = 4 << 10;
+
+/// The newest right statement of a collection. An idle collection makes no other one, so a monitor that gets a key later, or has lost
+/// its notes, must still sign it.
+#[derive(Serialize, Deserialize)]
+struct Newest {
+    seq: u64,
+    leaf_hash: Hash,
+    end: u64,
+    root: Hash,
+    is_signed: bool,
+}
 
 /// The signatures of a monitor.
 pub struct Audits {
     key: Option<SigningKey>,
     folder: PathBuf,
+    newest: BTreeMap<String, Newest>,
     /// The collections about whose statements the monitor has said that it does not audit them.
     unaudited: BTreeSet<String>,
 }
@@ -34,8 +48,24 @@ pub struct Audits {
 impl Audits {
     /// Reads the key that the options name, or creates it. The caller has the lock of the folder.
     pub fn open(host: &Host, options: &MonitorOptions) -> Result<Audits> {
-        let mut audits =
-            Audits { key: None, folder: options.folder.clone(), unaudited: BTreeSet::new() };
+        let (folder, path) = (options.folder.clone(), options.folder.join(NEWEST));
+        let stored =
+            read_found(&*host.vfs, &path, usize::MAX)?.map(|bytes| serde_json::from_slice(&bytes));
+        let newest = stored.transpose().map_err(|error| {
+            Error::corrupt(
+                &path,
+                0,
+                format!(
+                    "{error}; delete this file, which only lets a later key sign earlier statements"
+                ),
+            )
+        })?;
+        let mut audits = Audits {
+            key: None,
+            folder,
+            newest: newest.unwrap_or_default(),
+            unaudited: BTreeSet::new(),
+        };
         if let Some(name) = &options.sign_as {
             if options.copy.is_none() {
                 return Err(Error::invalid(
@@ -48,8 +78,16 @@ impl Audits {
                 &audits.folder.join(PUBLIC),
                 format!("{}\n", key.verifier()).as_bytes(),
             )?;
-            audits.append(host, "")?;
+            let has_notes = read_found(&*host.vfs, &audits.folder.join(NOTES), 1)?
+                .is_some_and(|it| !it.is_empty());
+            let due = audits.newest.values().filter(|it| !(it.is_signed && has_notes));
+            let notes = due.map(|&Newest { seq, leaf_hash, end, root, .. }| {
+                Audited { seq, leaf_hash, end, root }.sign(&key)
+            });
+            audits.append(host, &notes.collect::<Result<String>>()?)?;
+            audits.newest.values_mut().for_each(|it| it.is_signed = true);
             audits.key = Some(key);
+            audits.store(host)?;
         }
         Ok(audits)
     }
@@ -77,13 +115,22 @@ impl Audits {
         }
     }
 
-    /// Signs the statements, if the monitor has a key.
-    fn sign(&self, host: &Host, right: &[Audited]) -> Result<()> {
-        let Some(key) = self.key.as_ref().filter(|_| !right.is_empty()) else { return Ok(()) };
-        self.append(
-            host,
-            &right.iter().map(|audited| audited.sign(key)).collect::<Result<String>>()?,
-        )
+    /// Signs the statements, if the monitor has a key, and remembers the last one.
+    fn sign(&mut self, host: &Host, collection: &str, right: &[Audited]) -> Result<()> {
+        let Some(&Audited { seq, leaf_hash, end, root }) = right.last() else { return Ok(()) };
+        if let Some(key) = &self.key {
+            self.append(host, &right.iter().map(|it| it.sign(key)).collect::<Result<String>>()?)?;
+        }
+        self.newest.insert(
+            collection.to_owned(),
+            Newest { seq, leaf_hash, end, root, is_signed: self.key.is_some() },
+        );
+        self.store(host)
+    }
+
+    fn store(&self, host: &Host) -> Result<()> {
+        let json = serde_json::to_vec(&self.newest).expect("texts and numbers always serialize");
+        replace_file(&*host.vfs, &self.folder.join(NEWEST), &json)
     }
 
     fn append(&self, host: &Host, text: &str) -> Result<()> {
@@ -137,7 +184,7 @@ impl Monitor {
         for detail in unannounced.into_iter().chain(unchecked_one) {
             self.log(Level::Warning, &format!("{collection}: {detail}"));
         }
-        self.audits.sign(&self.memory.host, &right)?;
+        self.audits.sign(&self.memory.host, collection, &right)?;
         if !right.is_empty() {
             self.log(
                 Level::Info,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::progress_word;
-use blockdb::proof::answer::{AnswerVerdict, Head, Pieces, check_answer};
+use blockdb::proof::answer::{AnswerVerdict, Head, OTHER_QUESTION, Pieces, check_answer};
 use blockdb::proof::{self, CheckOptions, Checkpoint, LogName, Note, Verdict};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Trust};
 use blockdb_transfer::steps::source_name;
@@ -23,6 +23,9 @@ pub struct Required {
     /// Required filter of an answer
     #[arg(long, value_name = "JSON", conflicts_with = "key")]
     filter: Option<String>,
+    /// Require an answer that proves the newest revision of the key, or its absence; a receipt is refused
+    #[arg(long, requires = "key", conflicts_with_all = ["history", "totals", "sum"])]
+    newest: bool,
     /// Require all revisions of the key; with --filter or --key, the default is the newest ones
     #[arg(long, conflicts_with_all = ["totals", "sum"])]
     history: bool,
@@ -49,6 +52,7 @@ pub struct Required {
 impl Required {
     pub fn is_given(&self) -> bool {
         self.filter.is_some()
+            || self.newest
             || self.history
             || self.totals
             || self.sum.is_some()
@@ -61,7 +65,7 @@ impl Required {
     pub fn refuse(&self) -> blockdb::Result<()> {
         match self.is_given() {
             true => Err(Error::invalid(
-                "--filter, --history, --totals, --sum, --as-of-seq, --auditor and --expect need an answer, and this file is not one; \
+                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --auditor and --expect need an answer, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
             )),
             false => Ok(()),
@@ -153,7 +157,7 @@ impl Check {
                 Some((held, valid)) if lacks_proof(&head, &held, &valid.checkpoint) => {
                     unconnected(held.size).into()
                 }
-                _ => Failure::of_receipt(error),
+                _ => refusal(error),
             }
         };
         let verdict = self.of_answer.with_options(trust, log, |options| {
@@ -182,6 +186,18 @@ impl Check {
         }
         Ok(())
     }
+}
+
+/// The failure for an error of `check_answer`. The advice about keys fits only an error of the checkpoint.
+pub(super) fn refusal(error: Error) -> Failure {
+    if error.code() != Code::IntegrityViolation || error.detail().starts_with("checkpoint") {
+        return Failure::of_receipt(error);
+    }
+    Failure::Alarm(match error.detail().contains(OTHER_QUESTION) {
+        true => error
+            .note("give the same options as for `prove`, or request the answer to your question"),
+        false => error,
+    })
 }
 
 /// Whether only a consistency proof is missing between two checkpoints.

@@ -6,7 +6,7 @@ use blockdb::{Checked, CheckedAnswer, Code, Error, Timestamp, Trust};
 use blockdb_audit::timestamp::Authority;
 use blockdb_evidence::{CheckedEvidence, Completeness, earlier_position};
 
-use super::answer::audit_claim;
+use super::answer::{audit_claim, refusal};
 use super::{Check, json_line};
 use crate::exit::{Failure, Outcome};
 use crate::output::{Columns, Output};
@@ -43,10 +43,8 @@ impl Check {
             let detail = "the records are proven, but the file has no answer, so it does not show that they are all";
             let answer =
                 evidence.answer.as_ref().ok_or_else(|| Error::new(Code::Unverified, detail))?;
-            // Each record was compared with the expected key.
-            let log = CheckOptions { key: None, ..options };
-            let verdict = self.of_answer.with_options(trust, log, |options| {
-                check_answer(answer, trust.keys(), options).map_err(Failure::of_receipt)
+            let verdict = self.of_answer.with_options(trust, options, |options| {
+                check_answer(answer, trust.keys(), options).map_err(refusal)
             })?;
             evidence.findings.completeness = Completeness::Stated(Box::new(verdict));
         }

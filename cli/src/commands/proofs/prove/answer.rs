@@ -10,7 +10,7 @@ use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
 use crate::files;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_types};
 
 /// The options that ask for an answer.
 #[derive(Args, Debug)]
@@ -69,7 +69,17 @@ impl Prove {
             since,
             last,
         };
-        let prove = |db: &Db| db.collection(&self.name).prove_find(filter.clone(), &options);
+        let prove = |db: &Db| {
+            let collection = db.collection(&self.name);
+            let answer = collection.prove_find(filter.clone(), &options)?;
+            // A proof of absence that comes only from a type must not be quiet.
+            if self.question.filter.is_some() && !filter.to_object().contains("$key") {
+                let find = collection.find(filter.clone())?;
+                let has_matches = find.clone().limit(1).iter()?.next().transpose()?.is_some();
+                note_types(&find, has_matches, cli.output);
+            }
+            Ok::<_, Error>(answer)
+        };
         let already = |db: &Db| match prove(db) {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
             proven => proven.map(Some),
