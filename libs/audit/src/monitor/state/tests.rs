@@ -114,7 +114,10 @@ fn a_verified_later_log_takes_the_place_of_the_earlier_one() {
 fn two_logs_of_one_name_in_the_state_of_an_earlier_version_stay_an_alarm() {
     let mut case = Case::new();
     let later = format!("{ORIGIN}~2");
-    case.state.logs.insert(later.clone(), Log { collection: "orders".to_owned(), size: 1 });
+    case.state.logs.insert(
+        later.clone(),
+        Log { collection: "orders".to_owned(), size: 1, unchecked: Default::default() },
+    );
     for now_us in [10, 110] {
         let mut round = Round::default();
         case.state.note_verified(&later, "orders", 1);
