@@ -661,13 +661,21 @@ fn statements() -> Vec<Case> {
 fn kinds() -> Vec<Case> {
     let (text, time) = ("2026-01-02T12:00:00Z", Timestamp::from_micros(1_767_355_200_000_000));
     let lies = [
-        ("a range of numbers beside decimal text", doc! { "v": { "$gt": 1 } }, doc! { "v": "2.5" }),
-        ("a decimal beside decimal text", doc! { "v": { "$decimal": "2.5" } }, doc! { "v": "2.5" }),
-        ("a timestamp beside a time as text", doc! { "v": time }, doc! { "v": text }),
-        ("a timestamp beside a time as a number", doc! { "v": time }, doc! { "v": 1_767_355_200 }),
-        ("a range of times beside other text", doc! { "v": { "$gt": text } }, doc! { "v": "x" }),
         (
-            "a range of times beside a time as a number",
+            "a range of numbers next to decimal text",
+            doc! { "v": { "$gt": 1 } },
+            doc! { "v": "2.5" },
+        ),
+        (
+            "a decimal next to decimal text",
+            doc! { "v": { "$decimal": "2.5" } },
+            doc! { "v": "2.5" },
+        ),
+        ("a timestamp next to a time as text", doc! { "v": time }, doc! { "v": text }),
+        ("a timestamp next to a time as a number", doc! { "v": time }, doc! { "v": 1_767_355_200 }),
+        ("a range of times next to other text", doc! { "v": { "$gt": text } }, doc! { "v": "x" }),
+        (
+            "a range of times next to a time as a number",
             doc! { "v": { "$lte": text } },
             doc! { "v": 1_767_355_200 },
         ),

@@ -1,4 +1,4 @@
-//! Answers. An operator with the signing key lies in each known way, and the verifier refuses it or the audit reports it. Each flipped
+//! Answers. An operator with the signing key tells each known lie, and the verifier refuses it or the audit reports it. Each flipped
 //! bit is refused or changes nothing. The lies are also the files `answer.jsonl` and `map.jsonl` of `tests/vectors`.
 #![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 #![allow(clippy::disallowed_methods, reason = "the tests read and write files of the checkout")]
