@@ -62,10 +62,7 @@ test('the page and the command say up to when a file is complete, and on what th
     const { status, stdout } = check('case.html')
     assert.equal(status, 0)
     assert.match(stdout, /^question\tthe newest revisions for \{"customer":/m)
-    assert.match(
-      stdout,
-      /^complete\tup to 2.*\nerasures\t.*: 1;.*\naudit\t.*signed word/m,
-    )
+    assert.match(stdout, /^complete\tup to 2.*\nerasures\t.*: 1;.*\naudit\t.*signed word/m)
     const [line] = check('case.html', '--output', 'json').stdout.split('\n')
     const { filter, count, erased } = JSON.parse(line).complete
     assert.deepEqual([filter, count, erased], [{ customer: MARKUP }, 2, 1])
