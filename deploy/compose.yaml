@@ -4,6 +4,8 @@ name: blockdb
 services:
   blockdb:
     image: blockdb:latest
+    # No registry has this image.
+    pull_policy: never
     build:
       context: ..
       dockerfile: deploy/Dockerfile

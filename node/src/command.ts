@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Runs the command `blockdb`, for example `npx blockdb serve`. The platform packages contain the program.
+// Runs the command `blockdb`, for example `npx --no-install blockdb serve`. The platform packages contain the program.
 
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'

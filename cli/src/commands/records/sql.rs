@@ -82,8 +82,8 @@ impl Sql {
         let detail = match error.kind() {
             ErrorKind::NotFound => format!(
                 "SQL needs the program {PROGRAM}, which is neither next to this command nor in PATH; \
-                 install it with `pip install \"blockdb[sql]\"`, from the archive {PROGRAM} of the release, \
-                 or with `cargo install --locked --path sql` in the source tree of BlockDB"
+                 run `cargo install --locked --path sql` in the source tree of BlockDB, \
+                 or see docs/start/install.md there"
             ),
             _ => format!("{PROGRAM} cannot be started: {error}"),
         };
