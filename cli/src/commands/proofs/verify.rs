@@ -41,7 +41,7 @@ the whole folder can also replace these keys. After a key rotation, an earlier v
 enough, and the report names the new key. An interrupted run (Ctrl-C) prints the block from which to
 continue. Exit status: 0 clean, 3 faults, 1 interrupted or too few witnesses.")]
 pub struct Verify {
-    /// Name of a collection; all by default
+    /// Name of a collection; by default that of the checkpoint file, receipt or answer, and without one all
     name: Option<String>,
     /// Checkpoint that you have stored: the log must contain everything that was signed then. Or a folder, an S3 bucket or
     /// a web address with the checkpoints that a server has published
