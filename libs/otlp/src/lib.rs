@@ -36,6 +36,7 @@ mod json;
 pub mod limits;
 mod protocol;
 mod records;
+mod schema;
 mod storing;
 pub mod trace;
 mod values;

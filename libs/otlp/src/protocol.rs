@@ -1,11 +1,10 @@
 //! The signals and encodings of OTLP, and the bodies of its responses.
 
-use opentelemetry_proto::tonic::collector::logs::v1 as logs;
-use opentelemetry_proto::tonic::collector::trace::v1 as traces;
 use prost::Message;
 use serde_json::json;
 
 use crate::Stored;
+use crate::schema::{ExportResponse, PartialSuccess, RpcStatus};
 
 /// The kind of records in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,15 +32,6 @@ pub enum Encoding {
     Protobuf,
     /// The JSON form of Protobuf, with hexadecimal ids.
     Json,
-}
-
-/// `google.rpc.Status` without its details.
-#[derive(Message)]
-struct Status {
-    #[prost(int32, tag = "1")]
-    code: i32,
-    #[prost(string, tag = "2")]
-    message: String,
 }
 
 impl Encoding {
@@ -73,18 +63,9 @@ impl Encoding {
         match (self, signal) {
             (Encoding::Json, Signal::Logs) => as_json("rejectedLogRecords"),
             (Encoding::Json, Signal::Traces) => as_json("rejectedSpans"),
-            (Encoding::Protobuf, Signal::Logs) => {
-                let partial = logs::ExportLogsPartialSuccess {
-                    rejected_log_records: rejected,
-                    error_message,
-                };
-                logs::ExportLogsServiceResponse { partial_success: Some(partial) }.encode_to_vec()
-            }
-            (Encoding::Protobuf, Signal::Traces) => {
-                let partial =
-                    traces::ExportTracePartialSuccess { rejected_spans: rejected, error_message };
-                traces::ExportTraceServiceResponse { partial_success: Some(partial) }
-                    .encode_to_vec()
+            (Encoding::Protobuf, _) => {
+                let partial = PartialSuccess { rejected, error_message };
+                ExportResponse { partial_success: Some(partial) }.encode_to_vec()
             }
         }
     }
@@ -92,7 +73,7 @@ impl Encoding {
     /// The body of an HTTP response that reports a failure. `code` is a status code of gRPC.
     pub fn failure(self, code: i32, message: &str) -> Vec<u8> {
         match self {
-            Encoding::Protobuf => Status { code, message: message.to_owned() }.encode_to_vec(),
+            Encoding::Protobuf => RpcStatus { code, message: message.to_owned() }.encode_to_vec(),
             Encoding::Json => json!({ "code": code, "message": message }).to_string().into_bytes(),
         }
     }

@@ -1,10 +1,7 @@
 //! The messages of an export request: the names of their fields in JSON, with their numbers and types in Protobuf.
 
-use opentelemetry_proto::tonic::logs::v1::SeverityNumber;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-
 use self::Kind::{Base64, Bool, Double, Enum, Fixed32, Fixed64, Hex, Int, List, One, Text, Uint32};
+use crate::schema;
 
 /// The type of a field.
 #[derive(Clone, Copy)]
@@ -70,11 +67,7 @@ impl Message {
             ],
             Message::LogRecord => &[
                 ("timeUnixNano", 1, Fixed64),
-                (
-                    "severityNumber",
-                    2,
-                    Enum(|name| SeverityNumber::from_str_name(name).map(i32::from)),
-                ),
+                ("severityNumber", 2, Enum(schema::severity_number)),
                 ("severityText", 3, Text),
                 ("body", 5, One(Message::AnyValue)),
                 ("attributes", 6, ATTRIBUTES),
@@ -102,7 +95,7 @@ impl Message {
                 ("traceState", 3, Text),
                 ("parentSpanId", 4, Hex),
                 ("name", 5, Text),
-                ("kind", 6, Enum(|name| SpanKind::from_str_name(name).map(i32::from))),
+                ("kind", 6, Enum(schema::span_kind)),
                 ("startTimeUnixNano", 7, Fixed64),
                 ("endTimeUnixNano", 8, Fixed64),
                 ("attributes", 9, ATTRIBUTES),
@@ -128,10 +121,7 @@ impl Message {
                 ("droppedAttributesCount", 5, Uint32),
                 ("flags", 6, Fixed32),
             ],
-            Message::Status => &[
-                ("message", 2, Text),
-                ("code", 3, Enum(|name| StatusCode::from_str_name(name).map(i32::from))),
-            ],
+            Message::Status => &[("message", 2, Text), ("code", 3, Enum(schema::status_code))],
             Message::Resource => {
                 &[("attributes", 1, ATTRIBUTES), ("droppedAttributesCount", 2, Uint32)]
             }

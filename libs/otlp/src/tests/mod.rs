@@ -3,6 +3,7 @@
 mod documents;
 mod refusals;
 mod repeats;
+mod schema;
 mod trees;
 
 use blockdb::{Db, Document, Result};
