@@ -2,6 +2,7 @@
 //! While another process is writing, each sample reopens the database, because a reader only sees the records that
 //! were sealed when it was opened.
 
+mod terminal;
 mod view;
 
 use std::time::Duration;
@@ -9,8 +10,9 @@ use std::time::Duration;
 use blockdb::database::stats::{CollectionStats, DatabaseStats};
 use blockdb::{Db, Error, Result};
 use clap::Args;
-use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
+use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 
+use self::terminal::Terminal;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::Output;
@@ -61,9 +63,9 @@ impl Top {
         let mut db = cli.open_files()?;
         let clock = Stopwatch::start();
         let mut screen = view::Screen::new(cli.db.display().to_string(), Look::take(&db, clock)?);
-        let mut terminal = ratatui::try_init()?;
+        let mut terminal = Terminal::enter()?;
         let ended = loop {
-            if let Err(error) = terminal.draw(|frame| screen.draw(frame)) {
+            if let Err(error) = terminal.draw(|width, height| screen.lines(width, height)) {
                 break Err(error.into());
             }
             match wait(Duration::from_secs(self.interval.into()), clock) {
@@ -84,7 +86,7 @@ impl Top {
                 Err(error) => break Err(error.into()),
             }
         };
-        ratatui::try_restore()?;
+        terminal.leave()?;
         ended
     }
 }

@@ -4,19 +4,26 @@ use std::collections::VecDeque;
 
 use blockdb::database::stats::CollectionStats;
 use indicatif::{HumanBytes, HumanCount};
-use ratatui::Frame;
-use ratatui::layout::{Constraint, Layout};
-use ratatui::style::{Modifier, Style};
-use ratatui::text::Line;
-use ratatui::widgets::{Block, Borders, Paragraph, Row, Sparkline, Table};
 
 use super::Look;
+use super::terminal::{Line, fit};
 use crate::output::printable;
 
 /// Number of samples whose rates are kept for the graph. No terminal is wider.
 const HISTORY_MAX: usize = 500;
 const WRITES: [&str; 2] = ["insert", "put"];
 const READS: [&str; 3] = ["get", "scan", "find"];
+const HEADINGS: [&str; 8] =
+    ["collection", "documents", "size", "records/s", "reads/s", "last hour", "write us", "read us"];
+/// Width of the column of names on a narrow terminal.
+const NAME_WIDTH_MIN: usize = 12;
+/// Width of a column of numbers on a wide terminal. It leaves room, so that columns stay in place when numbers change.
+const NUMBER_WIDTH: usize = 11;
+/// Height of the table with one collection, including its rule and headings.
+const TABLE_HEIGHT_MIN: usize = 3;
+const GRAPH_HEIGHT_MAX: usize = 4;
+/// The cells of the graph, from empty to full in eighths.
+const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// The content of the screen.
 pub struct Screen {
@@ -50,21 +57,28 @@ impl Screen {
         (sum(&self.now).saturating_sub(sum(before)) as f64 / seconds).round() as u64
     }
 
-    pub fn draw(&self, frame: &mut Frame<'_>) {
-        let areas =
-            Layout::vertical([Constraint::Length(6), Constraint::Length(5), Constraint::Min(3)]);
-        let [figures, history, collections] = areas.areas(frame.area());
-        let title = format!(" blockdb top: {} (q ends) ", printable(&self.title));
-        let block = Block::new().borders(Borders::TOP).title(title);
-        frame.render_widget(Paragraph::new(self.figures()).block(block), figures);
-        let width = history.width as usize;
-        let shown = self.history.iter().skip(self.history.len().saturating_sub(width));
-        let block = Block::new().borders(Borders::TOP).title(" records written per second ");
-        frame.render_widget(Sparkline::default().block(block).data(shown.copied()), history);
-        frame.render_widget(self.collections(), collections);
+    /// The lines for a terminal of this size. None is wider than `width`, and there are at most `height`.
+    pub fn lines(&self, width: usize, height: usize) -> Vec<Line> {
+        let rule = |title: &str| format!("{title}{}", "─".repeat(width));
+        let mut texts = vec![rule(&format!(" blockdb top: {} (q ends) ", printable(&self.title)))];
+        texts.extend(self.figures());
+
+        // On a low terminal, the graph shrinks before the table does.
+        let spare = height.saturating_sub(texts.len() + 1 + TABLE_HEIGHT_MIN);
+        if spare > 0 {
+            texts.push(rule(" records written per second "));
+            texts.extend(graph(&self.history, width, spare.min(GRAPH_HEIGHT_MAX)));
+        }
+
+        texts.push(rule(""));
+        let headings_at = texts.len();
+        texts.extend(table(&self.collections(), width));
+
+        let line = |(at, text): (usize, &String)| Line::new(text, width, at == headings_at);
+        texts.iter().take(height).enumerate().map(line).collect()
     }
 
-    fn figures(&self) -> Vec<Line<'static>> {
+    fn figures(&self) -> [String; 5] {
         let stats = &self.now.database;
         let calls = |look: &Look, kinds: &[&str]| {
             look.collections.iter().map(|one| count(one, kinds)).sum::<u64>()
@@ -115,17 +129,16 @@ impl Screen {
                 HumanCount(transactions.expired + transactions.deadlocks + transactions.failed)
             ),
         ]
-        .map(Line::from)
-        .into()
     }
 
-    fn collections(&self) -> Table<'static> {
+    /// The cells of the table, beginning with the headings.
+    fn collections(&self) -> Vec<[String; HEADINGS.len()]> {
         let rows = self.now.collections.iter().map(|one| {
             let of = |look: &Look| {
                 let found = look.collections.iter().find(|each| each.collection == one.collection);
                 found.cloned().unwrap_or_default()
             };
-            Row::new([
+            [
                 printable(&one.collection),
                 HumanCount(one.keys).to_string(),
                 HumanBytes(one.ledger_bytes + one.table_bytes).to_string(),
@@ -134,23 +147,37 @@ impl Screen {
                 HumanCount(one.growth.leaves_last_hour).to_string(),
                 latency(one, &WRITES),
                 latency(one, &READS),
-            ])
+            ]
         });
-        let headings = [
-            "collection",
-            "documents",
-            "size",
-            "records/s",
-            "reads/s",
-            "last hour",
-            "write us",
-            "read us",
-        ];
-        let widths = [Constraint::Min(12)].into_iter().chain([Constraint::Length(11); 7]);
-        Table::new(rows, widths)
-            .header(Row::new(headings).style(Style::new().add_modifier(Modifier::BOLD)))
-            .block(Block::new().borders(Borders::TOP))
+        std::iter::once(HEADINGS.map(str::to_owned)).chain(rows).collect()
     }
+}
+
+/// Draws a bar for each of the last `width` rates, top line first. The largest of these rates fills the height.
+fn graph(history: &VecDeque<u64>, width: usize, height: usize) -> Vec<String> {
+    let shown = history.range(history.len().saturating_sub(width)..);
+    let peak = shown.clone().copied().max().unwrap_or(0).max(1);
+    let eighths = |rate: u64| (u128::from(rate) * 8 * height as u128 / u128::from(peak)) as usize;
+    let cell = |rate: u64, level: usize| BARS[eighths(rate).saturating_sub(8 * level).min(8)];
+    (0..height).rev().map(|level| shown.clone().map(|rate| cell(*rate, level)).collect()).collect()
+}
+
+/// Aligns the cells in columns. The names get the width that the numbers leave, and are cut to it.
+fn table(rows: &[[String; HEADINGS.len()]], width: usize) -> Vec<String> {
+    // Numbers and headings are ASCII, so their length is their width. A space precedes each.
+    let share = width.saturating_sub(NAME_WIDTH_MIN) / (HEADINGS.len() - 1);
+    let width_min = share.saturating_sub(1).min(NUMBER_WIDTH);
+    let widths: Vec<usize> = (1..HEADINGS.len())
+        .map(|column| rows.iter().map(|row| row[column].len()).fold(width_min, usize::max))
+        .collect();
+    let numbers_width = widths.iter().sum::<usize>() + widths.len();
+    let name_width = width.saturating_sub(numbers_width).max(NAME_WIDTH_MIN);
+
+    let align = |row: &[String; HEADINGS.len()]| {
+        let cells = row.iter().zip(std::iter::once(&name_width).chain(&widths));
+        cells.map(|(cell, width)| fit(cell, *width)).collect::<Vec<_>>().join(" ")
+    };
+    rows.iter().map(align).collect()
 }
 
 fn count(stats: &CollectionStats, kinds: &[&str]) -> u64 {
@@ -168,39 +195,4 @@ fn latency(stats: &CollectionStats, kinds: &[&str]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use blockdb::{Db, doc};
-    use ratatui::Terminal;
-    use ratatui::backend::TestBackend;
-
-    use super::*;
-    use crate::stopwatch::Stopwatch;
-
-    #[test]
-    fn rates_are_computed_from_the_difference_between_two_samples() {
-        let dir = tempfile::tempdir().unwrap();
-        let db = Db::open(dir.path().join("data")).unwrap();
-        let events = db.create_collection("events", Default::default()).unwrap();
-        let look = |at_s: u64| {
-            let taken = Look::take(&db, Stopwatch::start()).unwrap();
-            Look { at: Duration::from_secs(at_s), ..taken }
-        };
-        let mut screen = Screen::new("a\u{1b}b".to_owned(), look(0));
-        for n in 0..30 {
-            events.insert(doc! { "n": n }).unwrap();
-        }
-        events.get("missing").unwrap();
-        screen.show(look(2));
-        let mut terminal = Terminal::new(TestBackend::new(110, 16)).unwrap();
-        terminal.draw(|frame| screen.draw(frame)).unwrap();
-        let shown = terminal.backend().to_string();
-        assert!(shown.contains("blockdb top: a\\u{1b}b"), "{shown}");
-        assert!(shown.contains("15 writes, 1 reads"), "{shown}");
-        let row = shown.lines().find(|line| line.contains("events ")).unwrap();
-        let cells: Vec<&str> = row.split_whitespace().collect();
-        // Name, documents, size with its unit, records and reads per second.
-        assert_eq!((cells[1], cells[4], cells[5]), ("30", "15", "1"), "{row}");
-    }
-}
+mod tests;
