@@ -41,7 +41,7 @@ BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key. With a copy
 audits the statements of provable collections, which shows that their answers leave nothing out.
 
 Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the
-permissions read and prove, and audit for --copy. Exit status: 0 everything is verified, 1 something could not be
+permission prove, and audit for --copy. Exit status: 0 everything is verified, 1 something could not be
 verified yet, a webhook did not answer, or the monitor failed, 2 wrong usage, 3 alarm: a log
 contradicts itself or its signatures, 4 alarm: a server or a log is missing for too long.")]
 pub struct Monitor {
