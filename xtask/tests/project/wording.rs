@@ -1,6 +1,8 @@
 //! Searches the text of the project for phrases that readers had to guess, and prints plain replacements. It reads all
 //! tracked files: comments, messages and pages. The names of Rust and Python tests are read as sentences. Other names
 //! in code do not match, because they are not split at `_`.
+//!
+//! Also searches for advice to install BlockDB from a public registry. None has it, so the name may be a stranger's.
 
 use crate::tree::Tree;
 
@@ -178,4 +180,107 @@ fn phrases_are_found_in_text_and_test_names_but_not_in_other_names() {
     ] {
         assert!(found(text).is_empty(), "{text}");
     }
+}
+
+/// Commands that fetch a package or an image by its name.
+const INSTALLERS: &[&str] = &[
+    "cargo add",
+    "cargo binstall",
+    "cargo install",
+    "docker pull",
+    "docker run",
+    "npm add",
+    "npm exec",
+    "npm i",
+    "npm install",
+    "npx",
+    "pip install",
+    "pip3 install",
+    "pipx install",
+    "pnpm add",
+    "poetry add",
+    "uv add",
+    "uvx",
+    "yarn add",
+];
+
+/// With one of these, such a command fetches no name from a registry.
+const WITHOUT_REGISTRY: &[&str] =
+    &["--git ", "--no-index", "--no-install", "--offline", "--path ", "--pull never", "git+"];
+
+/// Whether an argument is the name of a package or an image of BlockDB, and not a file or an address.
+fn is_own_package(argument: &str) -> bool {
+    let name = argument.trim_start_matches(['"', '\'', '\\']);
+    let is_file = name.contains('/') || name.contains(".tgz") || name.contains(".whl");
+    name.starts_with("@blockdb/") || (name.starts_with("blockdb") && !is_file)
+}
+
+/// Returns the commands in `text` that would fetch BlockDB from a registry.
+fn registry_commands(text: &str) -> Vec<String> {
+    let text = text.replace('\r', "").replace("\\\n", " ");
+    let mut found = Vec::new();
+    for installer in INSTALLERS {
+        for (start, _) in text.match_indices(installer) {
+            let (before, rest) = text.split_at(start);
+            // In backquotes, a command can continue on the next line.
+            let ends: &[char] = if before.ends_with('`') { &['`'] } else { &['`', '\n', '#'] };
+            let words: Vec<&str> = rest.split(ends).next().unwrap().split_whitespace().collect();
+            let command = words.join(" ");
+            if command.starts_with(&format!("{installer} "))
+                && words.iter().any(|word| is_own_package(word))
+                && !WITHOUT_REGISTRY.iter().any(|option| command.contains(option))
+            {
+                found.push(command);
+            }
+        }
+    }
+    found
+}
+
+/// Whether a page shows BlockDB as a dependency for Maven or Gradle, and names no local repository.
+fn lacks_local_repository(page: &str) -> bool {
+    let has_any = |texts: [&str; 2]| texts.iter().any(|text| page.contains(text));
+    has_any(["<artifactId>blockdb<", "blockdb:blockdb:"])
+        && !has_any(["maven.repo.local", "mavenLocal()"])
+}
+
+#[test]
+fn no_text_advises_to_install_blockdb_from_a_registry() {
+    let Some(mut tree) = Tree::read() else { return };
+    // The next test has such commands.
+    tree.texts.remove("xtask/tests/project/wording.rs");
+    let mut found = Vec::new();
+    for (path, text) in &tree.texts {
+        found.extend(registry_commands(text).iter().map(|command| format!("{path}: {command}")));
+        if path.ends_with(".md") && lacks_local_repository(text) {
+            found.push(format!("{path}: a dependency without a local repository"));
+        }
+    }
+    assert!(found.is_empty(), "no public registry has BlockDB:\n{}", found.join("\n"));
+}
+
+#[test]
+fn names_in_registries_are_found_but_not_files_and_git_addresses() {
+    for text in [
+        "pip install blockdb",
+        r#"install it with `pip install \"blockdb[sql]\"`, or with `cargo install --path sql`"#,
+        "run `npm install\n@blockdb/verifier` first",
+        "$ npx blockdb serve",
+        "cargo install --locked \\\n  blockdb-cli",
+        "docker run --rm blockdb:latest",
+    ] {
+        assert_eq!(registry_commands(text).len(), 1, "{text}");
+    }
+    for text in [
+        "pip install --no-index --find-links dist blockdb",
+        "pip install duckdb  # next to blockdb\nblockdb demo",
+        "npm install blockdb-0.1.0.tgz",
+        "npm installs blockdb",
+        "`npx --no-install blockdb serve`",
+        "cargo add blockdb --git ADDRESS",
+    ] {
+        assert!(registry_commands(text).is_empty(), "{text}");
+    }
+    assert!(lacks_local_repository("implementation(\"blockdb:blockdb:0.1.0\")"));
+    assert!(!lacks_local_repository("-Dmaven.repo.local=/a <artifactId>blockdb</artifactId>"));
 }
