@@ -1,8 +1,9 @@
-//! `docs/concepts/guarantees.md` names a test for each promise: a file in backquotes, and then the names of its tests.
+//! `docs/concepts/guarantees.md` states each promise with its limits. `docs/internals/guarantee-tests.md` names its tests
+//! under the same heading: a file in backquotes, and then the names of its tests.
 
 use std::path::Path;
 
-const PARTS: [&str; 4] = ["**Against:**", "**Needs:**", "**Not covered:**", "**Tests:**"];
+const PARTS: [&str; 3] = ["**Against:**", "**Needs:**", "**Not covered:**"];
 
 /// The text of a file of the project; empty if it is missing.
 fn read(file: &str) -> String {
@@ -33,18 +34,28 @@ fn has_test(source: &str, name: &str) -> bool {
 #[test]
 fn each_promise_has_its_limits_and_a_test_that_exists() {
     let page = read("docs/concepts/guarantees.md");
-    let mut sections = page.split("\n### ");
-    let mut tests = named_tests(sections.next().unwrap());
-    for section in sections {
+    let mut promises = Vec::new();
+    for section in page.split("\n### ").skip(1) {
         let (promise, text) = section.split_once('\n').unwrap();
         let text = text.split("\n## ").next().unwrap();
         for part in PARTS {
             assert!(text.contains(part), "{promise}: {part} is missing");
         }
-        let own = named_tests(text.split_once(PARTS[3]).unwrap().1);
+        promises.push(promise);
+    }
+
+    let list = read("docs/internals/guarantee-tests.md");
+    let mut sections = list.split("\n## ");
+    let mut tests = named_tests(sections.next().unwrap());
+    let mut tested = Vec::new();
+    for section in sections {
+        let (promise, text) = section.split_once('\n').unwrap();
+        let own = named_tests(text);
         assert!(!own.is_empty(), "{promise}: it names no test");
         tests.extend(own);
+        tested.push(promise);
     }
+    assert_eq!(promises, tested, "both pages must have the same promises in the same order");
     assert!(tests.len() > 20, "the page is incomplete");
     tests.retain(|(file, name)| !has_test(&read(file), name));
     assert!(tests.is_empty(), "these tests do not exist: {tests:#?}");
