@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use blockdb::{Code, Error, Violation};
+use blockdb::{Code, Error, Reason, Violation};
 use blockdb_transfer::steps;
 use clap::error::ErrorKind as UsageKind;
 use serde_json::{Map, Value, json};
@@ -189,7 +189,7 @@ const REFUSED: &str = "this file proves nothing; keep it, and ask its sender. Af
 
 fn tell(error: &Error, advice: Option<&str>, format: Format) -> ExitCode {
     // An error about a second history has its own advice, and no file is damaged.
-    let advice = advice.filter(|_| !error.detail().contains("`accept "));
+    let advice = advice.filter(|_| error.reason() != Some(Reason::OtherHistory));
     let mut stderr = std::io::stderr().lock();
     // If stderr is closed too, only the exit status reports the failure.
     let _ = match format {
@@ -200,11 +200,16 @@ fn tell(error: &Error, advice: Option<&str>, format: Format) -> ExitCode {
 }
 
 fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> std::io::Result<()> {
-    writeln!(stderr, "error: {}: {}", error.code().as_str(), printable(&detail(error)))?;
+    writeln!(
+        stderr,
+        "error: {}: {}",
+        error.code().as_str(),
+        printable(&error.detail_with_place())
+    )?;
     for Violation { path, rule, found } in error.errors() {
         let what = format!("{rule}, found {found}");
         // The message of a wrong filter already contains its first faults.
-        if error.detail().contains(&what) {
+        if error.shows(&what) {
             continue;
         }
         let place = match path.is_empty() {
@@ -219,7 +224,10 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
 fn to_json(error: &Error) -> Value {
     let mut object = Map::new();
     object.insert("code".to_owned(), error.code().as_str().into());
-    object.insert("detail".to_owned(), detail(error).into());
+    if let Some(reason) = error.reason() {
+        object.insert("reason".to_owned(), reason.as_str().into());
+    }
+    object.insert("detail".to_owned(), error.detail_with_place().into());
     if !error.errors().is_empty() {
         let errors = error
             .errors()
@@ -228,13 +236,6 @@ fn to_json(error: &Error) -> Value {
         object.insert("errors".to_owned(), errors.collect());
     }
     Value::Object(object)
-}
-
-/// The message of the error without its code. It includes the path if the error concerns a file.
-pub fn detail(error: &Error) -> String {
-    let whole = error.to_string();
-    let code = format!("{}: ", error.code().as_str());
-    whole.strip_prefix(&code).unwrap_or(&whole).to_owned()
 }
 
 /// Advice that names commands, which the engine's own messages cannot do. They begin like the user's own command.

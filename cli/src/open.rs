@@ -13,7 +13,7 @@ use blockdb::host::command::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;
-use crate::exit::{self, Outcome};
+use crate::exit::Outcome;
 use crate::output::{Format, note};
 
 /// How long commands wait for the lock of the folder by default. Hooks often run several commands at once, and each holds
@@ -80,7 +80,7 @@ impl Cli {
                 // A user who may only read cannot connect.
                 Err(error) if error.code() == Code::StorageFailed && is_others(&error) => {}
                 Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
-                    let why = exit::detail(&error);
+                    let why = error.detail_with_place();
                     note(self.output, &format!("{why}; only records in closed blocks are read"));
                 }
                 Err(error) => return Err(error),
@@ -196,7 +196,7 @@ impl Cli {
                 self.act_on(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
             }
             Err(error) if is_others(&error) => {
-                let why = exit::detail(&error);
+                let why = error.detail_with_place();
                 let what = "nothing can be signed now, so this is the last signed state";
                 note(self.output, &format!("{why}; {what}"));
                 Ok(sign(&reader)?)
@@ -310,7 +310,7 @@ impl Cli {
     /// Lets other processes use `db`. Some file systems have no sockets, and the command must work there too.
     fn serve_guests(&self, options: &Options, db: &Db) {
         if let Err(error) = options.serve_guests(db, &self.db) {
-            note(self.output, &format!("{NOT_SHARED}: {}", exit::detail(&error)));
+            note(self.output, &format!("{NOT_SHARED}: {}", error.detail_with_place()));
         }
     }
 

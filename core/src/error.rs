@@ -1,5 +1,8 @@
-//! The public error type: a stable code, a sentence for people, and, for storage faults, the file and
-//! the byte offset. This file has the only table of codes. HTTP, gRPC and all languages use it.
+//! The public error type: a stable code and reason for programs, a sentence for people, and, for storage faults, the
+//! file and the byte offset. This file has the only tables of codes and reasons. HTTP, gRPC and all languages use them.
+//!
+//! No code decides by the sentence. To pass an error on in other words, use [`Error::reworded`], [`Error::within`] or
+//! [`Error::with_code`], which keep everything else.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -106,6 +109,99 @@ impl<'de> Deserialize<'de> for Code {
     }
 }
 
+macro_rules! reasons {
+    ($($variant:ident $name:literal $code:ident $doc:literal;)*) => {
+        /// The cause of an [`Error`], where its [`Code`] has several that a program treats differently. The word is the
+        /// same in every interface. Later releases can add reasons, also to errors that have none.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum Reason {
+            $(#[doc = $doc] $variant,)*
+        }
+
+        impl Reason {
+            /// All reasons, in the order of their codes.
+            pub const ALL: &'static [Reason] = &[$(Reason::$variant,)*];
+
+            /// The stable word, for example `unique_value`.
+            pub fn as_str(self) -> &'static str {
+                match self { $(Reason::$variant => $name,)* }
+            }
+
+            /// The code of all errors with this reason.
+            pub fn code(self) -> Code {
+                match self { $(Reason::$variant => Code::$code,)* }
+            }
+        }
+    };
+}
+
+reasons! {
+    RequestIdReused "request_id_reused" InvalidArgument "Another request had the same id or `Idempotency-Key`.";
+    BodyIncomplete "body_incomplete" InvalidArgument "The body of the request did not arrive completely.";
+    TicketNeeded "ticket_needed" Unauthenticated "`blockdb ui` accepts only the newest address that it has printed.";
+    KeyExists "key_exists" DuplicateKey "The key exists with a different document.";
+    IdenticalDocument "identical_document" DuplicateKey "The key exists with the same document.";
+    KeyErased "key_erased" DuplicateKey "The key belongs to an erased record.";
+    UniqueValue "unique_value" DuplicateKey "Another key has the same values in a unique index.";
+    TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
+    SourceProblems "source_problems" PreconditionFailed "PostgreSQL has several problems; `errors` lists them.";
+    OtherHistory "other_history" IntegrityViolation "The log does not continue a known log of its name, or was replaced.";
+    OtherQuestion "other_question" IntegrityViolation "The answer is valid, but for another question.";
+    UnknownSigner "unknown_signer" IntegrityViolation "None of the verifier keys has signed the checkpoint.";
+    InvalidCheckpoint "invalid_checkpoint" IntegrityViolation "The checkpoint of an answer is invalid, or is of another log.";
+    InvalidSignature "invalid_signature" IntegrityViolation "The verifier keys do not accept a stored checkpoint.";
+    StubDamaged "stub_damaged" Corrupt "The file that stands for an archived segment is damaged.";
+    OtherGroup "other_group" NotLeader "Another group of the cluster may have the collection.";
+    ArchiveUnavailable "archive_unavailable" Unavailable "The archive does not answer; other nodes would fail too.";
+    MapsBuilding "maps_building" Unavailable "The maps for an answer are being built; the next call continues.";
+    FolderShared "folder_shared" Locked "The process that has the folder open shares it, or is not known yet.";
+    FolderNotShared "folder_not_shared" Locked "The process that has the folder open does not share it.";
+    NotCompared "not_compared" Unverified "`verify` could not compare the log with the caller's checkpoint, receipt or answer.";
+}
+
+impl Reason {
+    /// The reason with the word `word`.
+    pub fn parse(word: &str) -> Option<Reason> {
+        Reason::ALL.iter().copied().find(|reason| reason.as_str() == word)
+    }
+
+    /// Deserializes the reason in a report. An unknown word, which a newer server can send, becomes `None`.
+    pub(crate) fn if_known<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Reason>, D::Error> {
+        Ok(Option::<String>::deserialize(from)?.as_deref().and_then(Reason::parse))
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+/// How far a bulk insert has come before an error ended it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BulkStop {
+    /// The index of the item that was refused, from 0. `None` if the error is not about one item.
+    pub item: Option<u64>,
+    /// The number of items that were inserted.
+    pub inserted: u64,
+}
+
+impl fmt::Display for BulkStop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(item) = self.item {
+            write!(f, "it is item {item}, ")?;
+        }
+        write!(f, "{} items were inserted before", self.inserted)
+    }
+}
+
 /// One violated rule of a schema, a filter or a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Violation {
@@ -120,9 +216,12 @@ pub struct Violation {
 #[derive(Debug)]
 struct Inner {
     code: Code,
+    /// Always one of `code`.
+    reason: Option<Reason>,
     detail: String,
-    /// The end of `detail` that [`Error::note`] has added.
-    remarks: String,
+    /// The texts that [`Error::note`] has added to `detail`.
+    remarks: Vec<String>,
+    bulk_stop: Option<BulkStop>,
     errors: Vec<Violation>,
     place: Option<(PathBuf, Option<u64>)>,
     source: Option<std::io::Error>,
@@ -137,12 +236,19 @@ impl Error {
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Error(Box::new(Inner {
             code,
+            reason: None,
             detail: detail.into(),
-            remarks: String::new(),
+            remarks: Vec::new(),
+            bulk_stop: None,
             errors: Vec::new(),
             place: None,
             source: None,
         }))
+    }
+
+    /// An error with `reason` and its code.
+    pub fn because(reason: Reason, detail: impl Into<String>) -> Self {
+        Error::new(reason.code(), detail).with_reason(reason)
     }
 
     /// `invalid_argument` with a sentence that names the argument.
@@ -181,16 +287,64 @@ impl Error {
     }
 
     /// The same error for another caller. The cause in the operating system stays with the first.
-    pub(crate) fn again(&self) -> Self {
-        let Inner { code, detail, remarks, errors, place, source: _ } = &*self.0;
+    pub fn again(&self) -> Self {
+        self.reworded(self.detail())
+    }
+
+    /// The same error with another sentence. The cause in the operating system stays with the first.
+    pub fn reworded(&self, detail: impl Into<String>) -> Self {
+        let Inner { code, reason, detail: _, remarks, bulk_stop, errors, place, source: _ } =
+            &*self.0;
         Error(Box::new(Inner {
             code: *code,
-            detail: detail.clone(),
+            reason: *reason,
+            detail: detail.into(),
             remarks: remarks.clone(),
+            bulk_stop: *bulk_stop,
             errors: errors.clone(),
             place: place.clone(),
             source: None,
         }))
+    }
+
+    /// The same error, whose sentence begins with `context` and a colon.
+    pub fn within(&self, context: impl fmt::Display) -> Self {
+        self.reworded(format!("{context}: {}", self.detail()))
+    }
+
+    /// Changes the code. A reason of another code is removed.
+    pub fn with_code(mut self, code: Code) -> Self {
+        self.0.code = code;
+        let reason = self.0.reason;
+        self.with_reason(reason)
+    }
+
+    /// Sets the reason. One that belongs to another code counts as `None`.
+    pub fn with_reason(mut self, reason: impl Into<Option<Reason>>) -> Self {
+        self.0.reason = reason.into().filter(|reason| reason.code() == self.0.code);
+        self
+    }
+
+    /// Adds how far the bulk insert has come that this error ends, also as a remark.
+    pub fn ending_bulk(self, stop: BulkStop) -> Self {
+        self.note(stop).with_bulk_stop(Some(stop))
+    }
+
+    /// [`Error::ending_bulk`] for an error of a server, whose detail already has the remark.
+    pub(crate) fn with_bulk_stop(mut self, stop: Option<BulkStop>) -> Self {
+        self.0.bulk_stop = stop;
+        self
+    }
+
+    /// Undoes [`Error::ending_bulk`], for a caller that counts the items of several inserts.
+    pub fn without_bulk_stop(mut self) -> Self {
+        if let Some(remark) = self.0.bulk_stop.take().map(|stop| stop.to_string()) {
+            if let Some((before, after)) = self.0.detail.rsplit_once(&format!("; {remark}")) {
+                self.0.detail = format!("{before}{after}");
+            }
+            self.0.remarks.retain(|each| *each != remark);
+        }
+        self
     }
 
     /// Adds the rule violations that explain the error.
@@ -201,15 +355,28 @@ impl Error {
 
     /// Adds a remark to the detail. Code, position and rules stay the same.
     pub fn note(mut self, remark: impl fmt::Display) -> Self {
-        let remark = format!("; {remark}");
-        self.0.detail += &remark;
-        self.0.remarks += &remark;
+        let remark = remark.to_string();
+        self.0.detail.extend(["; ", &remark]);
+        self.0.remarks.push(remark);
         self
     }
 
-    /// Replaces everything but the code and the remarks.
+    /// The texts that [`Error::note`] has added in this process.
+    #[doc(hidden)]
+    pub fn remarks(&self) -> &[String] {
+        &self.0.remarks
+    }
+
+    /// Whether the detail already shows `value`, so that a caller need not print it twice. Not for other decisions.
+    #[doc(hidden)]
+    pub fn shows(&self, value: &str) -> bool {
+        self.0.detail.contains(value)
+    }
+
+    /// Keeps only the code, the remarks and the progress of a bulk insert. The reason would reveal what the detail did.
     pub(crate) fn reduced_to(&self, detail: &str) -> Self {
-        Error::new(self.code(), format!("{detail}{}", self.0.remarks))
+        let reduced = Error::new(self.code(), detail).with_bulk_stop(self.bulk_stop());
+        self.remarks().iter().fold(reduced, Error::note)
     }
 
     /// The stable code.
@@ -217,9 +384,29 @@ impl Error {
         self.0.code
     }
 
-    /// The sentence for people, without the code.
+    /// The stable reason. Most errors have none.
+    pub fn reason(&self) -> Option<Reason> {
+        self.0.reason
+    }
+
+    /// The sentence for people, without the code. Later releases can reword it.
     pub fn detail(&self) -> &str {
         &self.0.detail
+    }
+
+    /// The sentence for people, with the file and the offset of a storage fault.
+    pub fn detail_with_place(&self) -> String {
+        let detail = self.detail();
+        match self.place() {
+            Some((path, Some(offset))) => format!("{detail} ({} at byte {offset})", path.display()),
+            Some((path, None)) => format!("{detail} ({})", path.display()),
+            None => detail.to_owned(),
+        }
+    }
+
+    /// How far the bulk insert has come that this error has ended.
+    pub fn bulk_stop(&self) -> Option<BulkStop> {
+        self.0.bulk_stop
     }
 
     /// Whether the same call can succeed if it is repeated.
@@ -284,12 +471,7 @@ impl<T> Storage<T> for std::io::Result<T> {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.0.code.as_str(), self.0.detail)?;
-        match &self.0.place {
-            Some((path, Some(offset))) => write!(f, " ({} at byte {offset})", path.display()),
-            Some((path, None)) => write!(f, " ({})", path.display()),
-            None => Ok(()),
-        }
+        write!(f, "{}: {}", self.code(), self.detail_with_place())
     }
 }
 

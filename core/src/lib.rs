@@ -70,6 +70,7 @@ pub mod transaction;
 
 #[cfg(all(test, explored))]
 mod schedules;
+mod sorting;
 
 pub use api::answers::{
     CheckedAnswer, ErasedRevision, FindVerifiedOptions, ProveFindOptions, VerifiedCount,
@@ -112,13 +113,13 @@ pub use database::proofs::keyring::{KeyPair, KeySource};
 pub use database::repair::RepairReport;
 pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
 pub use database::verify::{
-    ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyOptions, VerifyReport,
+    ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
 };
 pub use database::{Options, RecoveryReport};
 pub use disk::archive::ArchiveSettings;
 pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
-pub use error::{Code, Error, Result, Violation};
+pub use error::{BulkStop, Code, Error, Reason, Result, Violation};
 pub use proof::answer::{AnswerOptions, Auditor};
 pub use shard::environment::{Durability, Tuning};
 pub use shard::read::KeyRange;

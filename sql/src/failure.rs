@@ -61,6 +61,8 @@ pub struct Failure {
     pub message: String,
     /// The reader of the output has left.
     pub is_closed_pipe: bool,
+    /// The function in which PostgreSQL reports this error, if drivers decide by it.
+    pub routine: Option<&'static str>,
 }
 
 impl Failure {
@@ -75,7 +77,13 @@ impl Failure {
             state::INTERNAL => Code::Internal,
             _ => Code::InvalidArgument,
         };
-        Failure { state, code, message: message.into(), is_closed_pipe: false }
+        Failure { state, code, message: message.into(), is_closed_pipe: false, routine: None }
+    }
+
+    /// For a prepared statement whose columns have changed. Some drivers compare PostgreSQL's message, and JDBC the routine.
+    pub fn of_changed_result() -> Failure {
+        let failure = Failure::new(state::NOT_SUPPORTED, "cached plan must not change result type");
+        Failure { routine: Some("RevalidateCachedQuery"), ..failure }
     }
 
     /// For a subquery that cannot become a join.
@@ -110,10 +118,7 @@ impl From<blockdb::Error> for Failure {
             Code::Internal => state::INTERNAL,
             _ => state::SYSTEM,
         };
-        // Only the whole text names the file of a storage error.
-        let whole = error.to_string();
-        let message = whole.strip_prefix(&format!("{}: ", error.code())).unwrap_or(&whole);
-        Failure { code: error.code(), ..Failure::new(state, message) }
+        Failure { code: error.code(), ..Failure::new(state, error.detail_with_place()) }
     }
 }
 

@@ -20,6 +20,8 @@ pub enum NativeFailure {
         retryable: bool,
         /// Violated rules of a schema or a filter.
         errors: Vec<BrokenRule>,
+        /// The stable reason, for example `unique_value`. Most errors have none.
+        reason: Option<String>,
     },
 }
 
@@ -36,11 +38,6 @@ pub struct BrokenRule {
 
 impl From<Error> for NativeFailure {
     fn from(error: Error) -> Self {
-        let place = match error.place() {
-            Some((path, Some(offset))) => format!(" ({} at byte {offset})", path.display()),
-            Some((path, None)) => format!(" ({})", path.display()),
-            None => String::new(),
-        };
         let errors = error.errors().iter().map(|each| BrokenRule {
             path: each.path.clone(),
             rule: each.rule.clone(),
@@ -48,9 +45,10 @@ impl From<Error> for NativeFailure {
         });
         NativeFailure::Failed {
             code: error.code().as_str().to_owned(),
-            detail: format!("{}{place}", error.detail()),
+            detail: error.detail_with_place(),
             retryable: error.retryable(),
             errors: errors.collect(),
+            reason: error.reason().map(|reason| reason.to_string()),
         }
     }
 }

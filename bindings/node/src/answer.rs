@@ -158,8 +158,13 @@ impl FromIterator<Option<Record>> for Answer {
 
 impl From<Error> for Answer {
     fn from(error: Error) -> Self {
+        let stop = error
+            .bulk_stop()
+            .map(|stop| serde_json::json!({ "item": stop.item, "remark": stop.to_string() }));
         let told = serde_json::json!({
             "code": error.code(),
+            "reason": error.reason(),
+            "stop": stop,
             "detail": error.detail(),
             "message": error.to_string(),
             "retryable": error.retryable(),

@@ -18,7 +18,9 @@ use blockdb::api::calls::stop_flag;
 use blockdb::api::incoming::{Incoming, WAIT_US_MAX};
 use blockdb::api::transaction::Running;
 use blockdb::limits::BATCH_BYTES_MAX;
-use blockdb::{BulkError, BulkResult, Code, Collection, Error, InsertMany, Keyed, OnError, Result};
+use blockdb::{
+    BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
+};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
@@ -126,17 +128,14 @@ impl Bulk {
             (Err(Stop::Raised(error)), Ok(done)) => {
                 // Before Python 3.11, exceptions have no notes.
                 if error.value(py).hasattr("add_note")? {
-                    let note = format!("{} items were inserted before", done.inserted);
+                    let note = BulkStop { item: None, inserted: done.inserted }.to_string();
                     error.value(py).call_method1("add_note", (note,))?;
                 }
                 Err(error)
             }
             (Err(Stop::Refused(error)), Ok(done)) => {
-                let place = format!(
-                    "it is item {}, {} items were inserted before",
-                    source.taken, done.inserted
-                );
-                Err(raise(py, &error.note(place)))
+                let stop = BulkStop { item: Some(source.taken), inserted: done.inserted };
+                Err(raise(py, &error.ending_bulk(stop)))
             }
             (Ok(()), Ok(done)) => told(&source.refused.merge(done)).or_raise(py),
         }
@@ -287,8 +286,7 @@ impl Refused {
     fn add(&mut self, index: u64, error: &Error) {
         self.result.add_rejected(error.code().as_str(), 1);
         if self.result.errors.len() < ERRORS_MAX {
-            let (code, detail): (Code, _) = (error.code(), error.detail().to_owned());
-            self.result.errors.push(BulkError { index, code, detail });
+            self.result.errors.push(BulkError::new(index, error));
         }
     }
 

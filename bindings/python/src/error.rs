@@ -1,6 +1,6 @@
 //! Converts errors of the engine to the exceptions in `blockdb.errors`, according to their code.
 
-use blockdb::{Code, Error};
+use blockdb::{Code, Error, Reason};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
@@ -11,11 +11,8 @@ pub fn raise(py: Python<'_>, error: &Error) -> PyErr {
         let make = MAKE.import(py, "blockdb.errors", "from_code")?;
         let violations: Vec<(&str, &str, &str)> =
             error.errors().iter().map(|e| (&*e.path, &*e.rule, &*e.found)).collect();
-        let code = error.code().as_str();
-        // The text also contains the file and offset, which `detail()` lacks.
-        let text = error.to_string();
-        let detail = text.strip_prefix(code).and_then(|text| text.strip_prefix(": "));
-        Ok(PyErr::from_value(make.call1((code, detail.unwrap_or(&text), violations))?))
+        let (code, reason) = (error.code().as_str(), error.reason().map(Reason::as_str));
+        Ok(PyErr::from_value(make.call1((code, error.detail_with_place(), violations, reason))?))
     };
     make().unwrap_or_else(|failure| failure)
 }

@@ -4,7 +4,7 @@ use minicbor::Encoder;
 
 use crate::call::{Options, VEC_WRITES, Written, encode_record, progress_word};
 use crate::document::Document;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::proof::answer::{AnswerOptions, AnswerVerdict, Auditor, check_answer};
 
 /// Checks an answer. The result is an array of the verdict's fields in the order in which `node/verifier/src/answer.ts`
@@ -12,8 +12,7 @@ use crate::proof::answer::{AnswerOptions, AnswerVerdict, Auditor, check_answer};
 pub fn checked(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     let options = Options::parse(options)?;
     let filter = options.filter.as_deref().map(Document::from_json).transpose();
-    let filter =
-        filter.map_err(|error| Error::new(error.code(), format!("filter: {}", error.detail())))?;
+    let filter = filter.map_err(|error| error.within("filter"))?;
     let expected = AnswerOptions {
         log: options.required(),
         filter: filter.as_ref(),

@@ -202,6 +202,7 @@ pub fn transaction_id(bytes: &[u8]) -> String {
 fn refusal(error: &Error) -> Vec<u8> {
     let told = serde_json::json!({
         "code": error.code(),
+        "reason": error.reason(),
         "detail": error.detail(),
         "message": error.to_string(),
         "retryable": error.retryable(),

@@ -1,6 +1,6 @@
 //! Tests that `verify --against` does not accept an older copy which is served and has grown past the checkpoint.
 
-use blockdb::{CollectionOptions, Db, doc};
+use blockdb::{CollectionOptions, Db, VerifyReport, doc};
 
 use crate::shell::Shell;
 use crate::shell::server::Server;
@@ -21,4 +21,20 @@ fn records_that_are_in_no_block_do_not_hide_a_rollback() {
     assert!(served.status == 3 && served.stderr.contains("rolled back"), "{served:?}");
     let beside = shell.run("blockdb --db data verify --against o.checkpoint");
     assert!(beside.status != 0 && beside.stdout.contains("NOT COMPARED"), "{beside:?}");
+    let json = shell.run("blockdb --db data --output json verify --against o.checkpoint");
+    assert!(json.stderr.contains(r#""reason":"not_compared""#), "{json:?}");
+
+    // Programs get the same verdict.
+    let report: VerifyReport = serde_json::from_str(&json.stdout).unwrap();
+    assert!(report.faults.is_empty() && !report.is_clean(), "{report:?}");
+    assert_eq!(report.not_compared.unwrap().collection, "o");
+}
+
+#[test]
+fn a_path_that_imitates_a_skipped_comparison_does_not_change_the_verdict() {
+    let shell = Shell::new();
+    shell.ok("blockdb --db 'a given of b' create o");
+    shell.ok("touch 'a given of b/global_metadata/keys/foreign'");
+    let printed = shell.ok("blockdb --db 'a given of b' verify");
+    assert!(printed.contains(" given of b/") && printed.contains("clean: "), "{printed}");
 }

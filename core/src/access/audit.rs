@@ -125,8 +125,7 @@ pub struct AuditLog {
 }
 
 fn unwritten(error: Error) -> Error {
-    let detail = format!("the audit log cannot be written: {}", error.detail());
-    Error::new(error.code(), detail)
+    error.within("the audit log cannot be written")
 }
 
 impl AuditLog {

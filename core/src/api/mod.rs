@@ -31,6 +31,7 @@ pub mod place;
 pub mod proofs;
 pub mod range;
 pub mod record;
+pub(crate) mod released;
 #[cfg(feature = "client")]
 pub mod remote;
 pub mod request;

@@ -16,7 +16,7 @@ use crate::document::mistake::explain;
 use crate::error::{Error, Result, check_limit};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::shard::commit::requests::TAKEN;
+use crate::shard::commit::requests::id_reused;
 use crate::text::without_mark;
 use crate::transaction::TransactionOptions;
 
@@ -96,11 +96,7 @@ impl OperationList {
         })?;
         check_limit("the number of operations in a transaction", raw.len(), BATCH_RECORDS_MAX)?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
-            Operation::read(raw.get()).map_err(|error| {
-                let errors = error.errors().to_vec();
-                let detail = format!("operation {index}: {}", error.detail());
-                Error::new(error.code(), detail).with_errors(errors)
-            })
+            Operation::read(raw.get()).map_err(|error| error.within(format!("operation {index}")))
         });
         Ok(OperationList { operations: operations.collect::<Result<_>>()?, held_bytes_max: None })
     }
@@ -342,8 +338,7 @@ impl OperationList {
                 return Ok(OperationResult::Read(found));
             }
             let at = written.iter().position(|record| record.collection == *name);
-            let at =
-                at.ok_or_else(|| Error::invalid(format!("{TAKEN}; it wrote other records")))?;
+            let at = at.ok_or_else(|| id_reused("it wrote other records"))?;
             Ok(OperationResult::Written(written.remove(at)))
         });
         Ok(OperationResults {

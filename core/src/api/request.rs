@@ -9,8 +9,7 @@
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::error::{Code, Error};
-use crate::shard::commit::requests::TAKEN;
+use crate::error::{Error, Reason};
 
 /// Identifies a request. Two requests with equal lane and number are the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,7 +28,7 @@ pub struct RequestId {
 
 /// True if `error` reports that a different request has used this id.
 pub fn is_name_taken(error: &Error) -> bool {
-    error.code() == Code::InvalidArgument && error.detail().starts_with(TAKEN)
+    error.reason() == Some(Reason::RequestIdReused)
 }
 
 /// How long the answer to a user-chosen id is stored.

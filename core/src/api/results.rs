@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::engine::{Engine, Records};
 use crate::api::place::LogBound;
 use crate::api::record::{Record, RecordRef};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::shard::read::KeyRange;
 use crate::transaction::OnError;
 
@@ -110,8 +110,24 @@ pub struct BulkError {
     pub index: u64,
     /// The error code.
     pub code: Code,
+    /// The reason of the error, if it has one.
+    #[serde(default, deserialize_with = "Reason::if_known")]
+    pub reason: Option<Reason>,
     /// The error message.
     pub detail: String,
+}
+
+impl BulkError {
+    /// The item at `index`, which `error` has rejected.
+    pub fn new(index: u64, error: &Error) -> Self {
+        let (code, reason, detail) = (error.code(), error.reason(), error.detail().to_owned());
+        BulkError { index, code, reason, detail }
+    }
+
+    /// The error of the item.
+    pub fn to_error(&self) -> Error {
+        Error::new(self.code, &self.detail).with_reason(self.reason)
+    }
 }
 
 /// The number of items that a bulk insert rejected for one cause.

@@ -7,6 +7,11 @@ use crate::limits::COLLECTION_NAME_BYTES_MAX;
 /// Returns `invalid_argument` for an invalid name. Names that start with `_` are reserved for the
 /// engine.
 pub fn validate_name(name: &str) -> Result<()> {
+    validate_name_of("collection", name)
+}
+
+/// [`validate_name`] for another `kind` of object, which the error names.
+pub(crate) fn validate_name_of(kind: &str, name: &str) -> Result<()> {
     let fault = if name.is_empty() {
         "is empty".to_owned()
     } else if name.len() > COLLECTION_NAME_BYTES_MAX {
@@ -20,7 +25,7 @@ pub fn validate_name(name: &str) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::invalid(format!("collection name {name:?} {fault}")))
+    Err(Error::invalid(format!("{kind} name {name:?} {fault}")))
 }
 
 /// Whether a name is reserved for the engine. Users can read such collections, but only the engine

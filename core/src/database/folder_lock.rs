@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::database::Options;
 use crate::database::guests::Participant;
 use crate::database::memory::IN_MEMORY;
-use crate::disk::{Vfs, VfsLock};
-use crate::error::{Code, Error, Result, Storage};
+use crate::disk::{LockHolder, Vfs, VfsLock};
+use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::host::Background;
 use crate::shard::environment::Durability;
 
@@ -54,10 +54,9 @@ fn take_lock_and_tell(
     let owner = format!("process {}", std::process::id());
     vfs.lock(&path, &format!("{owner}{more}")).map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => {
-            // The error text ends with the owner of the lock; see `Vfs::lock`.
-            let text = error.to_string();
-            let is_own = format!("{text} ").contains(&format!(" by {owner} "));
-            let advice = match (text.ends_with(SHARES), participant) {
+            let holder = LockHolder::of(&error);
+            let is_own = format!("{holder} ").starts_with(&format!("{owner} "));
+            let advice = match (holder.ends_with(SHARES), participant) {
                 _ if is_own => "which is this process: use the handle that is open, or close it first",
                 (true, Participant::Program) => {
                     "and one process can write at a time: open it with the option `shared` in this process too, or \
@@ -72,26 +71,16 @@ fn take_lock_and_tell(
                 }
                 _ => "and this needs the folder alone: end that process first",
             };
-            let dir = dir.display();
-            Error::new(Code::Locked, format!("the database in {dir} is {text}, {advice}"))
+            // A process that has just taken the lock, or is about to release it, may not be known. It counts as one that
+            // shares, so that the caller looks again.
+            let reason = match holder.is_empty() || holder.ends_with(SHARES) {
+                true => Reason::FolderShared,
+                false => Reason::FolderNotShared,
+            };
+            Error::because(reason, format!("the database in {} is {error}, {advice}", dir.display()))
         }
         _ => Error::storage("lock", &path, error),
     })
-}
-
-/// Whether a folder could not be opened because of its lock.
-#[cfg(feature = "client")]
-pub(crate) fn is_held(error: &Error) -> bool {
-    error.code() == Code::Locked && error.detail().contains(" is locked by ")
-}
-
-/// Whether a folder could not be opened because a process has it open that serves others, or will as soon as it has opened it.
-/// A process that has just taken the lock, or is about to release it, may not be known. Then this is true too, so that the
-/// caller looks again.
-#[cfg(feature = "client")]
-pub(crate) fn is_shared(error: &Error) -> bool {
-    let contains = |text: &str| error.detail().contains(text);
-    is_held(error) && (contains(&format!("{SHARES}, ")) || contains(" by another process, "))
 }
 
 /// Takes the lock of the folder. Waits for another process as long as the options allow.

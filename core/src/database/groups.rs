@@ -381,6 +381,7 @@ impl VerifyReport {
         self.collections.extend(other.collections);
         self.faults.extend(other.faults);
         self.not_checked.extend(other.not_checked);
+        self.not_compared = self.not_compared.take().or(other.not_compared);
         self.interrupted = self.interrupted.take().or(other.interrupted);
         self.seconds += other.seconds;
         let records: u64 = self.collections.iter().map(|each| each.records).sum();

@@ -4,7 +4,7 @@
 
 use crate::collection::descriptor::SchemaVersion;
 use crate::collection::index::{IndexDescriptor, IndexState};
-use crate::collection::name::validate_name;
+use crate::collection::name::validate_name_of;
 use crate::collection::query::IndexFields;
 use crate::collection::schema::Schema;
 use crate::collection::{CollectionId, Descriptor};
@@ -130,8 +130,7 @@ impl Database {
     ) -> Result<IndexProgress> {
         self.check_writable()?;
         refuse_system(name, "indexed")?;
-        let named = |error: Error| Error::invalid(error.detail().replace("collection", "index"));
-        validate_name(index_name).map_err(named)?;
+        validate_name_of("index", index_name)?;
         if IndexFields::parse(fields)?.words().is_some() && options.unique {
             return Err(Error::invalid("a word index cannot be unique; leave out this option"));
         }

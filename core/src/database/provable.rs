@@ -104,7 +104,7 @@ fn check_records(
                 rule: error.code().as_str().to_owned(),
                 found,
             };
-            return Err(Error::new(error.code(), detail).with_errors(vec![why]));
+            return Err(error.reworded(detail).with_errors(vec![why]));
         }
     }
     *seen = Some((view.clone(), definition));

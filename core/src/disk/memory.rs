@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::content::{Content, check_len};
-use super::{Access, DirEntry, Vfs, VfsFile, VfsLock};
+use super::{Access, DirEntry, LockHolder, Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Mutex, RwLock};
@@ -230,9 +230,7 @@ impl Vfs for MemoryVfs {
             found => found,
         })?;
         if node.is_locked.swap(true, Ordering::AcqRel) {
-            let holder = node.read(Content::to_bytes)?;
-            let detail = format!("locked by {}", String::from_utf8_lossy(&holder));
-            return Err(io::Error::new(ErrorKind::WouldBlock, detail));
+            return Err(LockHolder::error(&node.read(Content::to_bytes)?));
         }
         let lock = MemoryLock(node);
         lock.0.change(|content| *content = Content::from_bytes(owner.as_bytes()))?;

@@ -26,7 +26,7 @@ pub mod simulated;
 pub mod socket;
 pub(crate) mod varint;
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -82,8 +82,8 @@ pub trait Vfs: Send + Sync + Debug {
     /// Lists the entries of a folder, sorted by name.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Acquires the exclusive lock on `path` and writes `owner` into the file. Creates the file if
-    /// it is missing, and empties it when the lock is released. Fails with `WouldBlock` if another
-    /// process holds the lock.
+    /// it is missing, and empties it when the lock is released. Fails with [`LockHolder::error`] if
+    /// another process holds the lock.
     fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>>;
     /// Whether another process holds the exclusive lock on `path`. Changes nothing. Returns false
     /// if the file is missing.
@@ -161,3 +161,29 @@ pub trait VfsFile: Send + Sync + Debug {
 
 /// The lock of a database folder. Dropping it releases the lock.
 pub trait VfsLock: Send + Sync + Debug {}
+
+/// The text that the holder of a lock has written into its file. It is empty while the holder takes or releases the lock.
+#[derive(Debug)]
+pub struct LockHolder(String);
+
+impl LockHolder {
+    /// The error of the kind `WouldBlock` for a lock whose file contains `text`.
+    pub fn error(text: &[u8]) -> io::Error {
+        let holder = LockHolder(String::from_utf8_lossy(text).trim().to_owned());
+        io::Error::new(io::ErrorKind::WouldBlock, holder)
+    }
+
+    /// The text in such an error.
+    pub fn of(error: &io::Error) -> &str {
+        let holder = error.get_ref().and_then(|inner| inner.downcast_ref::<LockHolder>());
+        holder.map_or("", |holder| &holder.0)
+    }
+}
+
+impl fmt::Display for LockHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "locked by {}", if self.0.is_empty() { "another process" } else { &self.0 })
+    }
+}
+
+impl std::error::Error for LockHolder {}

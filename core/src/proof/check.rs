@@ -380,5 +380,5 @@ pub(super) fn in_part(part: &str, error: Error) -> Error {
         Code::Unverified => Code::Unverified,
         _ => Code::IntegrityViolation,
     };
-    Error::new(code, format!("{part}: {}", error.detail()))
+    error.within(part).with_code(code)
 }

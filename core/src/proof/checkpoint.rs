@@ -13,10 +13,7 @@ use super::merkle::verify_consistency;
 use super::note::{Note, check_name};
 use super::text::{decimal, hash_from_base64, to_base64};
 use super::{Hash, empty_root, violation};
-use crate::error::{Code, Error, Result};
-
-/// The beginning of the error for a checkpoint that only unknown keys have signed.
-pub(crate) const NO_KNOWN_SIGNER: &str = "no configured key has signed the checkpoint";
+use crate::error::{Code, Error, Reason, Result};
 
 /// The state of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,16 +161,19 @@ impl VerifiedCheckpoint {
         }
         if log_key_ids.is_empty() {
             let origin = &checkpoint.origin;
-            return Err(violation(match revoked {
-                Some(until) => format!(
+            return Err(match revoked {
+                Some(until) => violation(format!(
                     "the key that signed {} leaves of {origin} was revoked after {until}",
                     checkpoint.size
+                )),
+                None => Error::because(
+                    Reason::UnknownSigner,
+                    format!(
+                        "no configured key has signed the checkpoint of {origin}; if the operator has rotated the \
+                         signing key, confirm the new verifier key with them and add it"
+                    ),
                 ),
-                None => format!(
-                    "{NO_KNOWN_SIGNER} of {origin}; if the operator has rotated the \
-                     signing key, confirm the new verifier key with them and add it"
-                ),
-            }));
+            });
         }
         Ok(VerifiedCheckpoint { checkpoint, note: note.to_owned(), log_key_ids, witnesses })
     }

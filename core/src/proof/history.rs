@@ -9,8 +9,7 @@ use std::fmt;
 
 use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, compare};
 use super::text::decimal;
-use super::violation;
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 
 /// The name of a collection that stands for all collections of a database, in an [`Acceptance`].
 const EVERY_COLLECTION: &str = "*";
@@ -186,23 +185,30 @@ pub fn compare_in_history(
 /// The error for the log `later`, which does not contain the checkpoint `earlier` of its predecessor.
 pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
     let (size, origin, line) = (earlier.size, &earlier.origin, Acceptance::of(later));
-    violation(format!(
-        "the log {later} replaces {origin}, but does not contain its {size} signed leaves: a restore has lost records, or \
-         the collection was dropped and created again; if the operator has explained this, add the line `{line}` to the \
-         file with the verifier keys"
-    ))
+    Error::because(
+        Reason::OtherHistory,
+        format!(
+            "the log {later} replaces {origin}, but does not contain its {size} signed leaves: a restore has lost records, or \
+             the collection was dropped and created again; if the operator has explained this, add the line `{line}` to the \
+             file with the verifier keys"
+        ),
+    )
 }
 
 /// The error for the log `origin`, which is shown as the current one although `later` has replaced it.
 pub fn replaced_log(origin: &str, later: &str) -> Error {
     let line = Acceptance { origin: origin.to_owned(), instead_of: Some(later.to_owned()) };
-    violation(format!(
-        "{origin} has been replaced by {later}, so this is an older copy; if the later log was a trial, or the operator \
-         has given it up, add the line `{line}` to the file with the verifier keys"
-    ))
+    Error::because(
+        Reason::OtherHistory,
+        format!(
+            "{origin} has been replaced by {later}, so this is an older copy; if the later log was a trial, or the operator \
+             has given it up, add the line `{line}` to the file with the verifier keys"
+        ),
+    )
 }
 
 /// The error for the log `origin`, which a line of the verifier keys has given up.
 pub fn given_up_log(origin: &str) -> Error {
-    violation(format!("the log {origin} was given up: a line `accept … instead of` names it"))
+    let detail = format!("the log {origin} was given up: a line `accept … instead of` names it");
+    Error::because(Reason::OtherHistory, detail)
 }

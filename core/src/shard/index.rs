@@ -312,8 +312,7 @@ pub fn enter_recovered(
 }
 
 fn of_index(name: &str, error: Error) -> Error {
-    let errors = error.errors().to_vec();
-    Error::new(error.code(), format!("index {name:?}: {}", error.detail())).with_errors(errors)
+    error.within(format!("index {name:?}"))
 }
 
 /// Returns the key lock that protects the value `key` of a unique index.

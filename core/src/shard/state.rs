@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use crate::collection::{CollectionId, Descriptor, Status};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::collections::Collections;
 use crate::shard::commit::requests::Requests;
@@ -21,6 +21,7 @@ use crate::shard::replica::epoch::Epoch;
 use crate::shard::replica::light::Light;
 use crate::shard::signing::signed::Signed;
 use crate::shard::two_phase::TwoPhase;
+use crate::sorting::ColdSort;
 
 /// A collection as of one applied entry.
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
@@ -161,7 +162,7 @@ impl ShardState {
             progress.next_seq > progress.unsealed_first
         });
         let mut ids: Vec<CollectionId> = pending.map(|(id, _)| *id).collect();
-        ids.sort();
+        ids.cold_sort();
         ids
     }
 
@@ -186,15 +187,16 @@ impl ShardState {
     }
 }
 
-const ELSEWHERE: &str = "is not in this group of the cluster";
-
 fn elsewhere(name: &str) -> Error {
-    Error::new(Code::NotLeader, format!("collection {name:?} {ELSEWHERE}"))
+    Error::because(
+        Reason::OtherGroup,
+        format!("collection {name:?} is not in this group of the cluster"),
+    )
 }
 
 /// Whether a call was refused because another group may have its collection.
 pub fn is_elsewhere(error: &Error) -> bool {
-    error.code() == Code::NotLeader && error.detail().contains(ELSEWHERE)
+    error.reason() == Some(Reason::OtherGroup)
 }
 
 /// Returns the error `collection_not_found` for `name`.

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::error::{Code, Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::ledger::Slot;
 use crate::shard::core::Core;
 use crate::shard::index::{Index, RecordKeys};
@@ -121,8 +121,8 @@ impl<'a> Accepted<'a> {
 }
 
 pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
-    Error::new(
-        Code::DuplicateKey,
+    Error::because(
+        Reason::UniqueValue,
         format!(
             "key {:?}: unique index {:?} on {} holds the same values for key {other:?}",
             item.key,
@@ -132,25 +132,17 @@ pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
     )
 }
 
-/// The ends of the errors for a key that exists.
-const IDENTICAL: &str = "an identical document";
-const DIFFERENT: &str = "a different document";
-
-/// Whether `error` refuses an item because its key exists with the same document.
-pub fn is_identical(error: &Error) -> bool {
-    error.code() == Code::DuplicateKey && error.detail().ends_with(IDENTICAL)
+/// The error for the key of `item`, which `exists` somewhere with the same or with another document.
+pub(super) fn existing_key(item: &Item, exists: &str, is_identical: bool) -> Error {
+    let (reason, which) = match is_identical {
+        true => (Reason::IdenticalDocument, "an identical"),
+        false => (Reason::KeyExists, "a different"),
+    };
+    Error::because(reason, format!("key {:?} {exists} with {which} document", item.key))
 }
 
 fn repeated_key(first: &Item, item: &Item) -> Error {
-    let identical = first.document == item.document;
-    Error::new(
-        Code::DuplicateKey,
-        format!(
-            "key {:?} occurs twice in the batch, with {}",
-            item.key,
-            if identical { IDENTICAL } else { DIFFERENT }
-        ),
-    )
+    existing_key(item, "occurs twice in the batch,", first.document == item.document)
 }
 
 /// Builds the `duplicate_key` error for an item whose key exists already, in the record at `hit`.
@@ -162,17 +154,9 @@ pub(super) fn duplicate(core: &Core, hit: &Hit, item: &Item) -> Result<Error> {
                 "key {:?} belongs to the erased record at seq {}; a key is never used for another record",
                 item.key, hit.seq
             );
-            return Ok(Error::new(Code::DuplicateKey, detail));
+            return Ok(Error::because(Reason::KeyErased, detail));
         }
         _ => false,
     };
-    Ok(Error::new(
-        Code::DuplicateKey,
-        format!(
-            "key {:?} exists at seq {} with {}",
-            item.key,
-            hit.seq,
-            if identical { IDENTICAL } else { DIFFERENT }
-        ),
-    ))
+    Ok(existing_key(item, &format!("exists at seq {}", hit.seq), identical))
 }

@@ -31,7 +31,6 @@ mod tests;
 pub use batches::{BatchResult, OnError, PreparedBatch, Rejected, check_batch, check_batches};
 pub use commit::{Commit, CommittedRecord};
 pub use draft::Draft;
-pub use duplicates::is_identical;
 pub use erase::{Chosen, ErasedRevisions, LoggedErasure, erase, plan_erasure};
 pub use expect::Expect;
 pub use locks::LockManager;

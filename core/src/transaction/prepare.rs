@@ -154,6 +154,5 @@ pub(super) fn prepare(
 }
 
 fn of_key(key: &str, error: Error) -> Error {
-    let errors = error.errors().to_vec();
-    Error::new(error.code(), format!("key {key:?}: {}", error.detail())).with_errors(errors)
+    error.within(format!("key {key:?}"))
 }

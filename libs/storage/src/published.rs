@@ -388,11 +388,12 @@ impl Published {
                     None => "the log is not signed, so no evidence is kept".to_owned(),
                 };
                 let detail = format!(
-                    "the log of {:?} contradicts {object} in {}: {contradiction}; {kept}",
+                    "the log of {:?} contradicts {object} in {}: {}; {kept}",
                     collection.name(),
-                    self.source
+                    self.source,
+                    contradiction.detail()
                 );
-                return Err(Error::new(Code::IntegrityViolation, detail));
+                return Err(contradiction.reworded(detail).with_code(Code::IntegrityViolation));
             }
         }
         Ok(())
@@ -434,11 +435,12 @@ fn contradiction(
     keys: &VerifierKeys,
     object: &str,
     is_contained: impl Fn(&str) -> Result<bool>,
-) -> Result<Option<String>> {
+) -> Result<Option<Error>> {
+    let violation = |detail: String| Error::new(Code::IntegrityViolation, detail);
     let published = verified(note, keys)?;
     let held = published.checkpoint();
     if name_of(held) != object {
-        return Ok(Some(format!("it is the checkpoint {}", name_of(held))));
+        return Ok(Some(violation(format!("it is the checkpoint {}", name_of(held)))));
     }
     let (from, to) = (held.size.min(shown.size), held.size.max(shown.size));
     let proof = match needs_proof(held, shown) {
@@ -447,23 +449,20 @@ fn contradiction(
             Ok(proof) => Some(ConsistencyProof { held_size: held.size, ..proof }),
             Err(error) if denies(error.code()) && is_contained(note)? => return Ok(None),
             Err(error) if denies(error.code()) && held.origin != shown.origin => {
-                return Ok(Some(second_history(held, &shown.origin).detail().to_owned()));
+                return Ok(Some(second_history(held, &shown.origin)));
             }
             Err(error) if denies(error.code()) => {
                 let (size, known) = (held.size, shown.size);
-                return Ok(Some(format!(
+                return Ok(Some(violation(format!(
                     "no proof connects its {size} leaves with the {known} signed leaves of the log, so the \
                      log was rolled back or rewritten: {}",
                     error.detail()
-                )));
+                ))));
             }
             Err(error) => return Err(error),
         },
     };
-    match compare_in_history(held, shown, proof.as_ref()) {
-        Ok(_) => Ok(None),
-        Err(error) => Ok(Some(error.detail().to_owned())),
-    }
+    Ok(compare_in_history(held, shown, proof.as_ref()).err())
 }
 
 /// The state of a restored log before its signing keys are back: the root in the header of its last block. That block has

@@ -105,11 +105,10 @@ fn naming(address: &str, from: &Path, error: Error) -> Error {
             let path = path.display().to_string().replace(&folder, address);
             let detail = error.detail().replace(&folder, address);
             Error::corrupt(Path::new(&path), offset.unwrap_or(0), detail)
+                .with_reason(error.reason())
         }
-        (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _)
-            if error.detail().contains(&folder) =>
-        {
-            Error::new(error.code(), error.detail().replace(&folder, address))
+        (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _) => {
+            error.reworded(error.detail().replace(&folder, address))
         }
         // A failure of the local disk concerns the folder.
         _ => error,

@@ -315,19 +315,16 @@ impl Bucket {
             true => String::new(),
             false => format!("{}/", self.prefix),
         };
-        self.lister.list(&prefix, ending).await.map_err(|error| {
-            Error::new(error.code(), format!("{self}: listing versions failed: {}", error.detail()))
-        })
+        self.lister
+            .list(&prefix, ending)
+            .await
+            .map_err(|error| error.within(format!("{self}: listing versions failed")))
     }
 
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         let key = self.key(name)?;
-        let failed = |error: Error| {
-            Error::new(
-                error.code(),
-                format!("{self}: deleting the versions of {name} failed: {}", error.detail()),
-            )
-        };
+        let failed =
+            |error: Error| error.within(format!("{self}: deleting the versions of {name} failed"));
         let listed = self.lister.list(key.as_ref(), "").await.map_err(failed)?;
         // Longer names begin with this one too.
         let versions = listed.and_then(|mut all| all.remove("")).unwrap_or_default().versions;

@@ -105,6 +105,13 @@ pub fn code_of(error: &(dyn StdError + 'static)) -> Code {
     }
 }
 
+/// Whether the bucket has accepted the credentials, but does not allow them this request.
+pub fn lacks_permission(error: &(dyn StdError + 'static)) -> bool {
+    innermost(error)
+        .downcast_ref::<Denial>()
+        .is_some_and(|denial| denial.0.contains("AccessDenied"))
+}
+
 /// A failure after which object_store repeats the request. Each request of this crate can be repeated.
 fn failure(why: String) -> HttpError {
     HttpError::new(HttpErrorKind::Request, Failure(why))

@@ -1,9 +1,8 @@
 //! Compares a checkpoint with the folder of a killed process. Its newest leaves are only in the write-ahead log, so it cannot
 //! make consistency proofs until it is opened for writing. A missing proof then shows nothing, so `verify` hashes them.
 
-use blockdb::database::verify::CHECKPOINT_GIVEN;
 use blockdb::proof::VerifierKeys;
-use blockdb::{Code, Db, Error, Result, VerifyOptions};
+use blockdb::{Code, Db, Error, NotCompared, Reason, Result, VerifyOptions};
 
 /// Whether `db` is a folder without a writer whose collection `name` contains the checkpoint `note`.
 ///
@@ -25,14 +24,14 @@ pub fn contains(db: &Db, name: &str, note: &str, keys: &VerifierKeys) -> Result<
         Err(error) if error.code() == Code::InvalidArgument => return Ok(false),
         report => report?,
     };
-    if !report.is_clean() {
+    if !report.faults.is_empty() {
         return Ok(false);
     }
-    match report.not_checked.iter().find(|what| what.contains(CHECKPOINT_GIVEN)) {
+    match report.not_compared {
         None => Ok(true),
-        Some(what) => Err(Error::new(
-            Code::Unverified,
-            format!("{what}; the process was killed, so start it again, and verify then"),
+        Some(NotCompared { what, .. }) => Err(Error::because(
+            Reason::NotCompared,
+            format!("{name}: {what}; the process was killed, so start it again, and verify then"),
         )),
     }
 }

@@ -138,9 +138,9 @@ impl Lister {
         let authorizer = AwsAuthorizer::new(&self.credentials, "s3", &self.region);
         authorizer.try_authorize(&mut request, None).map_err(|error| failed(&error))?;
         let response = self.client.execute(request).await;
-        let response = response.map_err(|error| {
-            let error = Error::new(service::code_of(&error), service::cause(&error));
-            match error.detail().contains("AccessDenied") {
+        let response = response.map_err(|failure| {
+            let error = Error::new(service::code_of(&failure), service::cause(&failure));
+            match service::lacks_permission(&failure) {
                 true => error.note(advice),
                 false => error,
             }

@@ -49,10 +49,3 @@ impl From<Failure> for Error {
         }
     }
 }
-
-/// The message of an error without its code. It includes the path if the error concerns a file.
-pub fn detail(error: &Error) -> String {
-    let whole = error.to_string();
-    let code = format!("{}: ", error.code().as_str());
-    whole.strip_prefix(&code).unwrap_or(&whole).to_owned()
-}

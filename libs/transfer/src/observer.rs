@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use blockdb::host::Host;
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Error, Reason, Result};
 use serde::Serialize;
 
 /// Maximum number of notes, and of rejected lines, that are added to the message of an error.
@@ -71,6 +71,8 @@ pub struct RejectedLine {
     pub line: Option<u64>,
     /// The error code.
     pub code: Code,
+    /// The reason of the error, if it has one.
+    pub reason: Option<Reason>,
     /// The error message.
     pub detail: String,
 }

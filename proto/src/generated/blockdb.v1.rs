@@ -357,6 +357,9 @@ pub struct BulkError {
     pub code: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub detail: ::prost::alloc::string::String,
+    /// The reason, such as `unique_value`. Empty if there is none. Servers of earlier builds do not set it.
+    #[prost(string, optional, tag = "4")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRequest {

@@ -8,7 +8,7 @@ use blockdb::api::incoming::{Incoming, Pauses};
 use blockdb::api::remote::status::error_of;
 use blockdb::api::remote::wire;
 use blockdb::host::real::RealClock;
-use blockdb::{BulkResult, Error, InsertMany, OnError, Result};
+use blockdb::{BulkResult, BulkStop, Error, InsertMany, OnError, Result};
 use blockdb_proto::v1;
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
@@ -54,7 +54,7 @@ pub async fn insert_many(
         let options = InsertMany { batch, on_error };
         let result = collection.insert_incoming(&mut items, options, &mut committed)?;
         if let Some(failure) = items.failure {
-            return Err(failure.note(format!("{} items were inserted before", result.inserted)));
+            return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
         }
         pieces.put(told(0, &result, true))
     })

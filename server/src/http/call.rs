@@ -28,7 +28,7 @@ use super::route::{Answer, Route};
 use super::shared::{Room, Shared};
 use crate::app::App;
 use crate::requests::front::limits;
-use crate::requests::problem::Problem;
+use crate::requests::problem::{Problem, body_incomplete};
 
 /// The default page size.
 const PAGE_RECORDS: u64 = 100;
@@ -188,10 +188,7 @@ impl Call {
     /// A query parameter that is a filter.
     pub fn filter(&self, name: &str) -> Result<Option<Object>> {
         let read = |text: String| Document::from_json(&text)?.try_to_object();
-        self.query(name).map(read).transpose().map_err(|error| {
-            let errors = error.errors().to_vec();
-            Error::new(error.code(), format!("{name}: {}", error.detail())).with_errors(errors)
-        })
+        self.query(name).map(read).transpose().map_err(|error| error.within(name))
     }
 
     /// The page size that the client asks for, or the default.
@@ -358,7 +355,7 @@ fn broken_off(error: &axum::Error) -> Problem {
             let error = Error::new(Code::Timeout, detail);
             Problem::new(StatusCode::REQUEST_TIMEOUT, error)
         }
-        false => Error::invalid(format!("the body ended early: {error}")).into(),
+        false => body_incomplete(error).into(),
     }
 }
 

@@ -273,7 +273,7 @@ fn records() -> Value {
         "BulkResult": object(json!({
             "inserted": count(),
             "rejected": count(),
-            "errors": list(object(json!({ "index": count(), "code": text(), "detail": text() }))),
+            "errors": list(object(json!({ "index": count(), "code": text(), "reason": optional_text(), "detail": text() }))),
             "first_seq": optional_count(),
             "last_seq": optional_count(),
             "causes": list(object(json!({ "cause": text(), "count": count() }))),
@@ -292,6 +292,10 @@ fn records() -> Value {
             "status": { "type": "integer" },
             "detail": text(),
             "code": { "enum": codes },
+            "reason?": {
+                "type": "string",
+                "description": "The cause, where a code has several, such as `unique_value`. Later releases can add reasons.",
+            },
             "retryable": flag(),
             "errors?": list(named("Violation")),
         })),

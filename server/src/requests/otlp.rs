@@ -10,7 +10,7 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use blockdb::access::Tenant;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
-use blockdb::{Code, Error};
+use blockdb::{Code, Error, Reason};
 use blockdb_otlp::{Encoding, Signal};
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -31,8 +31,9 @@ pub const PATHS: [(&str, Option<Signal>); 6] = [
     ("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", None),
 ];
 
-/// The beginning of the error of a body that did not arrive completely, for example because a node is stopping.
-const BROKEN_OFF: &str = "the body ended early";
+/// The advice for a request without a valid token.
+const TOKEN_ADVICE: &str =
+    "exporters read the token from OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20TOKEN";
 /// The time after which an exporter should try again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A longer problem document is not converted.
@@ -113,13 +114,12 @@ fn for_exporter(error: Error) -> Error {
         // After a failure of the disk the process ends, and its next start recovers.
         code if code.retryable()
             || code == Code::StorageFailed
-            || error.detail().starts_with(BROKEN_OFF) =>
+            || error.reason() == Some(Reason::BodyIncomplete) =>
         {
-            Error::new(Code::Unavailable, error.detail())
+            error.with_code(Code::Unavailable)
         }
-        Code::Unauthenticated if !error.detail().contains("OTEL_") => error.note(
-            "exporters read the token from OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20TOKEN",
-        ),
+        // The response of another node has the advice already.
+        Code::Unauthenticated if !error.shows(TOKEN_ADVICE) => error.note(TOKEN_ADVICE),
         _ => error,
     }
 }
@@ -147,7 +147,9 @@ async fn finish_http(encoding: Encoding, response: Response<Body>) -> Response<B
     let (mut parts, body) = response.into_parts();
     let problem = to_bytes(body, PROBLEM_BYTES_MAX).await.ok().and_then(|bytes| {
         let problem: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
-        Some(Error::new(Code::parse(problem["code"].as_str()?)?, problem["detail"].as_str()?))
+        let error =
+            Error::new(Code::parse(problem["code"].as_str()?)?, problem["detail"].as_str()?);
+        Some(error.with_reason(problem["reason"].as_str().and_then(Reason::parse)))
     });
     // The response to HEAD has no body.
     let error = for_exporter(problem.unwrap_or_else(|| Error::invalid(parts.status.to_string())));
@@ -197,6 +199,10 @@ mod tests {
                 let forwarded = export.finish(of_leader).await;
                 assert_eq!(is_repeated(protocol, &forwarded), is_passing, "{protocol:?} {code}");
             }
+            let cut = crate::requests::problem::body_incomplete("reset");
+            let imitation = Error::invalid(cut.detail());
+            assert!(is_repeated(protocol, &export.finish(refuse(protocol, &cut)).await));
+            assert!(!is_repeated(protocol, &export.finish(refuse(protocol, &imitation)).await));
         }
     }
 }

@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use blockdb::api::request::is_name_taken;
-use blockdb::{Code, Error};
+use blockdb::{Code, Error, Reason};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ impl From<Error> for Problem {
                 Problem { status: StatusCode::UNPROCESSABLE_ENTITY, error }
             }
             Ok(status) => Problem { status, error },
-            Err(_) => Error::new(Code::Unavailable, error.detail()).into(),
+            Err(_) => error.with_code(Code::Unavailable).into(),
         }
     }
 }
@@ -65,11 +65,19 @@ impl Problem {
             "code": code,
             "retryable": code.retryable(),
         });
+        if let Some(reason) = self.error.reason() {
+            document["reason"] = json!(reason);
+        }
         if !self.error.errors().is_empty() {
             document["errors"] = json!(self.error.errors());
         }
         document
     }
+}
+
+/// The error for a request whose body did not arrive completely.
+pub fn body_incomplete(cause: impl std::fmt::Display) -> Error {
+    Error::because(Reason::BodyIncomplete, format!("the body ended early: {cause}"))
 }
 
 /// The event that reports to the client why its feed ends.
@@ -95,9 +103,7 @@ impl IntoResponse for Problem {
         let body = self.to_json().to_string();
         let mut response = (self.status, [(CONTENT_TYPE, media)], body).into_response();
         if self.error.code() == Code::NotLeader {
-            response
-                .extensions_mut()
-                .insert(Refusal(Arc::new(Error::new(Code::NotLeader, self.error.detail()))));
+            response.extensions_mut().insert(Refusal(Arc::new(self.error.again())));
         }
         if self.error.retryable() {
             // After a conflict with another transaction, the client can try again at once.

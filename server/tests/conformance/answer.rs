@@ -128,7 +128,8 @@ pub fn refused(error: &Error, fields: &[String]) -> Vec<String> {
     if fields == ["code"] {
         return vec![format!("! {}", error.code().as_str())];
     }
-    let mut lines = vec![format!("! {} {}", error.code().as_str(), error.detail())];
+    let reason = error.reason().map(|reason| format!("/{reason}")).unwrap_or_default();
+    let mut lines = vec![format!("! {}{reason} {}", error.code(), error.detail())];
     for violation in error.errors() {
         let mut shown = Object::new();
         shown.insert("path", violation.path.clone());

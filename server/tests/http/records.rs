@@ -24,6 +24,17 @@ fn an_inserted_record_is_found_at_its_location_header() {
 }
 
 #[test]
+fn a_problem_has_a_reason_only_if_its_error_has_one() {
+    let (server, events) = Served::with_events();
+    events.insert(("a", doc! { "n": 1 })).unwrap();
+    let reason =
+        |body: &str, status| server.post(RECORDS, body).json(status).get("reason").cloned();
+    assert_eq!(reason(r#"{"key":"a","document":{"n":1}}"#, 409), Some(json!("identical_document")));
+    assert_eq!(reason(r#"{"key":"a","document":{"n":2}}"#, 409), Some(json!("key_exists")));
+    assert_eq!(reason(r#"{"key":"","document":{}}"#, 400), None);
+}
+
+#[test]
 fn a_key_is_made_if_none_is_given() {
     let (server, events) = Served::with_events();
     let record = server.post("/v1/collections/events/records", r#"{"document": {}}"#).json(201);

@@ -22,7 +22,7 @@ use pgwire::messages::{PgWireBackendMessage as Backend, PgWireFrontendMessage as
 use crate::failure::{Failure, Outcome, state};
 use crate::limits::{PORTALS_MAX, STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 use crate::port::cursor::{self, Cursor, description};
-use crate::port::wire::{CHANGED_RESULT, Socket, report};
+use crate::port::wire::{Socket, report};
 use crate::port::{CopyOut, Key, Port, parameters};
 use crate::query::{Answer, Command, Parameter, Session, Status, Watch};
 
@@ -336,7 +336,7 @@ impl<'a> Connection<'a> {
             let opened = Cursor::new(rows, &bind.result_column_format_codes)?;
             let shape = |it: &FieldInfo| (it.name().to_owned(), it.datatype().oid());
             if !opened.columns.iter().map(shape).eq(described.iter().map(shape)) {
-                return Err(Failure::new(state::NOT_SUPPORTED, CHANGED_RESULT));
+                return Err(Failure::of_changed_result());
             }
             cursor = Some(opened);
         }

@@ -89,12 +89,6 @@ pub async fn report(socket: &mut Socket, failure: &Failure, is_fatal: bool) -> O
     let message = failure.message.replace('\0', "\\0");
     let mut info = ErrorInfo::new(severity.to_owned(), failure.state.to_owned(), message);
     info.severity_nonlocalized = Some(severity.to_owned());
-    if failure.message == CHANGED_RESULT {
-        // By this name, JDBC recognises that it must prepare the statement again.
-        info.routine = Some("RevalidateCachedQuery".to_owned());
-    }
+    info.routine = failure.routine.map(str::to_owned);
     socket.send(PgWireBackendMessage::ErrorResponse(info.into())).await
 }
-
-/// PostgreSQL's message for a prepared statement whose columns have changed. Some drivers compare the text.
-pub const CHANGED_RESULT: &str = "cached plan must not change result type";

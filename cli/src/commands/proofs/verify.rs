@@ -4,7 +4,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use blockdb::{Code, ErasedBy, Error, Fault, Interrupted, Result, VerifyOptions, VerifyReport};
+use blockdb::{
+    Code, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
+    VerifyReport,
+};
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
@@ -108,15 +111,16 @@ impl Verify {
             (None, Some(at), _) => Err(Error::new(Code::Unavailable, again(cli, at)).into()),
             (None, None, compared) => {
                 compared?;
-                if let Some(what) = uncompared(&report) {
-                    let advice = match what.contains("was not audited") {
+                if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
+                    let advice = match is_unaudited {
                         true => "Nothing proves that this answer is complete, so request a new one",
                         false => {
                             "Verify again, through the server if one runs. If this stays, the database may be an older copy"
                         }
                     };
-                    let detail = format!("the comparison was not made: {what}. {advice}");
-                    return Err(Error::new(Code::Unverified, detail).into());
+                    let detail =
+                        format!("the comparison was not made: {collection}: {what}. {advice}");
+                    return Err(Error::because(Reason::NotCompared, detail).into());
                 }
                 Ok(keys.map_or(Ok(()), |keys| {
                     witnessed::require_all(&db, keys, &report, cli.url().is_some())
@@ -195,8 +199,8 @@ fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> s
     output.line(&format!(
         "{}: {} records and {} of documents in {} collections re-hashed in {:.2} s, {} records/s, {}",
         match report.is_clean() && !is_contradicted {
-            true if uncompared(report).is_some() => "NOT COMPARED",
             true => "clean",
+            false if report.faults.is_empty() && !is_contradicted => "NOT COMPARED",
             false => "NOT CLEAN",
         },
         HumanCount(records),
@@ -231,13 +235,8 @@ pub fn describe(fault: &Fault) -> String {
     printable(&format!("{place}: {}", fault.what))
 }
 
-/// Why the checkpoint of `--against` or `--expect` was not compared with the log, although it is one of this log.
-fn uncompared(report: &VerifyReport) -> Option<&String> {
-    report.not_checked.iter().find(|what| what.contains(" given of "))
-}
-
 fn has_only_wrong_signatures(report: &VerifyReport) -> bool {
-    report.faults.iter().all(|fault| fault.what.contains("invalid signature"))
+    report.faults.iter().all(|fault| fault.reason == Some(Reason::InvalidSignature))
 }
 
 fn violation(report: &VerifyReport, first: &Fault) -> Error {
@@ -245,5 +244,5 @@ fn violation(report: &VerifyReport, first: &Fault) -> Error {
         1 => format!("verify found a fault: {}", describe(first)),
         count => format!("verify found {count} faults, the first: {}", describe(first)),
     };
-    Error::new(Code::IntegrityViolation, detail)
+    Error::new(Code::IntegrityViolation, detail).with_reason(first.reason)
 }

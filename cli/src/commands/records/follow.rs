@@ -6,7 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use blockdb::host::threads::not_started;
-use blockdb::{Code, Db, Error, Result};
+use blockdb::{Code, Db, Error, Reason, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Comparison, Difference, DifferenceKind, Phase, Progress, Settings, Status};
 use clap::Args;
@@ -229,16 +229,15 @@ fn sentence(Difference { collection, key, kind, columns, .. }: &Difference) -> S
 
 /// Prints each problem of an error on a line of its own.
 fn listed(error: Error, format: Format) -> Error {
-    let Some((count, list)) =
-        error.detail().split_once(":\n- ").filter(|_| format == Format::Table)
-    else {
+    if error.reason() != Some(Reason::SourceProblems) || format != Format::Table {
         return error;
-    };
-    for problem in list.split("\n- ") {
-        // If stderr is closed, the exit status still reports the failure.
-        let _ = writeln!(std::io::stderr(), "problem: {}", printable(problem));
     }
-    Error::new(error.code(), format!("{count} are listed above"))
+    for problem in error.errors() {
+        // If stderr is closed, the exit status still reports the failure.
+        let _ = writeln!(std::io::stderr(), "problem: {}", printable(&problem.found));
+    }
+    let detail = format!("{} problems are listed above", error.errors().len());
+    error.remarks().iter().fold(Error::because(Reason::SourceProblems, detail), Error::note)
 }
 
 /// Runs `work`, and shows its notes and its status on stderr. With `logs`, the status is also printed without a terminal.

@@ -79,6 +79,7 @@ fn errors_quote_records_only_for_callers_who_may_read_them() {
     transaction.rollback();
     assert_eq!((refused.code(), staged.code()), (Code::DuplicateKey, Code::DuplicateKey));
     assert_eq!(many.errors[0].code, Code::DuplicateKey);
+    assert_eq!([refused.reason(), staged.reason(), many.errors[0].reason], [None; 3]);
     let guess = [("key-1", doc! { "mail": "a" })];
     let cause = |of: &crate::Collection| {
         of.insert_many_with(guess.clone(), options, &mut |_, _| {}).unwrap().causes[0].cause.clone()

@@ -9,11 +9,10 @@ use crate::api::operation::answers::{AnswerPiece, MakeProvable, ProveFind};
 use crate::api::record::Record;
 use crate::api::witnessed::WitnessWait;
 use crate::document::Document;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
 use crate::proof::answer::{AnswerOptions, Checker, Pieces};
 use crate::proof::{Checkpoint, Note};
-use crate::shard::maps::is_building;
 
 impl Collection {
     /// Makes an index provable, and with it the collection. `sum` is the field that totals add up. From now on, a record is refused if
@@ -117,7 +116,7 @@ impl Collection {
         loop {
             // Only the first request of a call could wait without a thread.
             match suspension::blocking(|| self.perform(request)) {
-                Err(error) if is_building(&error) => {}
+                Err(error) if error.reason() == Some(Reason::MapsBuilding) => {}
                 piece => {
                     let AnswerPiece { answer, next_cursor } = piece?;
                     request.cursor = next_cursor;

@@ -35,7 +35,7 @@ use crate::database::guests::connections::{self, Stream as Connection};
 use crate::database::guests::{Challenge, Guest, Participant, Stamp, terms};
 use crate::database::{Database, Options, folder_lock};
 use crate::disk::VfsLock;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::host::Random;
 
 /// How long a guest repeats a call while no process answers. Meanwhile, another one becomes the owner.
@@ -205,11 +205,18 @@ impl SharedFolder {
             // Finding out that another process has the lock takes some milliseconds, so this loop needs no pause. If this
             // process has the database open with other options, waiting does not help.
             let locked = match opened::open(&options, path) {
-                Err(error) if folder_lock::is_held(&error) => error,
+                Err(error)
+                    if matches!(
+                        error.reason(),
+                        Some(Reason::FolderShared | Reason::FolderNotShared)
+                    ) =>
+                {
+                    error
+                }
                 opened => return Ok(Entered::Owner(opened?)),
             };
             let waits_ms = self.options.wait_ms;
-            match folder_lock::is_shared(&locked) {
+            match locked.reason() == Some(Reason::FolderShared) {
                 true if has_waited(patience_ms) && is_server => {
                     return Err(locked.note(format!(
                         "waited for {patience_ms} ms; programs can share the folder with a server that has started before \

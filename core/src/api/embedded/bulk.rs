@@ -28,13 +28,14 @@ use crate::api::embedded::target::Target;
 use crate::api::engine::Committed;
 use crate::api::incoming::Incoming;
 use crate::api::results::{BulkCause, BulkError, BulkResult, InsertMany};
-use crate::error::{Code, Error, Result};
+use crate::error::{BulkStop, Code, Error, Reason, Result};
 use crate::host::Background;
 use crate::host::supervision::{self, LargeMemory};
 use crate::host::threads::not_started;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::shard::operations::Counted;
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 use crate::transaction::locks::Running;
 use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejected};
 
@@ -192,7 +193,7 @@ impl<'a> Bulk<'a> {
     /// Adds the result of a batch to the total. Returns an error if it ends the call.
     fn settle(&mut self, places: Places, outcome: Outcome) -> Result<()> {
         let BatchResult { first_seq, count, rejected } =
-            outcome.map_err(|error| error.note(self.before()))?;
+            outcome.map_err(|error| error.ending_bulk(self.before()))?;
         if count > 0 {
             self.result.inserted += count;
             self.result.first_seq.get_or_insert(first_seq);
@@ -201,7 +202,7 @@ impl<'a> Bulk<'a> {
         let at = |rejected: &Rejected| places.indexes[rejected.index as usize];
         let rejected = rejected.into_iter().map(|rejected| (at(&rejected), rejected.error));
         let mut refused: Vec<(u64, Error)> = rejected.chain(places.refused).collect();
-        refused.sort_by_key(|(index, _)| *index);
+        refused.cold_sort_by_key(|(index, _)| *index);
         for (index, error) in refused {
             self.refuse(index, error)?;
         }
@@ -242,7 +243,7 @@ impl<'a> Bulk<'a> {
                 // The caller may have lost its rights since the beginning, for example because its token was revoked.
                 if let Err(error) = supervision::check_rights() {
                     self.read_results(&mut under_way, 0, &outcomes, committed)?;
-                    return Err(error.note(self.before()));
+                    return Err(error.ending_bulk(self.before()));
                 }
                 let is_paused = places.end_in_pause;
                 if give.send(batch).is_err() {
@@ -295,23 +296,19 @@ impl<'a> Bulk<'a> {
 
     fn refuse(&mut self, index: u64, error: Error) -> Result<()> {
         if ends_the_call(self.options.on_error, &error) {
-            return Err(error.note(format!("it is item {index}, {}", self.before())));
+            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.before() }));
         }
-        let is_identical = transaction::is_identical(&error);
+        let is_identical = error.reason() == Some(Reason::IdenticalDocument);
         let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };
         self.result.add_rejected(cause, 1);
         if self.result.errors.len() < BULK_ERRORS_MAX {
-            self.result.errors.push(BulkError {
-                index,
-                code: error.code(),
-                detail: error.detail().to_owned(),
-            });
+            self.result.errors.push(BulkError::new(index, &error));
         }
         Ok(())
     }
 
-    fn before(&self) -> String {
-        format!("{} items were inserted before", self.result.inserted)
+    fn before(&self) -> BulkStop {
+        BulkStop { item: None, inserted: self.result.inserted }
     }
 }
 

@@ -21,13 +21,13 @@ use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkCause, BulkResult, InsertMany};
+use crate::api::results::{BulkCause, BulkError, BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object};
-use crate::error::{Code, Error, Result};
+use crate::error::{BulkStop, Code, Error, Result};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
@@ -261,13 +261,12 @@ impl Engine for Guarded {
         let mut result = result.map_err(|error| self.guard.without_data(name, error))?;
         hide_identical(&mut result);
         for error in &mut result.errors {
-            let whole = Error::new(error.code, std::mem::take(&mut error.detail));
-            error.detail = self.guard.without_data(name, whole).detail().to_owned();
+            *error = BulkError::new(error.index, &self.guard.without_data(name, error.to_error()));
         }
         match end {
             None => Ok(result),
             Some(error) => {
-                Err(error.note(format!("{} items were inserted before", result.inserted)))
+                Err(error.ending_bulk(BulkStop { item: None, inserted: result.inserted }))
             }
         }
     }

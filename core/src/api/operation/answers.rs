@@ -12,7 +12,7 @@ use crate::api::info::IndexInfo;
 use crate::database::Database;
 use crate::database::proofs::answers::AnswerRequest;
 use crate::document::Document;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
 use crate::proof::answer::{Form, Question};
 
 /// The operations of this file.
@@ -172,10 +172,9 @@ impl Operation for MakeProvable {
         let made = on.database.make_provable(collection, index, sum.as_deref(), on.actor);
         made.map(IndexInfo::of).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
-            [_, ..] if !on.may_see_documents(collection) => Error::new(
-                error.code(),
-                format!("a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"),
-            ),
+            [_, ..] if !on.may_see_documents(collection) => error.reduced_to(&format!(
+                "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
+            )),
             _ => error,
         })
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::text::Base64;
 use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
 use crate::access::Permission;
+use crate::api::released;
 use crate::database::stats::DatabaseStats;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::error::Result;
@@ -54,7 +55,11 @@ pub fn lines_of(keys: &VerifierKeys) -> String {
     keys.to_string().trim_end().to_owned()
 }
 
-impl Answer for VerifyReport {}
+impl Answer for VerifyReport {
+    fn complete(&mut self) {
+        released::complete_verification(self);
+    }
+}
 
 impl Operation for Verify {
     type Answer = VerifyReport;

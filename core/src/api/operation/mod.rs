@@ -98,6 +98,9 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
 pub trait Answer: Serialize + DeserializeOwned + JsonSchema + Send + 'static {
     /// Removes the keys and values of records that the caller may not read. `collection` is that of the operation.
     fn hide(&mut self, _guard: &Guard, _collection: Option<&str>) {}
+
+    /// Fills the fields that the answer of an earlier server lacks.
+    fn complete(&mut self) {}
 }
 
 impl Answer for () {}
@@ -224,11 +227,12 @@ impl<O: Operation> Execution for Typed<'_, O> {
     }
 
     fn answered(&self, json: &str) -> Result<()> {
-        let answer = serde_json::from_str(json).map_err(|error| {
+        let mut answer: O::Answer = serde_json::from_str(json).map_err(|error| {
             let detail =
                 format!("cannot read the answer; the server may have another version: {error}");
             Error::new(Code::Unsupported, detail)
         })?;
+        answer.complete();
         self.answer.replace(Some(answer));
         Ok(())
     }

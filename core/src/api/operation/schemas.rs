@@ -8,7 +8,7 @@ use crate::access::{Guard, Permission};
 use crate::api::info::IndexInfo;
 use crate::database::model::IndexOptions;
 use crate::document::Document;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
 
 /// Replaces keys and values that the caller may not see.
 const HIDDEN: &str = "the permission `read` is needed to see the records";
@@ -137,10 +137,9 @@ impl Operation for CreateIndex {
         let created = on.database.create_index(collection, name, &fields, &options, on.actor);
         created.map(IndexInfo::of).map_err(|error| match error.errors() {
             // The list of errors names existing records.
-            [_, ..] if !on.may_see_documents(collection) => Error::new(
-                error.code(),
-                format!("index {name:?} cannot contain all records of {collection:?}: {HIDDEN}"),
-            ),
+            [_, ..] if !on.may_see_documents(collection) => error.reduced_to(&format!(
+                "index {name:?} cannot contain all records of {collection:?}: {HIDDEN}"
+            )),
             _ => error,
         })
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Operation, on_database};
 use crate::access::{Guard, Pattern, Permission, permitted_patterns};
+use crate::api::released;
 use crate::database::Database;
 use crate::database::erasure::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
@@ -43,6 +44,10 @@ impl EraseSubject {
 }
 
 impl Answer for SubjectReport {
+    fn complete(&mut self) {
+        released::complete_damaged(&mut self.damaged_collections, &self.not_searched);
+    }
+
     fn hide(&mut self, guard: &Guard, _: Option<&str>) {
         for found in &mut self.collections {
             if !guard.may_see_documents(&found.collection) {
@@ -124,7 +129,11 @@ impl ExportSubject {
     }
 }
 
-impl Answer for SubjectExport {}
+impl Answer for SubjectExport {
+    fn complete(&mut self) {
+        released::complete_damaged(&mut self.damaged_collections, &self.not_searched);
+    }
+}
 
 impl Operation for ExportSubject {
     type Answer = SubjectExport;

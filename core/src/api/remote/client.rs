@@ -10,6 +10,7 @@ use crate::api::operation::{Control, perform};
 use crate::api::place::LogBound;
 use crate::api::remote::dialing::Dial;
 use crate::api::remote::greeting::{greet, greeting};
+use crate::api::remote::identity::split_database;
 use crate::api::remote::lanes::Lanes;
 use crate::api::remote::line::{Line, Repeat, ask};
 use crate::api::remote::reads::Reads;
@@ -50,7 +51,9 @@ impl Remote {
         let needs_leader = !matches!(reads, Some(Reads::Local | Reads::Session));
         let greeted =
             greet(&line, needs_leader, starts_within).and_then(|()| line.compare_databases());
-        greeted.map_err(|error| match error.detail().contains("://") {
+        let addresses =
+            split_database(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
+        greeted.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
             true => error,
             false => error.note(format!("address: {urls}")),
         })?;

@@ -1,5 +1,5 @@
 //! Conversion between errors and gRPC statuses. The status contains a `google.rpc.ErrorInfo` with the error
-//! code as its `reason`, and the violated rules. So a client returns the same error as the embedded engine.
+//! code as its `reason`. Its metadata have the rest, so a client returns the same error as the embedded engine.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -11,7 +11,8 @@ use tonic::Status;
 use tonic::codegen::StdError;
 use tonic_types::{ErrorDetails, StatusExt, pb};
 
-use crate::error::{Code, Error, Violation};
+use crate::api::released;
+use crate::error::{BulkStop, Code, Error, Reason, Violation};
 
 /// Limits for the parts of a status. gRPC clients accept 8 KiB of headers. The headers contain the message
 /// twice, and most of the status in base64.
@@ -24,21 +25,28 @@ const VIOLATIONS_BYTES_MAX: usize = 600;
 const DOMAIN: &str = "blockdb";
 /// The metadata key of the violated rules, which are JSON.
 const ERRORS: &str = "errors";
+/// The metadata key of the [`Reason`]. The value is empty without one, so only servers of earlier builds lack the key.
+const REASON: &str = "reason";
+/// The metadata keys of a [`BulkStop`].
+const ITEM: &str = "item";
+const INSERTED: &str = "inserted";
 
 /// Converts an error to a status.
 pub fn status_of(error: &Error) -> Status {
-    let whole = error.to_string();
-    let word = format!("{}: ", error.code());
-    let detail = whole.strip_prefix(&word).unwrap_or(&whole);
     // Codes without an HTTP status concern the server's own database handle. They occur while the server
     // stops.
     let code = match error.code() {
         code if code.http_status() == 0 => Code::Unavailable,
         code => code,
     };
-    let mut metadata = HashMap::new();
+    let reason = error.reason().filter(|reason| reason.code() == code).map_or("", Reason::as_str);
+    let mut metadata = HashMap::from([(REASON.to_owned(), reason.to_owned())]);
+    if let Some(BulkStop { item, inserted }) = error.bulk_stop() {
+        metadata.insert(INSERTED.to_owned(), inserted.to_string());
+        metadata.extend(item.map(|item| (ITEM.to_owned(), item.to_string())));
+    }
     let mut details = ErrorDetails::new();
-    let mut detail = shortened(detail);
+    let mut detail = shortened(&error.detail_with_place());
     let all = error.errors();
     if !all.is_empty() {
         let length =
@@ -98,7 +106,15 @@ pub fn error_of(status: &Status) -> Error {
     };
     let errors = info.metadata.get(ERRORS).map(|text| serde_json::from_str::<Vec<Violation>>(text));
     let errors = errors.and_then(Result::ok).unwrap_or_default();
-    Error::new(code, status.message()).with_errors(errors)
+    let (detail, number) = (status.message(), |key: &str| info.metadata.get(key)?.parse().ok());
+    let (reason, stop) = match info.metadata.get(REASON) {
+        Some(word) => {
+            let stop = number(INSERTED).map(|inserted| BulkStop { item: number(ITEM), inserted });
+            (Reason::parse(word), stop)
+        }
+        None => (released::reason(code, detail), released::bulk_stop(detail)),
+    };
+    Error::new(code, detail).with_reason(reason).with_bulk_stop(stop).with_errors(errors)
 }
 
 /// Encodes an error as a `google.rpc.Status`, for answers with several results.
@@ -334,6 +350,37 @@ mod tests {
         let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
         let malformed = error_of(&Status::internal(malformed));
         assert_eq!((malformed.code(), malformed.retryable()), (Code::Internal, false));
+    }
+
+    #[test]
+    fn a_reason_survives_rewording_and_the_wire_but_not_a_reduction() {
+        let stop = BulkStop { item: Some(3), inserted: 2 };
+        for reason in Reason::ALL.iter().copied().filter(|it| it.code().http_status() > 0) {
+            let sent = Error::because(reason, "why").ending_bulk(stop).within("line 1").again();
+            let sent = sent.with_code(reason.code());
+            for got in [error_of(&status_of(&sent)), decode_error(encode_error(&sent))] {
+                assert_eq!((got.reason(), got.bulk_stop()), (Some(reason), Some(stop)));
+                assert_eq!(got.without_bulk_stop().detail(), "line 1: why");
+            }
+            let reduced = sent.reduced_to("no");
+            assert_eq!((reduced.reason(), reduced.bulk_stop()), (None, Some(stop)));
+            assert_eq!(sent.with_code(Code::Internal).reason(), None);
+        }
+    }
+
+    #[test]
+    fn only_the_text_of_a_server_without_reasons_is_read() {
+        let text = "the archive a is not available: no answer";
+        let received = |word: Option<&str>| {
+            let metadata = word.map(|word| (REASON.to_owned(), word.to_owned()));
+            let metadata: HashMap<_, _> = metadata.into_iter().collect();
+            let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
+            error_of(&Status::with_error_details(tonic::Code::Unavailable, text, details))
+        };
+        assert_eq!(received(None).reason(), Some(Reason::ArchiveUnavailable));
+        let newer = received(Some("of_a_later_release"));
+        assert_eq!((newer.code(), newer.reason()), (Code::Unavailable, None));
+        assert_eq!(error_of(&status_of(&Error::new(Code::Unavailable, text))).reason(), None);
     }
 
     #[test]

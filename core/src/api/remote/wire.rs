@@ -9,11 +9,12 @@ use crate::api::info::BlockInfo;
 use crate::api::place::{Event, LogBound, Place};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
+use crate::api::released;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
 use crate::proof::Hash;
 use crate::shard::read::KeyRange;
@@ -248,6 +249,7 @@ pub fn bulk(result: &BulkResult, is_done: bool) -> v1::BulkResult {
         index: error.index,
         code: error.code.as_str().to_owned(),
         detail: error.detail.clone(),
+        reason: Some(error.reason.map_or("", Reason::as_str).to_owned()),
     });
     let causes = result.causes.iter().cloned();
     v1::BulkResult {
@@ -262,10 +264,13 @@ pub fn bulk(result: &BulkResult, is_done: bool) -> v1::BulkResult {
 
 /// Reads the result of a bulk insert.
 pub fn read_bulk(result: v1::BulkResult) -> BulkResult {
-    let errors = result.errors.into_iter().map(|error| BulkError {
-        index: error.index,
-        code: Code::parse(&error.code).unwrap_or(Code::Internal),
-        detail: error.detail,
+    let errors = result.errors.into_iter().map(|error| {
+        let code = Code::parse(&error.code).unwrap_or(Code::Internal);
+        let reason = match &error.reason {
+            Some(word) => Reason::parse(word),
+            None => released::reason(code, &error.detail),
+        };
+        BulkError { index: error.index, code, reason, detail: error.detail }
     });
     let causes = result.causes.into_iter();
     BulkResult {

@@ -10,7 +10,8 @@ use serde::{Serialize, Serializer};
 
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
-use crate::error::{Code, Error, Result};
+use crate::api::released::names_acceptance;
+use crate::error::{Code, Error, Reason, Result};
 use crate::proof::witness::{cosignature_in, size_in};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
@@ -83,7 +84,7 @@ impl Cosigned {
     pub fn check(&self, witnesses_min: usize) -> Result<()> {
         let is_violation = |(_, error): &&(String, Error)| error.code() == Code::IntegrityViolation;
         if let Some((_, error)) = self.failures.iter().find(is_violation) {
-            return Err(Error::new(error.code(), error.detail()));
+            return Err(error.again());
         }
         let found = self.witnesses.len();
         if found >= witnesses_min {
@@ -258,13 +259,13 @@ impl Exchange {
         let other_history = || {
             let why = "has cosigned another history of this log";
             // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = match answer.contains("`accept ") {
+            let advice = match names_acceptance(&answer) {
                 true => {
                     "only the witness's owner can add this line, to its file of logs".to_owned()
                 }
                 false => self.advice(),
             };
-            refused(Code::IntegrityViolation, why).note(advice)
+            refused(Code::IntegrityViolation, why).with_reason(Reason::OtherHistory).note(advice)
         };
         match reply.status {
             200 => cosignature_in(&reply.body, &self.text, &self.witness).map(Some),
@@ -308,8 +309,8 @@ impl Exchange {
                 Code::Conflict,
                 format!("the witness {name} has cosigned a newer checkpoint of {origin} already"),
             ),
-            false => Error::new(
-                Code::IntegrityViolation,
+            false => Error::because(
+                Reason::OtherHistory,
                 format!(
                     "the witness {name} has cosigned {size} leaves of {origin}, but the log has only \
                      {newest}: it was rolled back"

@@ -28,7 +28,6 @@ use crate::transaction::{self, Caller, Chosen};
 pub use export::{SubjectExport, SubjectRecord};
 pub use identifier::Subject;
 pub(in crate::database) use identifier::plain;
-use report::damaged_collections;
 pub use report::{ErasedFrom, ErasureEntry, SubjectOutcome, SubjectReport};
 use search::Found;
 pub use search::SubjectQuery;
@@ -63,9 +62,9 @@ impl Database {
         if !searched.is_empty()
             && let Some(nodes) = self.unconfirmed_nodes(&searched)?
         {
-            let damaged: Vec<&str> = damaged_collections(&report.not_searched).collect();
+            let damaged = &report.damaged_collections;
             for each in &mut report.collections {
-                each.is_removed = nodes.is_empty() && !damaged.contains(&each.collection.as_str());
+                each.is_removed = nodes.is_empty() && !damaged.contains(&each.collection);
             }
             report.unconfirmed_nodes = nodes;
         }
@@ -133,7 +132,7 @@ impl Database {
                 }
             }
             report.found += found.positions.count();
-            report.not_searched.extend(found.damage_note(view));
+            found.note_damage(view, &mut report.damaged_collections, &mut report.not_searched);
             report.collections.push(entry);
         }
         report.made_at = Timestamp::from_micros(self.shard.env.times.now_us()).to_string();

@@ -162,8 +162,7 @@ impl Database {
             }
             Err(_) if keys.unreadable && !keys.are_pinned => Ok(None),
             Err(error) => {
-                let what = format!("invalid signature: {}", error.detail());
-                faults.push(Fault::of_file(view, file, None, what));
+                faults.push(Fault::of_signature(view, file, &error));
                 Ok(None)
             }
         }

@@ -29,10 +29,6 @@ pub(in crate::database) struct Claims {
 const AGAINST: &str = "against";
 const EXPECT: &str = "expect";
 
-/// The words for [`VerifyOptions::against`] in faults and in [`VerifyReport::not_checked`].
-#[doc(hidden)]
-pub const CHECKPOINT_GIVEN: &str = "the checkpoint given";
-
 impl Claims {
     /// Parses both. Returns `invalid_argument` if one is malformed or if they belong to different
     /// logs.
@@ -83,7 +79,7 @@ impl Claims {
         let mut held = Held { checkpoints: Vec::new(), receipt: None, answer: None };
         if let Some((note, checkpoint)) = self.checkpoint {
             match keys.verify(&note) {
-                Ok(_) => held.checkpoints.push((CHECKPOINT_GIVEN, checkpoint)),
+                Ok(_) => held.checkpoints.push(("the checkpoint given", checkpoint)),
                 Err(error) => faults.push(refused(AGAINST, &error)),
             }
         }
@@ -137,6 +133,7 @@ impl Held {
         for (what, checkpoint) in &self.checkpoints {
             let mut promise =
                 Promise::new(what, view.core.dir.clone(), checkpoint.size, checkpoint.root);
+            promise.is_given = true;
             if let Some(origin) =
                 keys.origin(view).filter(|own| is_other_log(own, &checkpoint.origin))
             {
@@ -252,8 +249,8 @@ impl Database {
         // No file is damaged, so the fault names the caller's argument.
         let argument =
             if held.receipt.is_some() || held.answer.is_some() { EXPECT } else { AGAINST };
-        (!is_accepted)
-            .then(|| Fault::new(argument, second_history(checkpoint, &origin).detail().to_owned()))
+        let error = (!is_accepted).then(|| second_history(checkpoint, &origin))?;
+        Some(Fault { reason: error.reason(), ..Fault::new(argument, error.detail()) })
     }
 
     /// The fault for a valid checkpoint or receipt whose log is missing in this database. Returns

@@ -214,5 +214,6 @@ fn of_ledger(collection: &str, fault: ledger::Fault) -> Fault {
         block: fault.block,
         seq: fault.seq,
         what: fault.what,
+        reason: None,
     }
 }

@@ -63,7 +63,7 @@ impl MapCheck {
                 add_error(name, core.maps.folder.dir(), error, faults)?;
             }
             if self.seqs.is_empty() && expected.is_none() {
-                return Ok(());
+                return Ok(None);
             }
             if !is_sound {
                 return Err(Error::new(
@@ -82,15 +82,23 @@ impl MapCheck {
         match check() {
             // The ledger was read before, so this concerns the temporary folder, the archive, or a purge.
             Err(error) if error.code() != Code::Internal => {
-                let answer = expected.map(|it| format!("{}, and ", given(it))).unwrap_or_default();
-                notes.push(format!("{answer}its statements: {}", error.detail()))
+                let what = format!("its statements: {}", error.detail());
+                match expected {
+                    Some(it) => {
+                        report.note_not_compared(name, format!("{}, and {what}", given(it)), false)
+                    }
+                    None => notes.push(what),
+                }
             }
-            checked => checked?,
+            checked => {
+                checked?.into_iter().for_each(|what| report.note_not_compared(name, what, true))
+            }
         }
         report.not_checked.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
         Ok(())
     }
 
+    /// Returns a sentence if the statement of the answer `expected` was not audited.
     fn audit(
         &self,
         (view, host): (&View, &Host),
@@ -98,7 +106,7 @@ impl MapCheck {
         proceed: &dyn Fn() -> Result<()>,
         wrong: &mut dyn FnMut(u64, String),
         notes: &mut Vec<String>,
-    ) -> Result<()> {
+    ) -> Result<Option<String>> {
         let (older, newest) = self.seqs.split_at(self.seqs.len().saturating_sub(STATEMENTS_MAX));
         let asked_seq = expected.map(|it| it.claim.statement.seq);
         let is_wanted = |seq: u64| newest.contains(&seq) || asked_seq == Some(seq);
@@ -108,7 +116,7 @@ impl MapCheck {
             audit.is_erased = &is_erased;
             audit.run(&is_wanted)
         })?;
-        let mut unchecked = Vec::new();
+        let (mut unchecked, mut unaudited) = (Vec::new(), None);
         for finding in findings {
             match finding {
                 Finding::Right(_) => {}
@@ -117,7 +125,9 @@ impl MapCheck {
                     format!("the statement is false, so its answers can be incomplete: {why}"),
                 ),
                 Finding::Unchecked(seq, why) => match expected.filter(|_| asked_seq == Some(seq)) {
-                    Some(it) => notes.push(format!("{} was not audited, because {why}", given(it))),
+                    Some(it) => {
+                        unaudited = Some(format!("{} was not audited, because {why}", given(it)))
+                    }
                     None => unchecked.push((seq, why)),
                 },
             }
@@ -129,11 +139,11 @@ impl MapCheck {
         if !older.is_empty() {
             notes.push(format!("the maps of {} statements before the newest {STATEMENTS_MAX}; `monitor --copy` audits all", older.len()));
         }
-        Ok(())
+        Ok(unaudited)
     }
 }
 
-/// Names the caller's answer in a sentence that fails the command.
+/// Names the caller's answer in a sentence about a comparison that was not made.
 fn given(expected: &Expected) -> String {
     format!("the answer given of {} leaves", expected.claim.covered)
 }

@@ -26,7 +26,7 @@ mod report;
 pub(super) mod signatures;
 pub(super) mod tables;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -38,10 +38,9 @@ use crate::error::{Error, Result};
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 
-#[doc(hidden)]
-pub use claims::CHECKPOINT_GIVEN;
-pub use report::{ErasedBy, Fault, Interrupted, VerifiedCollection, VerifyReport};
+pub use report::{ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyReport};
 pub(super) use report::{add_error, is_damage, of_error};
 
 /// Options of a verification.
@@ -75,6 +74,9 @@ impl VerifyOptions {
     }
 }
 
+/// The collection that each sentence of `not_checked` is about, if it is about one.
+type Topics = BTreeMap<String, String>;
+
 /// The inputs of one run.
 struct Run<'a> {
     options: &'a VerifyOptions,
@@ -90,8 +92,9 @@ impl Database {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let mut report = self.find_faults(options, None, progress)?;
-        self.recheck(options, &mut report)?;
+        let mut topics = Topics::new();
+        let mut report = self.read_once(options, None, &mut topics, progress)?;
+        self.recheck(options, &mut report, &mut topics)?;
         // A log that contradicts a checkpoint or receipt of the caller has no damaged file. The caller may have chosen the keys too,
         // and a verification without these arguments would not confirm the alert.
         let (state, has_claims) =
@@ -110,6 +113,16 @@ impl Database {
         &self,
         options: &VerifyOptions,
         only: Option<&BTreeSet<String>>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
+        self.read_once(options, only, &mut Topics::new(), progress)
+    }
+
+    fn read_once(
+        &self,
+        options: &VerifyOptions,
+        only: Option<&BTreeSet<String>>,
+        topics: &mut Topics,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let clock = &self.shard.env.host.clock;
@@ -134,7 +147,7 @@ impl Database {
         );
         views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
         self.verify_key_records(&run.keys, &mut report)?;
-        self.verify_views(&run, &views, &mut report, progress)?;
+        self.verify_views(&run, &views, &mut report, topics, progress)?;
         let whole = options.collection.is_none() && origin.is_none();
         if whole && report.interrupted.is_none() {
             self.verify_folder(&run.keys, &mut report)?;
@@ -252,7 +265,9 @@ impl Database {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
         let mut views: Vec<View> = own().cloned().collect();
-        views.sort_by(|a, b| (&a.descriptor.name, a.core.id).cmp(&(&b.descriptor.name, b.core.id)));
+        views.cold_sort_by(|a, b| {
+            (&a.descriptor.name, a.core.id).cmp(&(&b.descriptor.name, b.core.id))
+        });
         Ok(Some(views))
     }
 
@@ -261,6 +276,7 @@ impl Database {
         run: &Run<'_>,
         views: &[View],
         report: &mut VerifyReport,
+        topics: &mut Topics,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<()> {
         let total: u64 = views.iter().map(|view| view.core.ledger.position().end_seq).sum();
@@ -273,9 +289,12 @@ impl Database {
                 ));
                 continue;
             }
+            let before = report.not_checked.len();
             let verified = self
                 .verify_collection(view, run, report, &|leaves| progress(done + leaves, total))?;
             done += view.core.ledger.position().end_seq;
+            let added = report.not_checked[before..].iter();
+            topics.extend(added.map(|line| (line.clone(), verified.name.clone())));
             report.collections.push(verified);
         }
         Ok(())

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use crate::database::folder_lock::is_locked;
 use crate::database::recovery::{self, Opened, SHARD};
-use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
+use crate::database::verify::{Fault, Topics, VerifyOptions, VerifyReport};
 use crate::database::{Database, Options};
 use crate::disk::Vfs;
 use crate::error::{Code, Result};
 use crate::host::Background;
 use crate::shard::background::restart::RestartPoint;
+use crate::sorting::ColdSort;
 
 /// Limit of the further attempts. A busy writer can disturb each of them at another file.
 const RECHECKS_MAX: usize = 3;
@@ -55,19 +56,20 @@ fn was_written(vfs: &dyn Vfs, dir: &Path, before: Option<&RestartPoint>) -> Resu
 impl Database {
     /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two runs
     /// in a row find faults in its file. A run that was interrupted is not repeated.
-    pub(in crate::database) fn recheck(
+    pub(super) fn recheck(
         &self,
         options: &VerifyOptions,
         report: &mut VerifyReport,
+        topics: &mut Topics,
     ) -> Result<()> {
-        if report.is_clean() || report.interrupted.is_some() || !self.can_have_changed()? {
+        if report.faults.is_empty() || report.interrupted.is_some() || !self.can_have_changed()? {
             return Ok(());
         }
         let mut unconfirmed = BTreeSet::new();
         for _ in 0..RECHECKS_MAX {
             let names: BTreeSet<String> =
                 report.faults.iter().filter_map(|fault| fault.collection.clone()).collect();
-            let mut again = self.find_faults_again(options, &names)?;
+            let mut again = self.find_faults_again(options, &names, topics)?;
             if again.interrupted.is_some() || options.stopped() {
                 return Ok(());
             }
@@ -81,7 +83,7 @@ impl Database {
             let rebuilt: Vec<Fault> = report.faults.iter().filter(was_rebuilt).cloned().collect();
             again.faults.extend(rebuilt);
             unconfirmed = &now - &before;
-            report.replace(&names, again);
+            report.replace(&names, topics, again);
             if unconfirmed.is_empty() {
                 break;
             }
@@ -107,16 +109,17 @@ impl Database {
         &self,
         options: &VerifyOptions,
         names: &BTreeSet<String>,
+        topics: &mut Topics,
     ) -> Result<VerifyReport> {
         let Some(reopening) = &self.reopening else {
-            return self.find_faults(options, Some(names), &|_, _| {});
+            return self.read_once(options, Some(names), topics, &|_, _| {});
         };
         let env = &self.shard.env;
         if env.host.background == Background::Threads {
             env.progress.wait(env.progress.seen(), Some(SEALED_WITHIN));
         }
         let reopening = Options { assumes_writer: true, ..reopening.clone() };
-        Database::open(&env.dir, &reopening)?.find_faults(options, Some(names), &|_, _| {})
+        Database::open(&env.dir, &reopening)?.read_once(options, Some(names), topics, &|_, _| {})
     }
 }
 
@@ -126,15 +129,16 @@ fn files_of(faults: &[Fault]) -> BTreeSet<PathBuf> {
 
 impl VerifyReport {
     /// Replaces the faults, and the results of the collections `names`, by those of a later run.
-    fn replace(&mut self, names: &BTreeSet<String>, later: VerifyReport) {
+    fn replace(&mut self, names: &BTreeSet<String>, topics: &Topics, later: VerifyReport) {
         self.faults = later.faults;
         self.collections.retain(|each| !names.contains(&each.name));
         self.collections.extend(later.collections);
-        self.collections.sort_by(|a, b| a.name.cmp(&b.name));
-        let is_replaced =
-            |line: &str| line.split_once(": ").is_some_and(|(name, _)| names.contains(name));
+        self.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        let is_replaced = |line: &str| topics.get(line).is_some_and(|name| names.contains(name));
         self.not_checked.retain(|line| !is_replaced(line) && !later.not_checked.contains(line));
         self.not_checked.extend(later.not_checked);
+        let kept = self.not_compared.take().filter(|it| !names.contains(&it.collection));
+        self.not_compared = kept.or(later.not_compared);
         self.seconds += later.seconds;
     }
 }

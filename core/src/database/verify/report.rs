@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::shard::state::View;
 
 /// A fault and its place.
@@ -24,13 +24,17 @@ pub struct Fault {
     pub seq: Option<u64>,
     /// A readable description.
     pub what: String,
+    /// The cause, as one of the reasons that errors have. Most faults have none.
+    #[serde(default, deserialize_with = "Reason::if_known")]
+    #[schemars(with = "Option<String>")]
+    pub reason: Option<Reason>,
 }
 
 impl Fault {
     /// A fault of a whole file that belongs to no collection.
     pub(in crate::database) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
         let (file, what) = (file.into(), what.into());
-        Fault { file, offset: None, collection: None, block: None, seq: None, what }
+        Fault { file, offset: None, collection: None, block: None, seq: None, what, reason: None }
     }
 
     /// A fault of a whole file of a collection, or of its entry for the leaf `seq`.
@@ -41,6 +45,12 @@ impl Fault {
         what: String,
     ) -> Self {
         Fault { collection: Some(view.descriptor.name.clone()), seq, ..Fault::new(file, what) }
+    }
+
+    /// The fault of a stored checkpoint that the keys have refused with `error`.
+    pub(in crate::database) fn of_signature(view: &View, file: PathBuf, error: &Error) -> Self {
+        let what = format!("invalid signature: {}", error.detail());
+        Fault { reason: Some(Reason::InvalidSignature), ..Fault::of_file(view, file, None, what) }
     }
 }
 
@@ -82,6 +92,9 @@ pub struct VerifyReport {
     pub faults: Vec<Fault>,
     /// Sentences that describe what was not checked.
     pub not_checked: Vec<String>,
+    /// Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no faults.
+    #[serde(default)]
+    pub not_compared: Option<NotCompared>,
     /// The point at which the run was interrupted.
     pub interrupted: Option<Interrupted>,
     /// The erasure of the record in the receipt `expect`. Null if the record was not erased.
@@ -91,6 +104,18 @@ pub struct VerifyReport {
     pub seconds: f64,
     /// Records read per second.
     pub records_per_second: f64,
+}
+
+/// A comparison that the caller has asked for, and that was not made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct NotCompared {
+    /// The collection.
+    pub collection: String,
+    /// A readable description.
+    pub what: String,
+    /// Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run.
+    pub is_unaudited: bool,
 }
 
 /// The point at which a run was interrupted.
@@ -116,9 +141,21 @@ pub struct ErasedBy {
 }
 
 impl VerifyReport {
-    /// Whether no faults were found.
+    /// Whether no faults were found, and the comparisons with `against` and `expect` were made.
     pub fn is_clean(&self) -> bool {
-        self.faults.is_empty()
+        self.faults.is_empty() && self.not_compared.is_none()
+    }
+
+    /// Adds a comparison that was not made, also to `not_checked`.
+    pub(in crate::database) fn note_not_compared(
+        &mut self,
+        collection: &str,
+        what: String,
+        is_unaudited: bool,
+    ) {
+        self.not_checked.push(format!("{collection}: {what}"));
+        let collection = collection.to_owned();
+        self.not_compared.get_or_insert(NotCompared { collection, what, is_unaudited });
     }
 }
 
@@ -149,5 +186,5 @@ pub(in crate::database) fn of_error(collection: &str, path: &Path, error: Error)
     }
     let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
     let collection = Some(collection.to_owned());
-    Ok(Fault { offset, collection, ..Fault::new(file, error.detail()) })
+    Ok(Fault { offset, collection, reason: error.reason(), ..Fault::new(file, error.detail()) })
 }

@@ -15,9 +15,8 @@ use crate::collection::Status;
 use crate::database::Database;
 use crate::database::proofs::keyring::{KeyPair, Keyring, verifier_lines};
 use crate::database::verify::{Fault, VerifyOptions, VerifyReport, add_error, of_error};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{StoredLeaf, VerifySummary, hash_leaves};
-use crate::proof::checkpoint::NO_KNOWN_SIGNER;
 use crate::proof::{self, BlockHeader, Frontier, Hash, LeafKind, VerifiedCheckpoint, VerifierKeys};
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::pending;
@@ -66,11 +65,13 @@ pub(in crate::database) struct Promise {
     pub root: Hash,
     /// The fault if the ledger lacks this root, for a checkpoint of another log with the same name.
     pub of_other_log: Option<String>,
+    /// Whether it comes from the caller, and not from the folder.
+    pub is_given: bool,
 }
 
 impl Promise {
     pub fn new(what: &'static str, file: PathBuf, size: u64, root: Hash) -> Self {
-        Promise { what, file, size, root, of_other_log: None }
+        Promise { what, file, size, root, of_other_log: None, is_given: false }
     }
 }
 
@@ -159,7 +160,7 @@ impl Database {
                 Err(error)
                     if self.shard.env.beside_writer
                         && !keys.are_pinned
-                        && error.detail().starts_with(NO_KNOWN_SIGNER) =>
+                        && error.reason() == Some(Reason::UnknownSigner) =>
                 {
                     check.agreed_size = note.signed.size;
                     report.not_checked.push(format!(
@@ -167,12 +168,7 @@ impl Database {
                         path.display()
                     ));
                 }
-                Err(error) => faults.push(Fault::of_file(
-                    view,
-                    path.clone(),
-                    None,
-                    format!("invalid signature: {}", error.detail()),
-                )),
+                Err(error) => faults.push(Fault::of_signature(view, path.clone(), &error)),
             }
         }
         if !is_behind {
@@ -316,16 +312,20 @@ impl SignatureCheck {
         let sealed_seq = view.core.progress.lock().unsealed_first;
         let mut signed_size = None;
         for promise in &self.promises {
-            let Promise { what, file, size, root, of_other_log } = promise;
-            let fault = |what: String| {
-                Fault::of_file(view, file.clone(), None, of_other_log.clone().unwrap_or(what))
+            let Promise { what, file, size, root, of_other_log, is_given } = promise;
+            let fault = |what: String| Fault {
+                reason: of_other_log.as_ref().map(|_| Reason::OtherHistory),
+                ..Fault::of_file(view, file.clone(), None, of_other_log.clone().unwrap_or(what))
+            };
+            let mut skip = |what: String| match is_given {
+                true => report.note_not_compared(name, what, false),
+                false => report.not_checked.push(format!("{name}: {what}")),
             };
             let own = *file == note_path(&view.core);
             let is_in_folder = file.starts_with(&view.core.dir);
             if *size > end_seq && is_in_folder && self.is_behind {
-                report.not_checked.push(format!(
-                    "{name}: {what} of {size} leaves is newer than the {end_seq} leaves that are \
-                     visible here"
+                skip(format!(
+                    "{what} of {size} leaves is newer than the {end_seq} leaves that are visible here"
                 ));
             } else if *size > end_seq {
                 faults.push(fault(format!(
@@ -345,8 +345,8 @@ impl SignatureCheck {
                         "{what} is of {size} leaves, the blocks of the log have {sealed_seq}: it was \
                          rolled back, or this is an older copy"
                     ))),
-                    Ok(None) => report.not_checked.push(format!(
-                        "{name}: {what} of {size} leaves, because not all of them could be read"
+                    Ok(None) => skip(format!(
+                        "{what} of {size} leaves, because not all of them could be read"
                     )),
                     Err(error) => add_error(name, &view.core.dir, error, faults)?,
                 }

@@ -23,7 +23,7 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::{Clock, Host, Random, quick};
 
 pub(crate) use cache::ChunkCache;
-pub use place::{Place, Traffic, is_outage};
+pub use place::{Place, Traffic};
 pub use settings::{ArchiveSettings, SETTINGS_FILE};
 
 /// A file in the folder of the database that is deleted if the disk is too full for the step that frees it.

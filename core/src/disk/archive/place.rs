@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ObjectStore;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::{Clock, quick, supervision};
@@ -18,10 +18,6 @@ use crate::host::{Clock, quick, supervision};
 const PAUSE_US: u64 = 500_000;
 /// After this time, another request is sent although the last attempt has not ended.
 const ATTEMPT_US: u64 = 60_000_000;
-
-/// The error for an outage has the address between these, and then the cause.
-const OUTAGE_BEGINS: &str = "the archive ";
-const OUTAGE_CONTINUES: &str = " is not available: ";
 
 /// The reads of one thread from all archives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,21 +134,14 @@ impl Place {
         answer.map_err(|error| self.failure(&self.cause(&error)))
     }
 
-    /// The text of an error of the store, without the address at its beginning.
+    /// The text of an error of the store, without the address, which the caller adds.
     fn cause(&self, error: &Error) -> String {
-        let (detail, address) = (error.detail(), self.address.trim_end_matches('/'));
-        let cause = detail.strip_prefix(address).and_then(|rest| rest.strip_prefix(": "));
-        cause.unwrap_or(detail).to_owned()
+        let address = format!("{}: ", self.address.trim_end_matches('/'));
+        error.detail().replacen(&address, "", 1)
     }
 
     fn failure(&self, cause: &str) -> Error {
-        let detail = format!("{OUTAGE_BEGINS}{}{OUTAGE_CONTINUES}{cause}", self.address);
-        Error::new(Code::Unavailable, detail)
+        let detail = format!("the archive {} is not available: {cause}", self.address);
+        Error::because(Reason::ArchiveUnavailable, detail)
     }
-}
-
-/// Whether `error` says that a place has not answered. The error may come from a server.
-pub fn is_outage(error: &Error) -> bool {
-    let rest = error.detail().split_once(OUTAGE_BEGINS).map(|(_, rest)| rest);
-    error.code() == Code::Unavailable && rest.is_some_and(|rest| rest.contains(OUTAGE_CONTINUES))
 }

@@ -10,7 +10,7 @@ use super::file::Change;
 use super::tree::{NodeId, Tree};
 use super::{SimDisk, State};
 use crate::disk::content::check_len;
-use crate::disk::{Access, DirEntry, Vfs, VfsFile, VfsLock};
+use crate::disk::{Access, DirEntry, LockHolder, Vfs, VfsFile, VfsLock};
 
 impl SimDisk {
     /// Runs an operation that changes something.
@@ -71,8 +71,7 @@ impl SimDisk {
     fn held_by(&self, node: NodeId) -> io::Error {
         let state = self.shared.state.lock();
         let text = state.tree.files.get(&node).map(|file| file.now.to_bytes()).unwrap_or_default();
-        let message = format!("locked by {}", String::from_utf8_lossy(&text));
-        io::Error::new(io::ErrorKind::WouldBlock, message)
+        LockHolder::error(&text)
     }
 }
 

@@ -149,7 +149,7 @@ impl Hub {
                 return Err(error);
             }
             if self.is_over(end_us) {
-                return Err(Error::new(Code::Unavailable, error.detail()));
+                return Err(error.with_code(Code::Unavailable));
             }
             // The commits that have waited go first.
             self.links.pause(Duration::from_millis(10));

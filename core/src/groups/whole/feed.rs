@@ -22,10 +22,10 @@ use crate::api::record::Record;
 use crate::api::watch::Stopper;
 use crate::collection::name::is_reserved;
 use crate::document::Timestamp;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Reason, Result};
 use crate::groups::messages::calls::{At, Call, PART_BYTES, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
-use crate::shard::placement::carried::{advance_to, is_ahead, times_ahead};
+use crate::shard::placement::carried::{advance_to, times_ahead};
 use crate::shard::placement::directory::Directory;
 
 /// Pause of a feed that has no new events.
@@ -125,9 +125,9 @@ impl Hub {
         call: &Events,
     ) -> Result<Vec<<Events as Call>::Reply>> {
         // Consumers take `precondition_failed` for an invalid cursor.
-        self.call_all(groups, call).map_err(|error| match is_ahead(&error) {
-            true => Error::new(Code::Unavailable, error.detail()),
-            false => error,
+        self.call_all(groups, call).map_err(|error| match error.reason() {
+            Some(Reason::TimeAhead) => error.with_code(Code::Unavailable),
+            _ => error,
         })
     }
 

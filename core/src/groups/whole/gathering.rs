@@ -12,7 +12,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::operation::database::Verify;
 use crate::api::operation::erasure::ErasureText;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
-use crate::api::operation::{self, Control, Operation};
+use crate::api::operation::{self, Answer, Control, Operation};
 use crate::api::record::Record;
 use crate::database::erasure::expire::ExpiryReport;
 use crate::database::erasure::file::ErasureFile;
@@ -26,6 +26,7 @@ use crate::groups::messages::hub::Hub;
 use crate::groups::messages::wire::{from_json, to_json};
 use crate::shard::operations::EffortStats;
 use crate::shard::sessions::TransactionStats;
+use crate::sorting::ColdSort;
 
 messages! {
     /// Executes an operation whose rights were checked. Returns its answer as JSON.
@@ -147,7 +148,7 @@ impl Hub {
         }
         let end = ends.into_iter().min();
         infos.retain(|info| end.as_ref().is_none_or(|end| info.name <= *end));
-        infos.sort_by(|a, b| a.name.cmp(&b.name));
+        infos.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok((infos, end.map(|end| List { last: Some(end), ..list })))
     }
 
@@ -172,7 +173,7 @@ impl Hub {
         let operation: EraseSubject = perform.arguments.deserialize()?;
         let mut whole = SubjectReport::default();
         for json in self.perform_in_all(perform, &operation.limited(&self.root, guard)?)? {
-            whole.add(from_json(&json)?);
+            whole.add(answer_of(&json)?);
         }
         to_json(&whole)
     }
@@ -185,7 +186,7 @@ impl Hub {
     ) -> Result<String> {
         let operation: ExportSubject = perform.arguments.deserialize()?;
         let parts = self.perform_in_all(perform, &operation.limited(&self.root, guard)?)?;
-        let parts = parts.iter().map(|json| from_json(json)).collect::<Result<_>>()?;
+        let parts = parts.iter().map(|json| answer_of(json)).collect::<Result<_>>()?;
         to_json(&SubjectExport::combined(parts)?)
     }
 
@@ -254,7 +255,7 @@ impl Hub {
                         .push(format!("group {group}: the run was interrupted before it"));
                     continue;
                 }
-                whole.add(from_json(&self.call(*group, perform)?)?);
+                whole.add(answer_of(&self.call(*group, perform)?)?);
                 (control.progress)(done as u64 + 1, groups.len() as u64);
             }
             Ok(whole)
@@ -265,9 +266,16 @@ impl Hub {
                 .not_checked
                 .push("collections that have moved between groups during the run".to_owned());
         }
-        whole.collections.sort_by(|a, b| a.name.cmp(&b.name));
+        whole.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         to_json(&whole)
     }
+}
+
+/// Reads the answer of a group, whose leader may run an earlier build.
+fn answer_of<A: Answer>(json: &str) -> Result<A> {
+    let mut answer: A = from_json(json)?;
+    answer.complete();
+    Ok(answer)
 }
 
 /// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that were

@@ -45,7 +45,7 @@ pub use moving::Sending;
 pub use reference::Reference;
 pub use removal::Followed;
 pub(super) use removal::REPLACED;
-pub(super) use stub::{STUB_DAMAGED, Summary};
+pub(super) use stub::Summary;
 
 /// The state of a ledger's archived segments in memory.
 #[derive(Debug, Default)]

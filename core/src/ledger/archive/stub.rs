@@ -9,7 +9,7 @@ use super::object::Object;
 use crate::disk::fields::{Field, fields};
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::{Access, VfsFile};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::format::leaf::Tally;
 use crate::ledger::store::Store;
@@ -19,8 +19,6 @@ use crate::ledger::write::recover::purge_name;
 use crate::proof::{Hash, Positions};
 use crate::table::cache::Kind;
 
-/// The text of the error for a stub that cannot be read.
-pub(in crate::ledger) const STUB_DAMAGED: &str = "the stub of an archived segment is damaged";
 /// The length and the checksum before each part of a half.
 const PREFIX_BYTES: u64 = 8;
 
@@ -151,19 +149,28 @@ fn put_part(value: &impl Field, out: &mut Vec<u8>) {
     out.extend_from_slice(&body);
 }
 
+fn damaged_at(path: &Path, offset: u64) -> Error {
+    Error::corrupt(path, offset, "the stub of an archived segment is damaged")
+        .with_reason(Reason::StubDamaged)
+}
+
 /// Reads the part at `offset`, and advances `offset` to its end.
 fn read_part<T: Field>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Result<T> {
     let start = *offset;
-    let damaged = || Error::corrupt(path, start, STUB_DAMAGED);
+    let damaged = || damaged_at(path, start);
+    let read = |bytes: &mut [u8], at: u64| match file.read_exact_at(bytes, at) {
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Err(damaged()),
+        read => read.during("read", path),
+    };
     let mut prefix = [0; PREFIX_BYTES as usize];
-    file.read_exact_at(&mut prefix, start).reading(path, start, STUB_DAMAGED)?;
+    read(&mut prefix, start)?;
     let (length, sum) = <(u32, u32)>::take(&mut &prefix[..]).ok_or_else(damaged)?;
     *offset += PREFIX_BYTES + u64::from(length);
     if *offset > file.size().during("size", path)? {
         return Err(damaged());
     }
     let mut body = vec![0; length as usize];
-    file.read_exact_at(&mut body, start + PREFIX_BYTES).reading(path, start, STUB_DAMAGED)?;
+    read(&mut body, start + PREFIX_BYTES)?;
     let mut rest = &body[..];
     let value = (crc32c::crc32c(&body) == sum).then(|| T::take(&mut rest)).flatten();
     value.filter(|_| rest.is_empty()).ok_or_else(damaged)
@@ -221,7 +228,7 @@ impl Store {
             Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
         match file.size().during("size", &path)? == expected {
             true => Ok(()),
-            false => Err(Error::corrupt(&path, expected, STUB_DAMAGED)),
+            false => Err(damaged_at(&path, expected)),
         }
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::{Fault, FaultKind, Report};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
-use crate::ledger::archive::{REPLACED, STUB_DAMAGED};
+use crate::error::{Code, Error, Reason, Result, Storage};
+use crate::ledger::archive::REPLACED;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{
     IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole,
@@ -123,7 +123,9 @@ fn open(
 ) -> Result<Option<SegmentWalk>> {
     let path = store.segment_path(number);
     let file = store.existing(&path);
-    if let Some(error) = file.as_ref().err().filter(|error| error.detail() == STUB_DAMAGED) {
+    if let Some(error) =
+        file.as_ref().err().filter(|error| error.reason() == Some(Reason::StubDamaged))
+    {
         report(error, &path, fault)?;
     }
     // `check_segments` has already reported a missing file.
@@ -435,7 +437,7 @@ fn place_of(error: &Error, otherwise: u64) -> Result<u64> {
         Code::Corrupt | Code::Unsupported => {
             Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(otherwise))
         }
-        Code::Unavailable => Err(Error::new(Code::Unavailable, error.detail())),
+        Code::Unavailable => Err(error.again()),
         code => Err(Error::new(code, error.to_string())),
     }
 }

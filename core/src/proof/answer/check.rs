@@ -9,7 +9,7 @@ use super::{
     StatedMap, Statement, Totals, after, is_answer, key_bound, results,
 };
 use crate::document::Document;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::proof::check::{check_origin, check_since, check_witnesses, collection_of, in_part};
 use crate::proof::{
     CheckOptions, Checkpoint, Cosigner, LeafKind, Note, Progress, Replacement, Verdict,
@@ -20,7 +20,7 @@ use crate::text::refuse_file_name;
 /// Limit of the headers after the statement's end that a head shows.
 const HEADERS_MAX: usize = 16;
 
-/// How the error about a valid answer to another question begins.
+/// How the error about a valid answer to another question begins. To recognise it, use [`Reason::OtherQuestion`].
 pub const OTHER_QUESTION: &str = "it answers another question than the expected one";
 
 /// Requirements of the caller in addition to a valid answer.
@@ -100,7 +100,10 @@ pub fn check_answer(
     }
     let mut pieces = Pieces(answer);
     let head = pieces.head()?;
-    let in_checkpoint = |error| in_part("checkpoint", error);
+    let in_checkpoint = |error: Error| {
+        let reason = error.reason().unwrap_or(Reason::InvalidCheckpoint);
+        in_part("checkpoint", error).with_reason(reason)
+    };
     let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
@@ -169,7 +172,7 @@ impl AnswerOptions<'_> {
         } else {
             return Ok(());
         };
-        Err(violation(format!("{OTHER_QUESTION}: it has {other}")))
+        Err(Error::because(Reason::OtherQuestion, format!("{OTHER_QUESTION}: it has {other}")))
     }
 }
 

@@ -34,8 +34,8 @@ struct Worker {
     is_running: bool,
     /// When the worker began its current work, in monotonic microseconds. `None` if it is idle.
     busy_since_us: Option<u64>,
-    /// Time, code and text of its last failure. The worker retries after such a failure.
-    failure: Option<(u64, Code, String)>,
+    /// Time and error of its last failure. The worker retries after such a failure.
+    failure: Option<(u64, Error)>,
 }
 
 impl WorkerHealth {
@@ -58,7 +58,7 @@ impl WorkerHealth {
 
     /// Notes a failure after which the worker retries.
     pub fn failed(&self, worker: usize, now_us: u64, error: &Error) {
-        let failure = (now_us, error.code(), error.detail().to_owned());
+        let failure = (now_us, error.again());
         self.workers.lock()[worker].failure = Some(failure);
     }
 
@@ -66,10 +66,10 @@ impl WorkerHealth {
     pub fn full_disk(&self, now_us: u64) -> Option<Error> {
         let workers = self.workers.lock();
         let mut failures = workers.iter().filter_map(|worker| worker.failure.as_ref());
-        let found = failures.find(|(at_us, code, _)| {
-            *code == Code::StorageFull && now_us < at_us + FAILURE_IS_NEW_US
+        let found = failures.find(|(at_us, error)| {
+            error.code() == Code::StorageFull && now_us < at_us + FAILURE_IS_NEW_US
         });
-        found.map(|(_, code, detail)| Error::new(*code, detail.clone()))
+        found.map(|(_, error)| error.again())
     }
 
     /// Notes that the thread of a worker has ended.
@@ -95,11 +95,13 @@ impl WorkerHealth {
         }
         if silent_us >= WORKER_RETRIES_MS_MAX * 1000 {
             for Worker { name, failure, .. } in workers.iter() {
-                let Some((at_us, code, detail)) = failure else { continue };
+                let Some((at_us, error)) = failure else { continue };
                 if *at_us >= since_us {
-                    let detail =
-                        format!("{detail} (worker {name}, while a call waited for {awaited})");
-                    return Err(Error::new(*code, detail));
+                    let detail = format!(
+                        "{} (worker {name}, while a call waited for {awaited})",
+                        error.detail()
+                    );
+                    return Err(error.reworded(detail));
                 }
             }
         }

@@ -19,7 +19,7 @@ use imbl::{HashMap, OrdSet};
 
 use crate::collection::CollectionId;
 use crate::disk::fields::{Field, Short, fields};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::{Clock, supervision};
 use crate::limits::REQUESTS_MAX;
@@ -28,8 +28,10 @@ use crate::shard::Shard;
 use crate::shard::commit::entry::Batch;
 use crate::shard::two_phase::TxnId;
 
-/// Start of the error message if another request had the same id. Clients check for this text.
-pub const TAKEN: &str = "another request had this name";
+/// The error for a request whose id another request had.
+pub fn id_reused(remark: &str) -> Error {
+    Error::because(Reason::RequestIdReused, format!("another request had this name; {remark}"))
+}
 
 /// Replaces the hash of a request whose documents were erased. Then any request with the same id gets its result.
 const FORGOTTEN: u64 = 0;
@@ -155,7 +157,7 @@ impl Requests {
             return Ok(None);
         }
         if answer.digest != mark.digest && answer.digest != FORGOTTEN {
-            return Err(Error::invalid(format!("{TAKEN}; use a new one for each new request")));
+            return Err(id_reused("use a new one for each new request"));
         }
         Ok(Some(answer))
     }

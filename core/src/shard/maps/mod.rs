@@ -24,9 +24,9 @@ use crate::proof::Erasures;
 use crate::proof::answer::{Definition, Statement};
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::sorting::ColdSort;
 
 pub use schedule::MapProgress;
-pub use stating::is_building;
 
 /// The ending of the empty file that names a statement whose runs are kept.
 const MARKER: &str = ".statement";
@@ -141,7 +141,7 @@ impl Core {
         let mut runs = folder.load(&self.ledger)?;
         runs.retain(|run| run.compare_erased(&erasures.positions).is_le());
         // A crash can leave a run and those that it has replaced.
-        runs.sort_by_key(|run| (run.seqs().end - run.seqs().start, run.erased));
+        runs.cold_sort_by_key(|run| (run.seqs().end - run.seqs().start, run.erased));
         let is_full = |run: &&Arc<Run>| {
             (run.seqs().start | run.seqs().end).is_multiple_of(self.unit_leaves())
         };
@@ -156,7 +156,7 @@ impl Core {
                 None => folder.remove(&folder.dir().join(&entry.name))?,
             }
         }
-        held.statements.sort_by_key(|stated| stated.seq);
+        held.statements.cold_sort_by_key(|stated| stated.seq);
         held.files = runs.into_iter().filter(|run| Arc::strong_count(run) > 1).collect();
         if !self.maps.is_read_only {
             folder.keep_only(&held.files)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Stated;
 use super::schedule::unbroken;
-use crate::error::{Code, Error, Result, Storage, Violation};
+use crate::error::{Code, Error, Reason, Result, Storage, Violation};
 use crate::host::sync::atomic::AtomicU64;
 use crate::host::{Background, supervision};
 use crate::maps::{Builder, Run, stated};
@@ -21,18 +21,13 @@ use crate::shard::state::View;
 /// After this time, a call that still builds runs reports how far they are.
 const PATIENCE_US: u64 = 10_000_000;
 const LOOK: Duration = Duration::from_millis(50);
-/// The rule in the details of that error.
+/// The rule in the details of that error, by which clients of earlier builds recognise it.
 const BUILDING: &str = "maps_building";
 /// A tail may have this many units while a worker is busy with a merge.
 const TAIL_UNITS_MAX: u64 = 4;
 /// The time between statements, and how many can come at once. Each stays in the log, and divides the positions of an expiry.
 const RATE: (u64, u64) = (1_000_000, 10);
 const RATE_WITH_EXPIRY: (u64, u64) = (60_000_000, 60);
-
-/// Whether an error says that the maps are still being built. The call has made progress, and its repetition continues.
-pub fn is_building(error: &Error) -> bool {
-    error.code() == Code::Unavailable && error.errors().iter().any(|it| it.rule == BUILDING)
-}
 
 type Draft = (Statement, Vec<Vec<Arc<Run>>>);
 
@@ -232,7 +227,7 @@ impl Shard {
             "the maps of collection {:?} are being built, and have reached {found}; ask again",
             view.descriptor.name
         );
-        Error::new(Code::Unavailable, detail).with_errors(vec![Violation {
+        Error::because(Reason::MapsBuilding, detail).with_errors(vec![Violation {
             path: String::new(),
             rule: BUILDING.to_owned(),
             found,

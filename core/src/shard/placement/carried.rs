@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::disk::fields::{Field, fields};
 use crate::document::Timestamp;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
 use crate::shard::Shard;
@@ -194,7 +194,6 @@ fn unusual(leaf: &Leaf) -> Error {
 
 /// How far a time from another group may be ahead of the leader's clock. Clocks that `cluster status` accepts differ by less.
 const AHEAD_US_MAX: i64 = 10_000_000;
-const AHEAD: &str = "ahead of the clock of its leader";
 
 /// Fails with `precondition_failed` if the time `time_us` of another group is too far ahead. Commit times never go back, so one
 /// wrong clock would otherwise date the records of all groups. Only the leader decides this, before it logs the time.
@@ -207,16 +206,11 @@ pub(in crate::shard) fn check_time(shard: &Shard, time_us: i64) -> Result<()> {
     }
     let (group, time) = (shard.env.group, Timestamp::from_micros(time_us));
     let detail = format!(
-        "group {group} refuses the time {time} of another group, which is {} s {AHEAD}; `blockdb cluster status` names the wrong \
-         clock, or the group whose times are ahead",
+        "group {group} refuses the time {time} of another group, which is {} s ahead of the clock of its leader; \
+         `blockdb cluster status` names the wrong clock, or the group whose times are ahead",
         time_us.saturating_sub(clock_us) / 1_000_000
     );
-    Err(Error::new(Code::PreconditionFailed, detail))
-}
-
-/// Whether a group has refused a time that is too far ahead.
-pub fn is_ahead(error: &Error) -> bool {
-    error.code() == Code::PreconditionFailed && error.detail().contains(AHEAD)
+    Err(Error::because(Reason::TimeAhead, detail))
 }
 
 /// Describes a group whose times are so far ahead of the clock of this node that other groups refuse them.

@@ -86,7 +86,7 @@ pub struct Session {
 pub(super) struct Inner {
     pub state: TransactionState,
     /// The error that ended the transaction, if the caller did not end it.
-    failure: Option<(Code, String)>,
+    failure: Option<Error>,
     pub owner: Owner,
     pub parts: Parts,
     readings: Vec<(CollectionId, Arc<Scanned>)>,
@@ -95,7 +95,7 @@ pub(super) struct Inner {
     records: u64,
     bytes: usize,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
-    suspended: Option<(Weak<Resumable>, Option<String>)>,
+    suspended: Option<(Weak<Resumable>, Vec<String>)>,
     /// Calls without a thread that wait for the end of this call.
     behind: Vec<Weak<Resumable>>,
 }
@@ -267,10 +267,7 @@ impl Session {
     pub(super) fn resume(&self, inner: &mut Inner) -> Result<()> {
         let Some((_, remarks)) = inner.suspended.take() else { return Ok(()) };
         self.wake_others(inner);
-        inner.owner.resume().map_err(|error| match remarks {
-            Some(remarks) => error.note(remarks),
-            None => error,
-        })
+        inner.owner.resume().map_err(|error| remarks.iter().fold(error, Error::note))
     }
 
     /// Lets calls continue that wait for the end of a suspended one.
@@ -283,9 +280,7 @@ impl Session {
     pub(super) fn judge(&self, inner: &mut Inner, error: Error) -> Error {
         if let Some(call) = suspension::here() {
             if suspension::is_suspended() {
-                let remarks =
-                    error.detail().split_once("; ").map(|(_, remarks)| remarks.to_owned());
-                inner.suspended = Some((Arc::downgrade(&call), remarks));
+                inner.suspended = Some((Arc::downgrade(&call), error.remarks().to_vec()));
                 return error;
             }
             if call.is_cancelled() && error.code() == Code::LockTimeout {
@@ -307,7 +302,7 @@ impl Session {
             _ => (Ending::Failed, error),
         };
         let error = error.note("the transaction was rolled back");
-        inner.failure = Some((error.code(), error.detail().to_owned()));
+        inner.failure = Some(error.again());
         self.end(inner, ending);
         error
     }
@@ -315,12 +310,12 @@ impl Session {
     /// Returns an error if the transaction has ended. Ends it if its timeout has passed.
     pub(super) fn check(&self, inner: &mut Inner) -> Result<()> {
         if inner.state == TransactionState::Active && self.is_over() {
-            inner.failure = Some((Code::TransactionExpired, self.expired().detail().to_owned()));
+            inner.failure = Some(self.expired());
             self.end(inner, Ending::Expired);
         }
         match (&inner.failure, inner.state) {
             (_, TransactionState::Active) => Ok(()),
-            (Some((code, detail)), _) => Err(Error::new(*code, detail.clone())),
+            (Some(failure), _) => Err(failure.again()),
             (None, TransactionState::Committed) => {
                 Err(Error::invalid("the transaction is already committed; begin a new one"))
             }

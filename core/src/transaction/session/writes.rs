@@ -133,12 +133,10 @@ impl Session {
 impl Part {
     fn written_before(&self, item: &Item) -> Error {
         let first = self.newest(&item.key).map(|(_, staged)| &staged.item.document);
-        let identical = first == Some(&item.document);
-        let which = if identical { "an identical" } else { "a different" };
-        let detail = format!(
-            "key {:?} is written in this transaction already, with {which} document",
-            item.key
-        );
-        Error::new(Code::DuplicateKey, detail)
+        duplicates::existing_key(
+            item,
+            "is written in this transaction already,",
+            first == Some(&item.document),
+        )
     }
 }

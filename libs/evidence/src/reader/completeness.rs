@@ -75,9 +75,7 @@ pub fn earlier_position(claim: &Claim) -> Option<u64> {
 fn verdict_of(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<AnswerVerdict> {
     let options = AnswerOptions { log, ..AnswerOptions::default() };
     let verdict = check_answer(answer, keys, options).map_err(|error| match error.code() {
-        Code::Unverified | Code::Unsupported => {
-            Error::new(error.code(), format!("the answer: {}", error.detail()))
-        }
+        Code::Unverified | Code::Unsupported => error.within("the answer"),
         _ => refusal(error.detail()),
     })?;
     match verdict.claim.question.form {

@@ -46,8 +46,8 @@ pub fn examine<T>(
     }
     let at = |place: usize| {
         move |error: Error| {
-            let (number, count, detail) = (place + 1, receipts.len(), error.detail());
-            Error::new(error.code(), format!("record {number} of {count}: {detail}"))
+            let (number, count) = (place + 1, receipts.len());
+            error.within(format!("record {number} of {count}"))
         }
     };
     let mut proofs = Vec::with_capacity(receipts.len());

@@ -199,6 +199,6 @@ pub(crate) fn document(
             error.detail(),
             largest.unwrap_or_default()
         );
-        Error::new(error.code(), detail)
+        error.reworded(detail)
     })
 }

@@ -7,7 +7,7 @@ pub(crate) mod slot;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Error, Reason, Result, Violation};
 use serde::de::DeserializeOwned;
 
 use crate::client::{Address, Connection, Mode};
@@ -51,12 +51,19 @@ pub(crate) fn unexpected(cause: &dyn std::fmt::Display) -> Error {
 
 /// Fails with all `problems`, so that the operator can correct them together.
 pub(crate) fn refuse(problems: &[String]) -> Result<()> {
-    let detail = match problems {
-        [] => return Ok(()),
-        [problem] => problem.clone(),
-        _ => format!("{} problems:\n- {}", problems.len(), problems.join("\n- ")),
-    };
-    Err(Error::new(Code::PreconditionFailed, detail))
+    match problems {
+        [] => Ok(()),
+        [problem] => Err(Error::new(Code::PreconditionFailed, problem)),
+        _ => {
+            let detail = format!("{} problems:\n- {}", problems.len(), problems.join("\n- "));
+            let errors = problems.iter().map(|problem| Violation {
+                path: String::new(),
+                rule: "source".to_owned(),
+                found: problem.clone(),
+            });
+            Err(Error::because(Reason::SourceProblems, detail).with_errors(errors.collect()))
+        }
+    }
 }
 
 /// The error for a state that passes, after which the caller begins again.

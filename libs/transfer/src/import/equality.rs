@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 
 use blockdb::collection::schema::Schema;
-use blockdb::{Collection, CollectionInfo, Document, Error, Object, Result, Timestamp, Value};
+use blockdb::{Collection, CollectionInfo, Document, Object, Result, Timestamp, Value};
 
 use super::parse::Item;
 
@@ -78,7 +78,7 @@ impl Equality {
                 row.apply(&Document::from_value(&Object::new())?, self.examples()?)
             }
             Some(row) => match &row.fault {
-                Some(fault) => Err(Error::new(fault.code(), fault.detail())),
+                Some(fault) => Err(fault.again()),
                 None => Ok(item.document.clone()),
             },
             None => Ok(item.document.clone()),

@@ -10,7 +10,7 @@ use super::erased::Erased;
 use super::parse::Item;
 use super::rejected::{InputLine, Rejection, is_about_item};
 use super::repeats::{self, Repeats, Verdict};
-use super::store::{LeftOut, Store, Write, is_about_others, of_lines, stopped, without_earlier};
+use super::store::{LeftOut, Store, Write, is_about_others, of_lines, without_earlier};
 use crate::advice::{MARK_MISSING, NEWEST, ON_EXISTING};
 
 /// Number of keys that are looked up together.
@@ -340,7 +340,7 @@ impl Existing {
         let written = self.write_together(store, writes);
         let has_later = writes.iter().any(|(item, before)| item.is_whole() && before.is_some());
         written.map_err(|error| {
-            let error = of_lines(&error, 0, &first.0.line, &last.0.line);
+            let error = of_lines(error, &first.0.line, &last.0.line);
             if has_later { without_earlier(error) } else { error }
         })
     }
@@ -392,7 +392,7 @@ fn reject(store: &Store, line: InputLine, error: Error, left_out: &mut LeftOut) 
         return Err(error);
     }
     if store.on_error == OnError::Stop {
-        return Err(stopped(&line, error.code(), error.detail()));
+        return Err(error.within(line));
     }
     left_out.add(Rejection::new(line, &error));
     Ok(())

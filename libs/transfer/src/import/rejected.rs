@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use blockdb::Code;
+use blockdb::{Code, Reason};
 
 use crate::RejectedLine;
 use crate::observer::Messages;
@@ -50,12 +50,23 @@ impl fmt::Display for InputLine {
 pub struct Rejection {
     pub line: InputLine,
     pub code: Code,
+    pub reason: Option<Reason>,
     pub detail: String,
 }
 
 impl Rejection {
     pub fn new(line: InputLine, error: &blockdb::Error) -> Self {
-        Rejection { line, code: error.code(), detail: error.detail().to_owned() }
+        Rejection {
+            line,
+            code: error.code(),
+            reason: error.reason(),
+            detail: error.detail().to_owned(),
+        }
+    }
+
+    /// The error of an import that stops at this line.
+    pub fn to_error(&self) -> blockdb::Error {
+        blockdb::Error::new(self.code, &self.detail).with_reason(self.reason).within(&self.line)
     }
 }
 
@@ -89,10 +100,10 @@ impl Rejected {
         let room = TOLD_MAX.saturating_sub(self.told) as usize;
         known.truncate(room);
         self.told += known.len() as u64;
-        for Rejection { line, code, detail } in known {
+        for Rejection { line, code, reason, detail } in known {
             let file = line.name.as_deref().map(str::to_owned);
             let line = Some(line.number).filter(|number| *number > 0);
-            self.messages.reject(RejectedLine { file, line, code, detail });
+            self.messages.reject(RejectedLine { file, line, code, reason, detail });
         }
     }
 

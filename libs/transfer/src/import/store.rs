@@ -10,7 +10,6 @@ use super::existing::{Existing, OnExisting};
 use super::parse::{Batch, Item};
 use super::rejected::{InputLine, Rejected, Rejection, is_about_item};
 use crate::advice::{AFTER, NEWEST, SINCE};
-use crate::failure;
 
 /// Rejected lines of one batch. `count` can exceed the length of `known`, because the engine returns details only for
 /// the first errors.
@@ -76,7 +75,7 @@ impl Store {
     pub fn write(&mut self, batch: Batch) -> Result<()> {
         batch.notes.iter().for_each(|each| self.rejected.note(each));
         if let (OnError::Stop, Some(first)) = (self.on_error, batch.rejected.first()) {
-            return Err(stopped(&first.line, first.code, &first.detail));
+            return Err(first.to_error());
         }
         let mut left_out = LeftOut { count: batch.rejected.len() as u64, known: batch.rejected };
         self.rounded += batch.rounded;
@@ -179,13 +178,13 @@ impl Store {
             Ok(result) => result,
             Err(error) => {
                 self.inserted += inserted;
-                return Err(of_lines(&error, inserted, first, last));
+                return Err(of_lines(error, first, last));
             }
         };
         self.inserted += result.inserted;
         let known = result.errors.into_iter().filter_map(|error| {
             let line = lines.get(usize::try_from(error.index).ok()?)?.clone();
-            Some(Rejection { line, code: error.code, detail: error.detail })
+            Some(Rejection::new(line, &error.to_error()))
         });
         left_out.known.extend(known);
         left_out.count += result.rejected;
@@ -213,7 +212,7 @@ impl Store {
                     error
                 };
                 if self.on_error == OnError::Stop {
-                    return Err(stopped(&item.line, error.code(), error.detail()));
+                    return Err(error.within(item.line));
                 }
                 left_out.add(Rejection::new(item.line, &error));
                 Ok(false)
@@ -242,20 +241,17 @@ pub(super) fn is_about_others(code: Code) -> bool {
     matches!(code, Code::Conflict | Code::Deadlock | Code::LockTimeout)
 }
 
-pub(super) fn stopped(line: &InputLine, code: Code, detail: &str) -> Error {
-    Error::new(code, format!("{line}: {detail}"))
-}
-
 /// Rewords an error of `insert_many`. It removes the number of inserted records, because the engine counts only those of
 /// one call. An error about a document gets the lines of the batch.
-pub(super) fn of_lines(error: &Error, inserted: u64, first: &InputLine, last: &InputLine) -> Error {
-    let detail =
-        failure::detail(error).replace(&format!("; {inserted} items were inserted before"), "");
-    let detail = match is_about_item(error.code()) {
-        true => format!("in {}: {detail}", first.to(last)),
-        false => detail,
+pub(super) fn of_lines(error: Error, first: &InputLine, last: &InputLine) -> Error {
+    let error = match error.bulk_stop().and_then(|stop| stop.item) {
+        Some(_) => error,
+        None => error.without_bulk_stop(),
     };
-    Error::new(error.code(), detail)
+    match is_about_item(error.code()) {
+        true => error.within(format!("in {}", first.to(last))),
+        false => error,
+    }
 }
 
 /// Adds a hint if a later revision was rejected: an export can lack the earlier ones.
@@ -281,8 +277,9 @@ mod tests {
     fn a_full_disk_is_reported_with_its_file_and_without_the_count_of_one_call() {
         let line = |number| InputLine { number, ..InputLine::default() };
         let full = Error::storage("write", Path::new("log/wal_1"), ErrorKind::StorageFull.into());
-        let error = of_lines(&full.note("0 items were inserted before"), 0, &line(1), &line(1000));
+        let full = full.ending_bulk(blockdb::BulkStop { item: None, inserted: 0 });
+        let error = of_lines(full, &line(1), &line(1000));
         assert_eq!(error.code(), Code::StorageFull);
-        assert_eq!(error.detail(), "write failed: no storage space (log/wal_1)");
+        assert_eq!(error.detail_with_place(), "write failed: no storage space (log/wal_1)");
     }
 }

@@ -16,7 +16,7 @@ use super::state::contents::Contents;
 use super::state::position::Position;
 use super::state::resume::{Resumed, resume};
 use crate::advice::{AS_IS, RECORDS_AT};
-use crate::{Caller, Observer, failure};
+use crate::{Caller, Observer};
 
 /// Maximum size of the encoded documents in a batch. It bounds the memory used between the two threads.
 const BATCH_BYTES_MAX: usize = 8 << 20;
@@ -247,7 +247,7 @@ impl Reader {
             let _ = self.sender.send(Ok(batch));
         }
         let error = match &line.name {
-            Some(name) => Error::new(error.code(), format!("{name}: {}", failure::detail(&error))),
+            Some(name) => error.within(name),
             None => error,
         };
         let error = if has_nothing_stored { error.note("nothing was stored") } else { error };

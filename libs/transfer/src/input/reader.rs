@@ -273,7 +273,7 @@ impl Documents {
     /// The error that ends reading at line `number`.
     fn at_line(&self, number: u64, error: &Error) -> Error {
         let which = "the rest of the input cannot be split into documents";
-        Error::new(error.code(), format!("line {number}: {}; {which}", error.detail()))
+        error.reworded(format!("line {number}: {}; {which}", error.detail()))
     }
 
     /// Skips the rest of the line, and returns the error for it.

@@ -105,13 +105,9 @@ impl Table {
             cells::find_exported_types(&mut structure, sample, known);
             // A note about a column of text does not apply if the column has got another type.
             let others = structure.columns.iter().filter(|column| column.kind != Type::Text);
-            let others: HashSet<String> = others
-                .filter_map(|column| Some(format!("the column {:?}", column.name.as_ref()?)))
-                .collect();
-            notes.retain(|note| {
-                note.split_once(" is stored as text")
-                    .is_none_or(|(column, _)| !others.contains(column))
-            });
+            let outdated: HashSet<_> =
+                others.filter_map(|column| column.near_miss.as_ref()).collect();
+            notes.retain(|note| !outdated.contains(note));
         }
         let is_key = |column: &Column| column.name.as_deref() == Some(KEY);
         let is_export = !options.is_plain && statement.is_none();

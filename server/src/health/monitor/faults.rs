@@ -166,6 +166,7 @@ mod tests {
             block: None,
             seq: None,
             what: "the file is missing".to_owned(),
+            reason: None,
         });
         faults.follow(&databases);
         assert!(faults.complaint().is_some());

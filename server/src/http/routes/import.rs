@@ -18,7 +18,10 @@ use blockdb::host::real::RealClock;
 use blockdb::host::supervision;
 use blockdb::limits::BATCH_RECORDS_MAX;
 use blockdb::text::without_mark;
-use blockdb::{BulkResult, Code, Document, Error, InsertMany, Keyed, OnError, Result, doc};
+use blockdb::{
+    BulkError, BulkResult, BulkStop, Code, Document, Error, InsertMany, Keyed, OnError, Reason,
+    Result, doc,
+};
 use bytes::{Buf, Bytes};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -119,31 +122,25 @@ fn insert(app: &App, name: &str, options: InsertMany, mut items: Items) -> Resul
     match result {
         Ok(mut result) => {
             if let Some(failure) = items.lines.failure {
-                let before = format!("{} items were inserted before", result.inserted);
-                return Err(failure.note(before));
+                return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
             }
             for refused in &mut result.errors {
                 if let Some((_, fault)) = faults.iter().find(|(index, _)| *index == refused.index) {
-                    (refused.code, refused.detail) = (fault.code(), fault.detail().to_owned());
+                    *refused = BulkError::new(refused.index, fault);
                 }
             }
-            let (counted, right) = (placeholder().code().as_str(), Code::TooLarge.as_str());
+            let (counted, right) = (Code::InvalidArgument.as_str(), Code::TooLarge.as_str());
             result.change_cause(counted, right, items.too_large);
             Ok(result)
         }
-        // Batches are committed in order, so the error belongs to the first unreadable line.
-        Err(error) => match (error.detail().strip_prefix(placeholder().detail()), faults.first()) {
-            (Some(rest), Some((_, fault))) => {
-                Err(Error::new(fault.code(), format!("{}{rest}", fault.detail())))
+        // Batches are committed in order, so no later unreadable line can have ended the call.
+        Err(error) => match (error.bulk_stop(), faults.into_iter().next()) {
+            (Some(stop), Some((index, fault))) if stop.item == Some(index) => {
+                Err(fault.ending_bulk(stop))
             }
             _ => Err(error),
         },
     }
-}
-
-/// The error of the engine for an item that stands for an unreadable line.
-fn placeholder() -> Error {
-    validate_key("").expect_err("a key is not empty")
 }
 
 /// Reads items from the pieces of a body. If the body ends early, the last item is one that the engine refuses.
@@ -270,7 +267,7 @@ impl Lines {
             let part = self.piece.split_to(end.unwrap_or(self.piece.len()));
             self.keep(&part);
             if let Some(fault) = self.fault.as_ref().filter(|fault| !self.skips(fault)) {
-                self.failure = Some(Error::new(fault.code(), fault.detail()));
+                self.failure = Some(fault.again());
                 self.has_ended = true;
                 return Some(Next::Line(self.take()));
             }
@@ -287,7 +284,10 @@ impl Lines {
                 }
                 Ok(None) => {
                     self.has_ended = true;
-                    return Some(Next::Line(Err(Error::invalid("the body ended early"))));
+                    return Some(Next::Line(Err(Error::because(
+                        Reason::BodyIncomplete,
+                        "the body ended early",
+                    ))));
                 }
             }
         }

@@ -127,7 +127,7 @@ impl Fields {
 pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
     let Some(raw) = raw else { return Ok(Object::new()) };
     let read = Document::from_json(raw.get()).and_then(|filter| filter.try_to_object());
-    read.map_err(|error| Error::new(error.code(), format!("filter: {}", error.detail())))
+    read.map_err(|error| error.within("filter"))
 }
 
 async fn find_records(mut call: Call) -> Answer {

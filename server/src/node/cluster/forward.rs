@@ -29,6 +29,7 @@ use super::{Cluster, Leader};
 use crate::node::groups::{self, Again, Groups};
 use crate::requests::forwarded::Forwarded;
 use crate::requests::front::{Endpoint, Outcome, Protocol, refuse};
+use crate::requests::problem::body_incomplete;
 use crate::requests::{agreed, console};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
@@ -215,7 +216,7 @@ async fn removal<F: Future<Output = Response<Body>>>(
     let body = match to_bytes(body, HELD_BYTES_MAX as usize).await {
         Ok(body) => body,
         Err(error) => {
-            return refuse(protocol, &Error::invalid(format!("the body ended early: {error}")));
+            return refuse(protocol, &body_incomplete(error));
         }
     };
     let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
@@ -295,8 +296,7 @@ async fn forward(
     let (held, mut whole): (Option<Bytes>, Option<Body>) = match is_short {
         true => {
             let bytes = to_bytes(body, HELD_BYTES_MAX as usize).await;
-            let bytes =
-                bytes.map_err(|error| Error::invalid(format!("the body ended early: {error}")))?;
+            let bytes = bytes.map_err(body_incomplete)?;
             (Some(bytes), None)
         }
         false => (None, Some(body)),

@@ -18,6 +18,7 @@ use super::Cluster;
 use super::forward::by_leader;
 use crate::requests::forwarded::Forwardable;
 use crate::requests::front::{Call, Kind, Outcome, Protocol, refuse};
+use crate::requests::problem::body_incomplete;
 
 /// With tokens, no read is answered with data older than this: a token may have been revoked since.
 const TOKENS_WITHIN: Duration = Duration::from_secs(1);
@@ -114,7 +115,7 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     let body = match to_bytes(body, MESSAGE_BYTES_MAX).await {
         Ok(body) => body,
         Err(error) => {
-            return refuse(protocol, &Error::invalid(format!("the body ended early: {error}")));
+            return refuse(protocol, &body_incomplete(error));
         }
     };
     let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));

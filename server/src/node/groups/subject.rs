@@ -6,16 +6,17 @@ use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, Request};
+use blockdb::Result;
 use blockdb::api::operation::{self, Scope};
 use blockdb::api::remote::wire;
 use blockdb::limits::MESSAGE_BYTES_MAX;
-use blockdb::{Error, Result};
 use blockdb_proto::{Message, v1};
 use bytes::{Bytes, BytesMut};
 use percent_encoding::percent_decode_str;
 use tokio_stream::StreamExt;
 
 use crate::requests::front::{Endpoint, Protocol};
+use crate::requests::problem::body_incomplete;
 
 /// Bodies of HTTP requests up to this size are kept, so that they can be sent to another group.
 const HELD_BYTES_MAX: u64 = 1 << 20;
@@ -59,7 +60,7 @@ impl Held {
     /// Reads as much of a request as is needed to know its subject.
     pub async fn read(protocol: Protocol, request: Request<Body>) -> Result<(Subject, Held)> {
         let (parts, body) = request.into_parts();
-        let ended = |error: axum::Error| Error::invalid(format!("the body ended early: {error}"));
+        let ended = body_incomplete;
         if protocol == Protocol::Http {
             let subject = of_path(&parts.method, parts.uri.path());
             let length = parts

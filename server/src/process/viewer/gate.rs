@@ -8,7 +8,7 @@ use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{Method, Request, Response};
 use axum::response::IntoResponse;
 use axum::{Json, Router};
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Error, Reason, Result};
 use blockdb_console::pages::HOME;
 use blockdb_console::tickets::Tickets;
 use futures_util::StreamExt;
@@ -86,7 +86,7 @@ impl Gate {
         let token = given.and_then(|value| value.strip_prefix("Bearer "));
         if !token.is_some_and(|token| self.tickets.accepts(token)) {
             let detail = format!("this tab has no access yet; {ADVICE}");
-            return Err(Error::new(Code::Unauthenticated, detail));
+            return Err(Error::because(Reason::TicketNeeded, detail));
         }
         let last = request.uri().path().rsplit('/').next().unwrap_or_default();
         let method = request.method();
@@ -105,7 +105,7 @@ impl Gate {
         let Session { ticket } =
             serde_json::from_slice(&body).map_err(|it| invalid(it.to_string()))?;
         let token = self.tickets.exchange(&ticket).ok_or_else(|| {
-            Error::new(Code::Unauthenticated, format!("this address works only once; {ADVICE}"))
+            Error::because(Reason::TicketNeeded, format!("this address works only once; {ADVICE}"))
         })?;
         (self.next)(&self.address_for_browser());
         Ok(([(CACHE_CONTROL, "no-store")], Json(json!({ "token": token }))).into_response())

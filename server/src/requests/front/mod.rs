@@ -289,8 +289,7 @@ pub fn refuse(protocol: Protocol, error: &Error) -> Response<Body> {
         return status_of(error).into_http();
     }
     let is_unknown = error.code() == Code::Unauthenticated;
-    let own = Error::new(error.code(), error.detail()).with_errors(error.errors().to_vec());
-    let mut response = Problem::from(own).into_response();
+    let mut response = Problem::from(error.again()).into_response();
     if is_unknown {
         // RFC 9110 section 11.6.1
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

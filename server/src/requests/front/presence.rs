@@ -21,7 +21,7 @@ pub struct Presence {
     caller: OnceLock<Arc<Guard>>,
     has_left: AtomicBool,
     /// Why the caller has lost its rights.
-    refusal: OnceLock<(Code, String)>,
+    refusal: OnceLock<Error>,
     changed: Notify,
     /// The token and the collection for which the request counts.
     pub(crate) account: Account,
@@ -57,8 +57,8 @@ impl Presence {
 
     /// Fails if an operation has to end. Some operations only end if the caller has lost its rights.
     pub fn check(&self, ends_with_client: bool) -> Result<()> {
-        if let Some((code, detail)) = self.refusal.get() {
-            return Err(Error::new(*code, detail.clone()));
+        if let Some(refusal) = self.refusal.get() {
+            return Err(refusal.again());
         }
         if ends_with_client && self.has_left.load(Ordering::Acquire) { Err(left()) } else { Ok(()) }
     }
@@ -90,7 +90,7 @@ impl Presence {
             let refusal = self.check_rights().err();
             if let Some(error) = refusal.filter(|error| error.code() == Code::Unauthenticated) {
                 // Only one task checks the token at a time, so this is the first reason.
-                let _ = self.refusal.set((error.code(), error.detail().to_owned()));
+                let _ = self.refusal.set(error.again());
                 self.changed.notify_waiters();
                 return error;
             }

@@ -1,6 +1,6 @@
 //! Crashes, outages, full disks and damage.
 
-use blockdb::disk::archive::{is_object, is_outage};
+use blockdb::disk::archive::is_object;
 use blockdb::{Code, EraseOptions, IndexOptions, doc};
 use blockdb_tests::simulation::FOLDER;
 use bytes::Bytes;
@@ -193,7 +193,8 @@ fn an_outage_that_only_a_reader_has_met_is_a_problem_until_it_ends() {
     let db = site.open();
     archive(&db);
     site.stores.held().away_from = Some(0);
-    assert!(is_outage(&db.collection("things").get("k17").unwrap_err()));
+    let outage = db.collection("things").get("k17").unwrap_err();
+    assert_eq!(outage.reason(), Some(blockdb::Reason::ArchiveUnavailable));
     let error = verify(&db).unwrap_err();
     assert_eq!(error.to_string().matches("unavailable").count(), 1, "{error}");
     let shard = &db.database().shard;

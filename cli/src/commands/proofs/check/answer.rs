@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::progress_word;
-use blockdb::proof::answer::{AnswerVerdict, Head, OTHER_QUESTION, Pieces, check_answer};
+use blockdb::proof::answer::{AnswerVerdict, Head, Pieces, check_answer};
 use blockdb::proof::{self, CheckOptions, Checkpoint, LogName, Note, Verdict};
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Trust};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason, Trust};
 use blockdb_transfer::steps::source_name;
 use clap::Args;
 
@@ -190,10 +190,12 @@ impl Check {
 
 /// The failure for an error of `check_answer`. The advice about keys fits only an error of the checkpoint.
 pub(super) fn refusal(error: Error) -> Failure {
-    if error.code() != Code::IntegrityViolation || error.detail().starts_with("checkpoint") {
+    let is_of_checkpoint =
+        matches!(error.reason(), Some(Reason::UnknownSigner | Reason::InvalidCheckpoint));
+    if error.code() != Code::IntegrityViolation || is_of_checkpoint {
         return Failure::of_receipt(error);
     }
-    Failure::Alarm(match error.detail().contains(OTHER_QUESTION) {
+    Failure::Alarm(match error.reason() == Some(Reason::OtherQuestion) {
         true => error
             .note("give the same options as for `prove`, or request the answer to your question"),
         false => error,

@@ -101,6 +101,9 @@ fn to_json(rejected: &RejectedLine) -> Value {
         object.insert("line".to_owned(), line.into());
     }
     object.insert("code".to_owned(), rejected.code.as_str().into());
+    if let Some(reason) = rejected.reason {
+        object.insert("reason".to_owned(), reason.as_str().into());
+    }
     object.insert("detail".to_owned(), rejected.detail.as_str().into());
     Value::Object(object)
 }

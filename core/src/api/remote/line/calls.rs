@@ -13,8 +13,7 @@ use super::{Act, Client, Line, PAUSES, Repeat, is_passing};
 use crate::api::remote::reads::{GROUP, GROUP_LEADER, LEADER};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unsent};
-use crate::disk::archive::is_outage;
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 
 impl Line {
     /// Makes a call that has to end at `deadline`, and waits for its answer as [`Line::complete`] does. The other
@@ -87,7 +86,7 @@ impl Line {
                 Ok(Err(status)) => {
                     let error = error_of(&status);
                     // All nodes share an archive, and its outage outlasts a call.
-                    if !is_passing(&error) || is_outage(&error) {
+                    if !is_passing(&error) || error.reason() == Some(Reason::ArchiveUnavailable) {
                         // A refusal such as `duplicate_key` depends on data that later reads must see.
                         self.note(to, status.metadata());
                         return Err(error);

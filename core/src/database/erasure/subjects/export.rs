@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::report::damaged_collections;
 use super::search::SubjectQuery;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
@@ -11,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::ledger::Slot;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::proof::Positions;
+use crate::sorting::ColdSort;
 
 /// About the bytes that a record needs in the answer besides its key and document.
 const RECORD_BYTES: usize = 256;
@@ -31,6 +31,9 @@ pub struct SubjectExport {
     pub other_revisions: u64,
     /// The number of records that contain the subject in another letter case, and were left out. Only on the first page.
     pub other_case: u64,
+    /// The collections with damaged leaves, whose records may be missing. Only on the first page.
+    #[serde(default)]
+    pub damaged_collections: Vec<String>,
 }
 
 /// A record about a person.
@@ -60,7 +63,7 @@ impl SubjectRecord {
 impl SubjectExport {
     /// The collections with damaged leaves, whose records may be missing. Only on the first page.
     pub fn damaged(&self) -> Vec<&str> {
-        damaged_collections(&self.not_searched).collect()
+        self.damaged_collections.iter().map(String::as_str).collect()
     }
 
     /// Combines the pages of all groups of a cluster. The result ends where the first of them ends.
@@ -70,12 +73,14 @@ impl SubjectExport {
             ends.extend(part.cursor.as_deref().map(place_of).transpose()?);
             whole.records.extend(part.records);
             whole.not_searched.extend(part.not_searched);
+            whole.damaged_collections.extend(part.damaged_collections);
             whole.other_revisions += part.other_revisions;
             whole.other_case += part.other_case;
             whole.on = part.on;
         }
-        whole.not_searched.sort();
-        whole.records.sort_by(|a, b| a.place().cmp(&b.place()));
+        whole.not_searched.cold_sort();
+        whole.damaged_collections.cold_sort();
+        whole.records.cold_sort_by(|a, b| a.place().cmp(&b.place()));
         if let Some((name, seq)) = ends.into_iter().min() {
             whole.records.retain(|record| record.place() < (name.as_str(), seq));
             whole.cursor = Some(cursor_of(&name, seq));
@@ -106,7 +111,7 @@ impl Database {
             }
             let found = collection.search(query, &Positions::default())?;
             if is_first {
-                page.not_searched.extend(found.damage_note(view));
+                found.note_damage(view, &mut page.damaged_collections, &mut page.not_searched);
                 page.other_revisions += found.other_revisions.values().flatten().count() as u64;
                 page.other_case += found.other_case;
             }

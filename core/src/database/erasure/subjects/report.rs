@@ -6,14 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::database::erasure::records::describe_unconfirmed;
-
-/// The end of an entry of `not_searched` that counts damaged leaves.
-pub(super) const DAMAGED: &str = " damaged leaves)";
-
-/// The collections for which `not_searched` has damaged leaves.
-pub(super) fn damaged_collections(not_searched: &[String]) -> impl Iterator<Item = &str> {
-    not_searched.iter().filter_map(|entry| Some(entry.strip_suffix(DAMAGED)?.split_once(" (")?.0))
-}
+use crate::sorting::ColdSort;
 
 /// What was erased about a person. It does not name the person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -51,6 +44,9 @@ pub struct SubjectReport {
     /// The nodes of a cluster that have not confirmed that the erased documents have left their files.
     #[serde(default)]
     pub unconfirmed_nodes: Vec<u64>,
+    /// The collections with damaged leaves, which could not be searched.
+    #[serde(default)]
+    pub damaged_collections: Vec<String>,
 }
 
 /// The result of an erasure by person in one word.
@@ -140,16 +136,18 @@ impl SubjectReport {
 
     /// The collections with damaged leaves, which could not be searched.
     pub fn damaged(&self) -> Vec<&str> {
-        damaged_collections(&self.not_searched).collect()
+        self.damaged_collections.iter().map(String::as_str).collect()
     }
 
     /// Adds the report of one group of a cluster.
     #[doc(hidden)]
     pub fn add(&mut self, part: SubjectReport) {
         self.collections.extend(part.collections);
-        self.collections.sort_by(|a, b| a.collection.cmp(&b.collection));
+        self.collections.cold_sort_by(|a, b| a.collection.cmp(&b.collection));
         self.not_searched.extend(part.not_searched);
-        self.not_searched.sort();
+        self.not_searched.cold_sort();
+        self.damaged_collections.extend(part.damaged_collections);
+        self.damaged_collections.cold_sort();
         self.unconfirmed_nodes.extend(part.unconfirmed_nodes);
         self.unconfirmed_nodes.sort_unstable();
         self.unconfirmed_nodes.dedup();

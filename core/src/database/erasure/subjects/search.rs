@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::identifier::{Likeness, Subject};
-use super::report::DAMAGED;
 use crate::collection::name::is_reserved;
 use crate::collection::schema::SubjectMarks;
 use crate::collection::{Descriptor, Status};
@@ -64,10 +63,18 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// The entry of `not_searched` for damaged leaves.
-    pub fn damage_note(&self, view: &View) -> Option<String> {
-        let name = &view.descriptor.name;
-        (self.damaged > 0).then(|| format!("{name} ({}{DAMAGED}", self.damaged))
+    /// Adds the collection to these lists of a report if it has damaged leaves.
+    pub fn note_damage(
+        &self,
+        view: &View,
+        damaged: &mut Vec<String>,
+        not_searched: &mut Vec<String>,
+    ) {
+        if self.damaged > 0 {
+            let name = &view.descriptor.name;
+            damaged.push(name.clone());
+            not_searched.push(format!("{name} ({} damaged leaves)", self.damaged));
+        }
     }
 
     /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was corrected.

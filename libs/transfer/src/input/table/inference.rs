@@ -205,10 +205,12 @@ pub fn infer(
     let mut inferred = Vec::new();
     for ((name, kind, is_declared), evidence) in columns.into_iter().zip(evidence) {
         let field = name.as_deref().unwrap_or_default();
+        let mut near_miss = None;
         let kind = kind.unwrap_or_else(|| {
             let kind = evidence.kind(decimal);
             if kind == Type::Text {
-                notes.extend(evidence.near_miss(field));
+                near_miss = evidence.near_miss(field);
+                notes.extend(near_miss.clone());
             }
             // An empty column says nothing about later files.
             if !evidence.is_empty() {
@@ -234,7 +236,7 @@ pub fn infer(
             ));
         }
         let is_lenient = is_declared || options.decimal.is_some();
-        inferred.push(Column { name, kind, is_declared, decimal, places, is_lenient });
+        inferred.push(Column { name, kind, is_declared, decimal, places, is_lenient, near_miss });
     }
     Ok(inferred)
 }

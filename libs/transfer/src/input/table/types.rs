@@ -72,6 +72,9 @@ pub struct Column {
     /// between thousands. False in the state files of earlier builds, whose rows must be read as before.
     #[serde(default)]
     pub is_lenient: bool,
+    /// The note that the user got about a column of text whose values are mostly numbers.
+    #[serde(skip)]
+    pub near_miss: Option<String>,
 }
 
 impl Column {
@@ -199,7 +202,8 @@ mod tests {
     fn written(kind: Type, is_declared: bool, value: &str) -> Option<String> {
         let (name, places) = (Some("a".to_owned()), Places::Fixed(2));
         let (decimal, is_lenient) = (Decimal::Point, is_declared);
-        let column = Column { name, kind, is_declared, decimal, places, is_lenient };
+        let column =
+            Column { name, kind, is_declared, decimal, places, is_lenient, near_miss: None };
         let mut out = Vec::new();
         column.write(value, &mut out).ok()?;
         Some(String::from_utf8(out).unwrap())
