@@ -1,4 +1,4 @@
-// The errors of the package. The codes are defined in the engine (`core/src/error.rs`).
+// The errors of the package. The codes and reasons are defined in the engine (`core/src/error.rs`).
 
 /** The code of an error. It is the same in every interface of BlockDB. */
 export type Code =
@@ -33,6 +33,30 @@ export type Code =
   | 'closed'
   | 'unverified'
 
+/** The cause of an error, where its code has several. Later releases can add reasons. */
+export type Reason =
+  | 'request_id_reused'
+  | 'body_incomplete'
+  | 'ticket_needed'
+  | 'key_exists'
+  | 'identical_document'
+  | 'key_erased'
+  | 'unique_value'
+  | 'time_ahead'
+  | 'source_problems'
+  | 'other_history'
+  | 'other_question'
+  | 'unknown_signer'
+  | 'invalid_checkpoint'
+  | 'invalid_signature'
+  | 'stub_damaged'
+  | 'other_group'
+  | 'archive_unavailable'
+  | 'maps_building'
+  | 'folder_shared'
+  | 'folder_not_shared'
+  | 'not_compared'
+
 /** A violated rule of a schema, a filter or a document. */
 export interface Violation {
   /** Dotted path of the field; empty for the document itself. */
@@ -58,19 +82,25 @@ export class BlockDBError extends Error {
   override name = 'BlockDBError'
   /** The stable error code. */
   readonly code: Code
+  /** The stable reason. Most errors have none. */
+  readonly reason: Reason | null
   /** The message without the code. */
   readonly detail: string
   /** Whether the same call, or the whole transaction, can succeed if it is repeated. */
   readonly retryable: boolean
   /** The violated rules, if the error concerns a schema, a filter or a document. */
   readonly errors: Violation[]
+  /** @internal The item that has ended a bulk insert, and the remark about it in `detail`. */
+  declare readonly stop?: { item: number | null; remark: string }
 
   constructor(code: Code, detail: string, more: Partial<BlockDBError> = {}) {
     super(more.message ?? `${code}: ${detail}`)
     this.code = code
+    this.reason = more.reason ?? null
     this.detail = detail
     this.retryable = more.retryable ?? false
     this.errors = more.errors ?? []
+    if (more.stop) Object.defineProperty(this, 'stop', { value: more.stop })
   }
 }
 

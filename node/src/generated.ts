@@ -267,6 +267,8 @@ export interface SubjectReport {
   on: string[]
   /** The nodes of a cluster that have not confirmed that the erased documents have left their files. */
   unconfirmedNodes: number[]
+  /** The collections with damaged leaves, which could not be searched. */
+  damagedCollections: string[]
 }
 
 /** A page of the records about a person. */
@@ -300,6 +302,8 @@ export interface SubjectExport {
    * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
    */
   otherCase: number
+  /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
+  damagedCollections: string[]
 }
 
 /** A legal hold. */
@@ -363,6 +367,8 @@ export interface VerifyReport {
     seq: number | null
     /** A readable description. */
     what: string
+    /** The cause, as one of the reasons that errors have. Most faults have none. */
+    reason: string | null
   }[]
   /** Sentences that describe what was not checked. */
   notChecked: string[]
@@ -385,6 +391,18 @@ export interface VerifyReport {
     time: Timestamp
     /** Why the record was erased. */
     reason: string
+  } | null
+  /**
+   * Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
+   * faults.
+   */
+  notCompared: {
+    /** The collection. */
+    collection: string
+    /** A readable description. */
+    what: string
+    /** Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run. */
+    isUnaudited: boolean
   } | null
 }
 

@@ -122,11 +122,8 @@ export class Pieces {
   explain(error: unknown): unknown {
     this.hasFailed = true
     if (!(error instanceof BlockDBError)) return error
-    for (const [index, own] of this.#refused) {
-      const place = error.detail.indexOf(`; it is item ${index},`)
-      if (place >= 0) return new BlockDBError(own.code, own.detail + error.detail.slice(place))
-    }
-    return error
+    const own = this.#refused.get(error.stop?.item ?? -1)
+    return own ? new BlockDBError(own.code, `${own.detail}; ${error.stop?.remark}`) : error
   }
 }
 

@@ -127,9 +127,9 @@ export class Store {
     }
 
     const { errors, rejected } = result
-    const refused = errors
-      .filter(error => !(isRepeat && isStored(error)))
-      .map(({ index, detail }): [Keyed, string] => [lines[index], detail])
+    const refused = (isRepeat ? await this.#withoutStored(errors) : errors).map(
+      ({ index, detail }): [Keyed, string] => [lines[index], detail],
+    )
     if (rejected === errors.length) return refused
     // A result lists only the first errors, so the other lines are sent again in parts.
     const listed = errors.length
@@ -137,6 +137,17 @@ export class Store {
       refused.push(...(await this.#insert(lines.slice(start, start + listed), true)))
     }
     return refused
+  }
+
+  /** Leaves out the lines that were rejected because their own key exists. */
+  async #withoutStored(errors: BulkResult['errors']): Promise<BulkResult['errors']> {
+    const stored: (string | null)[] = ['key_exists', 'identical_document', 'key_erased']
+    // A token without the permission `read` gets no reason. Then only a collection without a unique index leaves no doubt.
+    if (errors.some(({ code, reason }) => code === 'duplicate_key' && reason === null)) {
+      const indexes = await this.#db?.collection(this.settings.collection).indexes()
+      if (indexes?.every(index => !index.unique)) stored.push(null)
+    }
+    return errors.filter(({ code, reason }) => code !== 'duplicate_key' || !stored.includes(reason))
   }
 
   async #insertMany(lines: Keyed[]): Promise<BulkResult> {
@@ -154,9 +165,4 @@ export class Store {
       return await insert()
     }
   }
-}
-
-/** Whether the line's own key exists. Only the detail distinguishes a unique index from it. */
-function isStored({ code, detail }: BulkResult['errors'][number]): boolean {
-  return code === 'duplicate_key' && !detail.includes('unique index "')
 }

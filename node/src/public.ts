@@ -36,5 +36,5 @@ export type {
   ImportReport,
   RejectedLine,
 } from './transfer.js'
-export { AbortError, BlockDBError, type Code, type Violation } from './errors.js'
+export { AbortError, BlockDBError, type Code, type Reason, type Violation } from './errors.js'
 export { Timestamp } from './timestamp.js'

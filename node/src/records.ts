@@ -1,5 +1,6 @@
 // The result types of operations on records.
 
+import type { Reason } from './errors.js'
 import type { Reader } from './reader.js'
 import type { Document, Record } from './record.js'
 import { Timestamp } from './timestamp.js'
@@ -18,7 +19,7 @@ export interface BulkResult {
   inserted: number
   rejected: number
   /** The first 100 rejected items. */
-  errors: { index: number; code: string; detail: string }[]
+  errors: { index: number; code: string; reason: Reason | null; detail: string }[]
   /** The number of rejected items for each error code. `identical` counts keys that exist with the same document. */
   causes: { cause: string; count: number }[]
   firstSeq: number | null

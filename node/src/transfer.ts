@@ -1,7 +1,7 @@
 // Options and reports of importing and exporting files. The engine checks the options, and rejects unknown ones.
 
 import { checkOptions, namesOf, textOf } from './arguments.js'
-import { type Code, invalid } from './errors.js'
+import { type Code, invalid, type Reason } from './errors.js'
 import type { Waiting } from './line.js'
 import type { Filter, Moment, Place } from './queries.js'
 import type { Reader } from './reader.js'
@@ -84,6 +84,7 @@ export interface RejectedLine {
   /** The line in which the document begins, from 1. `null` if the whole file is rejected. */
   line: number | null
   code: Code
+  reason: Reason | null
   detail: string
 }
 

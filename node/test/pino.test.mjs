@@ -12,6 +12,7 @@ import { fileURLToPath } from 'node:url'
 import * as blockdb from 'blockdb'
 import transport, { durable } from 'blockdb/pino'
 import pino from 'pino'
+import { Store, settingsOf } from '../dist/pino-store.js'
 import { after, folder } from './support/after.mjs'
 import { run, serve } from './support/server.mjs'
 
@@ -250,6 +251,26 @@ test('a refused token and the lines that it costs are reported', async t => {
   const program = `require('pino')(${JSON.stringify({ transport })}).info('hi')`
   const printed = await execute(cwd, program, 'start.cjs')
   assert.match(printed, /^blockdb\/pino: .*permission_denied.*\n.* 1 lines are not stored\n$/)
+})
+
+test('a repeated write keeps a line that a unique index refuses, also without read', async t => {
+  const cwd = await folder(t)
+  const [data, certs] = [join(cwd, 'data'), join(cwd, 'certs')]
+  run(data, 'certs', certs)
+  const db = await blockdb.open(data)
+  const logs = await db.createCollection('logs')
+  await logs.createIndex('by_n', 'n', { unique: true, sparse: true })
+  await logs.insert({ n: 1 })
+  await db.close()
+  run(data, 'role', 'set', 'appender', 'write@logs')
+  const token = run(data, 'token', 'create', 'app', '--role', 'appender').trim()
+  const { url, stop } = await serve(data, certs)
+  after(t, stop)
+  const store = new Store(settingsOf({ db: url, token, ca: join(certs, 'ca.crt') }))
+  await store.write([['second', { n: 1, time: new Date() }]], true)
+  await store.close()
+  await stop()
+  assert.equal((await storedIn(data)).filter(it => it.refused).length, 1)
 })
 
 test('a wrong option is refused at once', () => {

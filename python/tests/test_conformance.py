@@ -43,7 +43,8 @@ class Play:
             if command.fields == ["code"]:
                 return [f"! {error.code}"]
             broken = [json.dumps(each._asdict()) for each in error.errors]
-            return [f"! {error.code} {error.detail}", *(f"> {each}" for each in broken)]
+            kind = f"{error.code}/{error.reason}" if error.reason else error.code
+            return [f"! {kind} {error.detail}", *(f"> {each}" for each in broken)]
         if command.variable is not None:
             self.variables[command.variable] = value
             return []

@@ -19,7 +19,7 @@ import pytest
 from conftest import CHECKOUT, Server, command
 
 import blockdb
-from blockdb.logging import Handler, _outbox
+from blockdb.logging import Handler, _outbox, _store
 
 PATIENCE_S = 60
 unix = pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals")
@@ -203,6 +203,31 @@ def test_refused_lines_are_kept_as_text_and_do_not_affect_others(db: blockdb.Dat
     assert [it["n"] for it in documents(db) if "n" in it] == list(range(150))
     refused = [it["refused"]["line"] for it in documents(db) if "refused" in it]
     assert len(refused) == 300 and '"n": "text 149"' in refused[-2]
+
+
+def test_a_repeated_write_keeps_a_line_that_a_unique_index_refuses_also_without_read(
+    folder: Path,
+) -> None:
+    for order in ("certs certs", "create logs", "role set appender write@logs"):
+        run(folder, *order.split())
+    with blockdb.open(folder / "data") as db:
+        db["logs"].create_index("by_n", "n", unique=True, sparse=True)
+        db["logs"].insert({"n": 1}, key='unique index "by_n"')
+        # The key imitates the message of a unique index, but its line is stored.
+        store = _store.Store(_store.Target(db, "logs", None, None, None))
+        store.write([('unique index "by_n"', {"n": 1})], is_repeat=True)
+        assert db["logs"].count() == 1
+    token = run(folder, "token", "create", "app", "--role", "appender")
+    server = Server(folder, certs=folder / "certs")
+    try:
+        ca = folder / "certs/ca.crt"
+        store = _store.Store(_store.Target(server.url, "logs", token.strip(), ca, None))
+        store.write([("second", {"n": 1, "time": None})], is_repeat=True)
+        store.close()
+    finally:
+        server.stop()
+    with blockdb.open(folder / "data") as db:
+        assert sum("refused" in it for it in documents(db)) == 1
 
 
 def test_a_line_whose_notice_is_refused_too_is_printed(

@@ -10,6 +10,7 @@ export class Problem extends Error {
     readonly code: string,
     detail: string,
     readonly errors: Violation[] = [],
+    readonly reason?: string,
   ) {
     super(detail)
   }
@@ -109,6 +110,6 @@ async function problemOf(response: Response): Promise<Problem> {
     const detail = `The server answered with status ${response.status}. Try again.`
     return new Problem(response.status, 'unavailable', detail)
   }
-  const { code, detail, errors } = await response.json()
-  return new Problem(response.status, code, detail ?? `Status ${response.status}`, errors)
+  const { code, reason, detail, errors } = await response.json()
+  return new Problem(response.status, code, detail ?? `Status ${response.status}`, errors, reason)
 }

@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { Problem } from '../api/client'
 import { Command, Failure, Notice } from '../ui/parts'
 import { Text } from '../ui/Text'
 
@@ -24,7 +25,7 @@ export function SignInForm(props: {
   }
 
   // `blockdb ui` has no tokens that a user could type. Its refusal explains how to get in.
-  if (props.refusal.message.includes('terminal')) {
+  if (props.refusal instanceof Problem && props.refusal.reason === 'ticket_needed') {
     return (
       <>
         <h1>Open a new address</h1>

@@ -109,7 +109,8 @@ export class Play {
     } catch (error) {
       if (error.name !== 'BlockDBError') throw error
       const isBrief = command.fields?.[0] === 'code'
-      lines = isBrief ? [`! ${error.code}`] : [`! ${error.code} ${error.detail}`, ...error.errors]
+      const kind = error.reason ? `${error.code}/${error.reason}` : error.code
+      lines = isBrief ? [`! ${error.code}`] : [`! ${kind} ${error.detail}`, ...error.errors]
     }
     const expected = command.expected.map(line =>
       line.startsWith('> ') ? valueOf(line.slice(2)) : line,

@@ -35,6 +35,8 @@ class Error(Exception):
     retryable: ClassVar[bool] = False
     """Whether the same call, or the whole transaction, can succeed if it is repeated."""
 
+    reason: str | None = None
+    """The stable cause, where a code has several, such as `unique_value`. Most errors have none."""
     detail: str
     """A message that describes the error and possible solutions."""
     errors: tuple[Violation, ...]
@@ -275,9 +277,13 @@ for _class in (_WrongType, _OutOfRange):
 _CLASSES: dict[str, type[Error]] = {each.code: each for each in Error.__subclasses__()}
 
 
-def from_code(code: str, detail: str, errors: Iterable[tuple[str, str, str]]) -> Error:
+def from_code(
+    code: str, detail: str, errors: Iterable[tuple[str, str, str]], reason: str | None = None
+) -> Error:
     """Creates the exception for an error of the engine."""
-    return _CLASSES[code](detail, errors)
+    error = _CLASSES[code](detail, errors)
+    error.reason = reason
+    return error
 
 
 def wrong_argument(name: str | None, what: str, is_beyond: bool) -> Error:

@@ -17,14 +17,18 @@ pub fn file(reports: &[Report]) -> String {
         let (name, doc) = (report.name, block_comment(&report.doc, Kotlin, ""));
         file += &format!("\n{doc}@Serializable\ndata class {name}(\n");
         for field in &report.fields {
-            let modifier = if report.extended == Some(&field.name) { "override " } else { "" };
+            let modifier = if report.extended.iter().any(|name| *name == field.name) {
+                "override "
+            } else {
+                ""
+            };
             file += &block_comment(&field.doc, Kotlin, "    ");
             file += &format!("    {modifier}val {},\n", declaration(field, reports));
         }
         // Members come from a hand-written interface, because callers would have to import an extension.
-        file += &match report.extended {
-            Some(_) => format!(") : {name}Members\n"),
-            None => ")\n".to_owned(),
+        file += &match report.extended.is_empty() {
+            false => format!(") : {name}Members\n"),
+            true => ")\n".to_owned(),
         };
     }
     file

@@ -20,8 +20,8 @@ pub struct Report {
     pub doc: String,
     /// Whether the language declares a type with this name.
     pub is_declared: bool,
-    /// The field that hand-written members read, if the type has such members.
-    pub extended: Option<&'static str>,
+    /// The fields that hand-written members read.
+    pub extended: Vec<&'static str>,
     /// The fields in the order of the constructor.
     pub fields: Vec<Field>,
 }
@@ -115,7 +115,13 @@ impl Schemas<'_> {
             });
         }
         fields.sort_by_key(|field| field.has_default);
-        Ok(Report { name, doc: description(schema), is_declared: true, extended: None, fields })
+        Ok(Report {
+            name,
+            doc: description(schema),
+            is_declared: true,
+            extended: Vec::new(),
+            fields,
+        })
     }
 
     fn kind(&self, schema: &Value) -> anyhow::Result<Kind> {
@@ -164,7 +170,7 @@ impl Report {
             Rule::Only(languages) => self.is_declared = languages.contains(&language),
             Rule::Name(of, name) if of == language => self.name = name,
             Rule::Doc(doc) => doc.clone_into(&mut self.doc),
-            Rule::Extended(field) => self.extended = Some(self.position(field).map(|_| field)?),
+            Rule::Extended(field) => self.extended.push(self.position(field).map(|_| field)?),
             Rule::Added(field) => {
                 let field = self.fields.remove(self.position(field)?);
                 self.fields.push(Field { has_default: true, ..field });

@@ -19,7 +19,7 @@ pub fn file(reports: &[Report]) -> String {
     let mut file = format!("# {NOTICE}\n{PREAMBLE}");
     for report in reports.iter().filter(|report| report.is_declared) {
         // A hand-written subclass has the public name and the members.
-        let suffix = if report.extended.is_some() { "Fields" } else { "" };
+        let suffix = if report.extended.is_empty() { "" } else { "Fields" };
         file += "\n\n@dataclass(frozen=True, slots=True, kw_only=True)\n";
         file += &format!("class {}{suffix}:\n{}\n", report.name, docstring(&report.doc));
         for field in &report.fields {

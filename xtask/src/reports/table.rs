@@ -92,6 +92,8 @@ pub const REPORTS: &[Row] = &[
         INLINE,
         Doc("An item rejected by a bulk insert."),
         Note("index", "Its position among the items, from 0."),
+        Added("reason"),
+        Note("reason", "The reason of the error. Null if it has none."),
     ]),
     ("CommitInfo", "Commit", &[
         Doc("The result of a commit."),
@@ -120,6 +122,7 @@ pub const REPORTS: &[Row] = &[
         Added("earlier_revisions"),
         Added("on"),
         Added("unconfirmed_nodes"),
+        Added("damaged_collections"),
     ]),
     ("ErasedFrom", "eraseSubject.collections", &[
         INLINE,
@@ -136,7 +139,7 @@ pub const REPORTS: &[Row] = &[
         Time("time"),
         Note("seq", "The leaf can be proved."),
     ]),
-    ("SubjectExport", "exportSubject", &[]),
+    ("SubjectExport", "exportSubject", &[Added("damaged_collections")]),
     ("SubjectRecord", "exportSubject.records", &[INLINE, Time("timestamp")]),
     ("HoldInfo", "listHolds.holds", &[Time("set_at"), Added("records"), Note("filter", "Null without a filter.")]),
     ("DueRecords", "getDueRecords", &[Time("first_at")]),
@@ -145,11 +148,14 @@ pub const REPORTS: &[Row] = &[
     // Verification and maintenance
     ("VerifyReport", "VerifyReport", &[
         Extended("faults"),
+        Extended("not_compared"),
         Added("erased_by"),
+        Added("not_compared"),
         Type("collections", TypeScript, "{ name: string; [figure: string]: unknown }[]"),
     ]),
     ("VerifiedCollection", "VerifyReport.collections", &[INLINE]),
-    ("Fault", "VerifyReport.faults", &[INLINE]),
+    ("Fault", "VerifyReport.faults", &[INLINE, Added("reason")]),
+    ("NotCompared", "VerifyReport.not_compared", &[INLINE, Doc("A comparison that the caller has asked for, and that was not made.")]),
     ("Interrupted", "VerifyReport.interrupted", &[INLINE]),
     ("ErasedBy", "VerifyReport.erased_by", &[INLINE, Doc("The erasure of a record."), Time("time")]),
     ("Recovery", "DatabaseStats.recovery", &[

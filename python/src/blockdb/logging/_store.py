@@ -120,13 +120,24 @@ class Store:
                 yield from self._insert(lines[len(lines) // 2 :], True)
             return
 
-        for rejected in result.errors:
-            if not (is_repeat and _is_stored(rejected)):
-                yield lines[rejected.index], rejected.detail
+        for rejected in self._without_stored(result.errors) if is_repeat else result.errors:
+            yield lines[rejected.index], rejected.detail
         if result.rejected > (listed := len(result.errors)):
             # A result lists only the first errors, so the other lines are sent again in parts.
             for start in range(result.errors[-1].index + 1, len(lines), listed):
                 yield from self._insert(lines[start : start + listed], True)
+
+    def _without_stored(self, rejected: list[results.BulkError]) -> list[results.BulkError]:
+        """Leaves out the lines that were rejected because their own key exists."""
+        duplicate = errors.DuplicateKey.code
+        stored: set[str | None] = {"key_exists", "identical_document", "key_erased"}
+        # A token without the permission `read` gets no reason. Then only a collection without a
+        # unique index leaves no doubt.
+        if self._db is not None and any(it.code == duplicate and not it.reason for it in rejected):
+            with self._calling:
+                if not any(it.unique for it in self._db[self.target.collection].indexes()):
+                    stored.add(None)
+        return [it for it in rejected if it.code != duplicate or it.reason not in stored]
 
     def _insert_many(self, lines: list[Keyed]) -> results.BulkResult:
         if self._db is None:
@@ -140,8 +151,3 @@ class Store:
                 # Only now, so that a token needs no permission to create an existing collection.
                 self._db.create_collection(collection.name, if_not_exists=True)
                 return collection.insert_many(lines, on_error="skip")
-
-
-def _is_stored(rejected: results.BulkError) -> bool:
-    """Whether the line's own key exists. Only the detail distinguishes a unique index from it."""
-    return rejected.code == errors.DuplicateKey.code and 'unique index "' not in rejected.detail

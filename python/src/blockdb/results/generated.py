@@ -240,6 +240,8 @@ class BulkError:
     """Its position among the items, from 0."""
     code: str
     detail: str
+    reason: str | None = None
+    """The reason of the error. `None` if it has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -326,6 +328,8 @@ class SubjectReportFields:
     unconfirmed_nodes: list[int] = field(default_factory=list)
     """The nodes of a cluster that have not confirmed that the erased documents have left their
     files."""
+    damaged_collections: list[str] = field(default_factory=list)
+    """The collections with damaged leaves, which could not be searched."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -392,6 +396,8 @@ class SubjectExport:
     other_case: int
     """The number of records that contain the subject in another letter case, and were left out.
     Only on the first page."""
+    damaged_collections: list[str] = field(default_factory=list)
+    """The collections with damaged leaves, whose records may be missing. Only on the first page."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -479,6 +485,9 @@ class VerifyReportFields:
     """Records read per second."""
     erased_by: ErasedBy | None = None
     """The erasure of the record in the receipt `expect`. `None` if the record was not erased."""
+    not_compared: NotCompared | None = None
+    """Why the log was not compared with `against` or `expect`. The report is not clean then,
+    although it may have no faults."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -525,6 +534,21 @@ class Fault:
     """The affected leaf, or the first of several."""
     what: str
     """A readable description."""
+    reason: str | None = None
+    """The cause, as one of the reasons that errors have. Most faults have none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NotCompared:
+    """A comparison that the caller has asked for, and that was not made."""
+
+    collection: str
+    """The collection."""
+    what: str
+    """A readable description."""
+    is_unaudited: bool
+    """Whether the statement of an answer cannot be audited. Then only a new answer helps, and no
+    further run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,6 +16,7 @@ class RejectedLine:
     """The line in which the document begins, from 1; `None` if the whole file is rejected."""
     code: str
     detail: str
+    reason: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

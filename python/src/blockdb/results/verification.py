@@ -12,6 +12,7 @@ from blockdb.results.generated import (
     ErasedBy,
     Fault,
     Interrupted,
+    NotCompared,
     VerifiedCollection,
     VerifyReportFields,
 )
@@ -27,6 +28,7 @@ __all__ = [
     "Fault",
     "Interrupted",
     "Lost",
+    "NotCompared",
     "PublishedReport",
     "RepairReport",
     "RepairedCollection",
@@ -124,8 +126,8 @@ class VerifyReport(VerifyReportFields):
 
     @property
     def is_clean(self) -> bool:
-        """Whether no fault was found."""
-        return not self.faults
+        """Whether no fault was found, and `against` and `expect` were compared with the log."""
+        return not self.faults and self.not_compared is None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

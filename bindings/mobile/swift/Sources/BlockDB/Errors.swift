@@ -79,6 +79,8 @@ public enum BlockDBError: Error, Hashable, Sendable {
         public let retryable: Bool
         /// The violated rules, if the error concerns a schema or a filter.
         public let errors: [Violation]
+        /// The stable cause, where a code has several, for example `unique_value`. Most errors have none.
+        public let reason: String?
     }
 
     private var told: (code: String, failure: Failure) {
@@ -119,6 +121,9 @@ public enum BlockDBError: Error, Hashable, Sendable {
     /// The stable error code, the same in all interfaces, for example `duplicate_key`.
     public var code: String { told.code }
 
+    /// The stable cause, where a code has several, for example `unique_value`. Most errors have none.
+    public var reason: String? { told.failure.reason }
+
     /// A message that describes the error and possible solutions.
     public var detail: String { told.failure.detail }
 
@@ -128,8 +133,8 @@ public enum BlockDBError: Error, Hashable, Sendable {
     /// The violated rules, if the error concerns a schema or a filter.
     public var errors: [Violation] { told.failure.errors }
 
-    init(code: String, detail: String, retryable: Bool = false, errors: [Violation] = []) {
-        let failure = Failure(detail: detail, retryable: retryable, errors: errors)
+    init(code: String, detail: String, retryable: Bool = false, errors: [Violation] = [], reason: String? = nil) {
+        let failure = Failure(detail: detail, retryable: retryable, errors: errors, reason: reason)
         switch code {
         case "invalid_argument": self = .invalidArgument(failure)
         case "unauthenticated": self = .unauthenticated(failure)
@@ -180,9 +185,9 @@ public struct Violation: Codable, Hashable, Sendable {
 func crossing<T>(_ call: () throws -> T) throws -> T {
     do {
         return try call()
-    } catch NativeFailure.Failed(let code, let detail, let retryable, let errors) {
+    } catch NativeFailure.Failed(let code, let detail, let retryable, let errors, let reason) {
         let errors = errors.map { Violation(path: $0.path, rule: $0.rule, found: $0.found) }
-        throw BlockDBError(code: code, detail: detail, retryable: retryable, errors: errors)
+        throw BlockDBError(code: code, detail: detail, retryable: retryable, errors: errors, reason: reason)
     } catch let error as BlockDBError {
         throw error
     } catch {

@@ -197,6 +197,8 @@ public struct BulkError: Codable, Hashable, Sendable {
     public let index: Int64
     public let code: String
     public let detail: String
+    /// The reason of the error. `nil` if it has none.
+    public let reason: String?
 }
 
 /// The result of a commit.
@@ -267,6 +269,8 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     public let on: [String]?
     /// The nodes of a cluster that have not confirmed that the erased documents have left their files.
     public let unconfirmedNodes: [Int64]?
+    /// The collections with damaged leaves, which could not be searched.
+    public let damagedCollections: [String]?
 }
 
 /// What was erased from one collection.
@@ -321,6 +325,8 @@ public struct SubjectExport: Codable, Hashable, Sendable {
     /// The number of records that contain the subject in another letter case, and were left out. Only on the first
     /// page.
     public let otherCase: Int64
+    /// The collections with damaged leaves, whose records may be missing. Only on the first page.
+    public let damagedCollections: [String]?
 }
 
 /// A record about a person.
@@ -395,6 +401,9 @@ public struct VerifyReport: Codable, Hashable, Sendable {
     public let recordsPerSecond: Double
     /// The erasure of the record in the receipt `expect`. `nil` if the record was not erased.
     public let erasedBy: ErasedBy?
+    /// Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
+    /// faults.
+    public let notCompared: NotCompared?
 }
 
 /// The data that was read from one collection.
@@ -437,6 +446,18 @@ public struct Fault: Codable, Hashable, Sendable {
     public let seq: Int64?
     /// A readable description.
     public let what: String
+    /// The cause, as one of the reasons that errors have. Most faults have none.
+    public let reason: String?
+}
+
+/// A comparison that the caller has asked for, and that was not made.
+public struct NotCompared: Codable, Hashable, Sendable {
+    /// The collection.
+    public let collection: String
+    /// A readable description.
+    public let what: String
+    /// Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run.
+    public let isUnaudited: Bool
 }
 
 /// The point at which the run was interrupted.

@@ -17,8 +17,8 @@ extension SubjectReport {
 }
 
 extension VerifyReport {
-    /// Whether no fault was found.
-    public var isClean: Bool { faults.isEmpty }
+    /// Whether no fault was found, and `against` and `expect` were compared with the log.
+    public var isClean: Bool { faults.isEmpty && notCompared == nil }
 }
 
 /// A checkpoint as a C2SP signed note, the names of the witnesses that have signed it, and the others with their reasons.

@@ -35,7 +35,8 @@ final class Play {
             answer = try await call(command, Arguments(try command.arguments.mapValues(filled)))
         } catch let error as BlockDBError {
             if command.fields == ["code"] { return [.string("! \(error.code)")] }
-            return [.string("! \(error.code) \(error.detail)")] + (try error.errors.map { try Value($0) })
+            let kind = error.code + (error.reason.map { "/" + $0 } ?? "")
+            return [.string("! \(kind) \(error.detail)")] + (try error.errors.map { try Value($0) })
         }
         switch answer {
         case .nothing: return []

@@ -7,6 +7,7 @@ import blockdb.ffi.NativeFailure
  * Base class of all errors, with one subclass per error code for use in `catch` and `when`.
  *
  * @property code the stable error code, the same in all interfaces, for example `duplicate_key`
+ * @property reason the stable cause, where a code has several, for example `unique_value`; most errors have none
  * @property detail a message that describes the error and possible solutions
  * @property retryable whether the same call, or the whole transaction, can succeed if it is repeated
  * @property errors the violated rules, if the error concerns a schema or a filter
@@ -16,12 +17,14 @@ sealed class BlockDBException private constructor(
     val detail: String,
     val retryable: Boolean,
     val errors: List<Violation>,
+    val reason: String?,
 ) : RuntimeException("$code: $detail") {
     private constructor(failure: NativeFailure.Failed) : this(
         failure.code,
         failure.detail,
         failure.retryable,
         failure.errors.map { Violation(it.path, it.rule, it.found) },
+        failure.reason,
     )
 
     /** An argument is invalid; the detail contains its name. */
@@ -149,7 +152,7 @@ sealed class BlockDBException private constructor(
         }
 
         /** Creates the error for an argument that was rejected before the native call. */
-        fun invalid(detail: String) = of(NativeFailure.Failed("invalid_argument", detail, false, emptyList()))
+        fun invalid(detail: String) = of(NativeFailure.Failed("invalid_argument", detail, false, emptyList(), null))
     }
 }
 
@@ -160,5 +163,5 @@ internal inline fun <T> crossing(call: () -> T): T =
     } catch (failure: NativeFailure.Failed) {
         throw BlockDBException.of(failure)
     } catch (panic: InternalException) {
-        throw BlockDBException.of(NativeFailure.Failed("internal", panic.message.orEmpty(), false, emptyList()))
+        throw BlockDBException.of(NativeFailure.Failed("internal", panic.message.orEmpty(), false, emptyList(), null))
     }

@@ -228,6 +228,8 @@ data class BulkError(
     val index: Long,
     val code: String,
     val detail: String,
+    /** The reason of the error. `null` if it has none. */
+    val reason: String? = null,
 )
 
 /** The result of a commit. */
@@ -313,6 +315,8 @@ data class SubjectReport(
     val on: List<String> = emptyList(),
     /** The nodes of a cluster that have not confirmed that the erased documents have left their files. */
     val unconfirmedNodes: List<Long> = emptyList(),
+    /** The collections with damaged leaves, which could not be searched. */
+    val damagedCollections: List<String> = emptyList(),
 ) : SubjectReportMembers
 
 /** What was erased from one collection. */
@@ -383,6 +387,8 @@ data class SubjectExport(
      * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
      */
     val otherCase: Long,
+    /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
+    val damagedCollections: List<String> = emptyList(),
 )
 
 /** A record about a person. */
@@ -466,6 +472,11 @@ data class VerifyReport(
     val recordsPerSecond: Double,
     /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
     val erasedBy: ErasedBy? = null,
+    /**
+     * Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
+     * faults.
+     */
+    override val notCompared: NotCompared? = null,
 ) : VerifyReportMembers
 
 /** The data that was read from one collection. */
@@ -510,6 +521,19 @@ data class Fault(
     val seq: Long?,
     /** A readable description. */
     val what: String,
+    /** The cause, as one of the reasons that errors have. Most faults have none. */
+    val reason: String? = null,
+)
+
+/** A comparison that the caller has asked for, and that was not made. */
+@Serializable
+data class NotCompared(
+    /** The collection. */
+    val collection: String,
+    /** A readable description. */
+    val what: String,
+    /** Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run. */
+    val isUnaudited: Boolean,
 )
 
 /** The point at which the run was interrupted. */

@@ -31,9 +31,10 @@ sealed interface SubjectReportMembers {
 /** The computed properties of [VerifyReport]. */
 sealed interface VerifyReportMembers {
     val faults: List<Fault>
+    val notCompared: NotCompared?
 
-    /** Whether no fault was found. */
-    val isClean: Boolean get() = faults.isEmpty()
+    /** Whether no fault was found, and `against` and `expect` were compared with the log. */
+    val isClean: Boolean get() = faults.isEmpty() && notCompared == null
 }
 
 /**

@@ -71,7 +71,7 @@ internal suspend fun <T> opening(call: () -> T): T {
         thread(isDaemon = true, name = "blockdb-open") { opened.completeWith(runCatching(call)) }
     } catch (refused: OutOfMemoryError) {
         val detail = "cannot start a thread for the call; the limit of threads may be reached: ${refused.message}"
-        throw BlockDBException.of(NativeFailure.Failed("unavailable", detail, true, emptyList()))
+        throw BlockDBException.of(NativeFailure.Failed("unavailable", detail, true, emptyList(), null))
     }
     return opened.await()
 }

@@ -15,7 +15,7 @@ internal object AtThreadLimit {
         val folder = arguments.single()
         // Loads all classes that the errors need. The other user may have no access to them.
         attempt("$folder/none", create = false)
-        BlockDBException.of(NativeFailure.Failed("unavailable", "", true, emptyList()))
+        BlockDBException.of(NativeFailure.Failed("unavailable", "", true, emptyList(), null))
 
         check(system("setrlimit", RLIMIT_NPROC, longArrayOf(1, 1)) == 0)
         // The limit does not hold for root.

@@ -37,7 +37,7 @@ class CompletenessTest {
     @Test
     fun `every code has a type of its own`() {
         val types = errorCodes().associateWith { code ->
-            BlockDBException.of(NativeFailure.Failed(code, "why", false, emptyList())).javaClass.simpleName
+            BlockDBException.of(NativeFailure.Failed(code, "why", false, emptyList(), null)).javaClass.simpleName
         }
         for ((code, type) in types) assertEquals(code, snakeCase(type).removePrefix("_"))
     }

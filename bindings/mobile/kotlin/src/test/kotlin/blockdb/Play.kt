@@ -45,7 +45,8 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         if (command.fields == listOf("code")) {
             listOf("! ${error.code}")
         } else {
-            listOf("! ${error.code} ${error.detail}") + error.errors.map { comparable(shown(it)) }
+            val kind = listOfNotNull(error.code, error.reason).joinToString("/")
+            listOf("! $kind ${error.detail}") + error.errors.map { comparable(shown(it)) }
         }
     }
 

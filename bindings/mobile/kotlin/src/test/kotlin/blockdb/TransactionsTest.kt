@@ -165,7 +165,7 @@ class TransactionsTest {
             assertFailsWith<BlockDBException.Conflict> {
                 db.transaction<Unit>(timeoutMs = 300) {
                     runs++
-                    throw BlockDBException.of(NativeFailure.Failed("conflict", "once more", true, emptyList()))
+                    throw BlockDBException.of(NativeFailure.Failed("conflict", "once more", true, emptyList(), null))
                 }
             }
         }
