@@ -5,6 +5,7 @@
 
 mod figures;
 mod guarantees;
+mod messages;
 mod pages;
 mod promises;
 mod tree;
