@@ -16,6 +16,7 @@ use crate::shard::commit::acts::Act;
 use crate::shard::commit::entry::Actor;
 use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 
 impl Database {
     /// Creates a collection. With `if_not_exists`, an existing collection is returned instead of an error, if it has the
@@ -197,7 +198,7 @@ impl Database {
                 ..Descriptor::clone(&view.descriptor)
             })
             .collect();
-        dropped.sort_by_key(|descriptor| descriptor.predecessors);
+        dropped.cold_sort_by_key(|descriptor| descriptor.predecessors);
         let Some(tombstone) = dropped.last().and_then(|last| last.tombstone.clone()) else {
             return Ok(None);
         };

@@ -11,6 +11,7 @@ use crate::database::{Database, Options};
 use crate::error::Result;
 use crate::shard::repair::rebuild::{RepairScope, RepairedCollection};
 use crate::shard::state::collection_not_found;
+use crate::sorting::ColdSort;
 
 /// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +40,7 @@ impl Options {
         for group in database.groups.open() {
             collections.extend(group.shard.opening.take_repaired());
         }
-        collections.sort_by(|a, b| a.name.cmp(&b.name));
+        collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(name) = collection {
             let found = collections.iter().any(|repaired| repaired.name == name);
             if !found && name != SYSTEM_NAME {

@@ -22,6 +22,7 @@ use crate::limits::{
     CLOCK_APART_MS_MAX, CLOCK_DOUBT_MS, CLOCK_GAP_MS_MAX, CLOCK_IDLE_MS_MAX,
     CLOCK_UNCONFIRMED_MS_MAX,
 };
+use crate::sorting::ColdSort;
 
 const GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
 const UNCONFIRMED_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
@@ -192,7 +193,7 @@ impl TrustedClock {
             return None;
         }
         let mut sorted = times_us.to_vec();
-        sorted.sort_unstable_by(|a, b| b.cmp(a));
+        sorted.cold_sort_by(|a, b| b.cmp(a));
         let time_us = *sorted.get(voters / 2)?;
         self.trust.lock().judges = Judges::Majority(Anchor::new(time_us, &*self.clock));
         let apart_us_max = CLOCK_APART_MS_MAX.unsigned_abs() * 1_000;

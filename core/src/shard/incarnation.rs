@@ -21,6 +21,7 @@ use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::environment::Environment;
 use crate::shard::placement::directory::retire_groups;
 use crate::shard::state::{ShardState, View};
+use crate::sorting::ColdSort;
 
 /// Maximum number of collections whose new incarnation is logged by one entry.
 pub(in crate::shard) const COLLECTIONS_OF_ENTRY_MAX: usize = 1_000;
@@ -90,7 +91,7 @@ impl Cut {
         let act = Act::begin(shard)?;
         let state = shard.snapshot();
         let mut ids: Vec<CollectionId> = state.collections.keys().copied().collect();
-        ids.sort();
+        ids.cold_sort();
         let sealed = shard.commit(Work::Seal(ids.clone()))?;
         drop(act);
         shard.write_blocks()?;
@@ -148,7 +149,7 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
         .filter(|view| view.descriptor.incarnation() < incarnation)
         .collect();
     // The system collection comes first, because the descriptors of the others are records of it.
-    due.sort_by_key(|view| (view.core.id != state.system, view.core.id));
+    due.cold_sort_by_key(|view| (view.core.id != state.system, view.core.id));
     for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         record_incarnations(&act, views, incarnation, Cause::Restore, &lost)?;
     }
@@ -173,7 +174,7 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
 fn record_lost_ends(act: &Act<'_>) -> Result<()> {
     let state = act.shard.snapshot();
     let mut views: Vec<&View> = state.collections.values().collect();
-    views.sort_by_key(|view| view.core.id);
+    views.cold_sort_by_key(|view| view.core.id);
     for view in views.into_iter().filter(|view| view.descriptor.status.is_own()) {
         let mut descriptor = Descriptor::clone(&view.descriptor);
         // A backup contains the last checkpoint of a dropped log, and all its leaves.

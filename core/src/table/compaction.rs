@@ -18,6 +18,7 @@
 mod choice;
 
 use crate::host::sync::atomic::AtomicBool;
+use crate::sorting::ColdSort;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -192,7 +193,7 @@ pub(super) fn merged(inputs: &[Arc<Table>], keep: Keep) -> Result<Merge> {
 /// Divides the tables into as few runs as possible. Each run is sorted and disjoint.
 fn disjoint_runs(tables: &[Arc<Table>]) -> Vec<Vec<Arc<Table>>> {
     let mut sorted = tables.to_vec();
-    sorted.sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
+    sorted.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
     let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();
     for table in sorted {
         let follows = |run: &&mut Vec<Arc<Table>>| {

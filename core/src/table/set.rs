@@ -15,6 +15,7 @@ use super::footer::TableMeta;
 use super::reader::{Keep, Table};
 use super::{Boundary, Hit, LEVEL_COUNT_MAX, MemTable, Merge, Scan};
 use crate::error::{Code, Error, Result};
+use crate::sorting::ColdSort;
 
 /// Memtables, newest first, and levels of tables.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +35,7 @@ impl TableSet {
     /// newest first. Deeper levels are sorted here.
     pub fn new(memtables: Vec<Arc<MemTable>>, mut levels: Vec<Vec<Arc<Table>>>) -> Self {
         for level in levels.iter_mut().skip(1) {
-            level.sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
+            level.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
         }
         let levels = levels.into_iter().map(Arc::new).collect();
         let mut set = TableSet { memtables, levels, last: None, tables_end_seq: 0 };
@@ -59,7 +60,7 @@ impl TableSet {
             levels[level].push(Table::new(files, cache, meta.clone()));
         }
         if let Some(level0) = levels.first_mut() {
-            level0.sort_by_key(newest_first);
+            level0.cold_sort_by_key(newest_first);
         }
         let set = TableSet::new(Vec::new(), levels);
         for level in set.levels.iter().skip(1) {
@@ -170,8 +171,8 @@ impl TableSet {
         let mut all = tables;
         all.extend(self.levels[level].iter().cloned());
         match level {
-            0 => all.sort_by_key(newest_first),
-            _ => all.sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key)),
+            0 => all.cold_sort_by_key(newest_first),
+            _ => all.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key)),
         }
         self.levels[level] = Arc::new(all);
     }

@@ -18,6 +18,7 @@ use crate::shard::background::restart::RestartPoint;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::{Shard, columns};
+use crate::sorting::ColdSort;
 use crate::table::manifest::MANIFEST_NAME;
 use crate::table::{Manifest, Table};
 
@@ -40,7 +41,7 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)>
             cores.push(view.core.clone());
         }
     }
-    cores.sort_by_key(|core| core.id);
+    cores.cold_sort_by_key(|core| core.id);
     for _ in 0..ATTEMPTS_MAX {
         let derived: Vec<Derived> = cores.iter().map(Derived::of).collect();
         let restart = shard.restart_point();

@@ -22,6 +22,7 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::replica::epoch::Epoch;
 use crate::shard::replica::member::{self, Identity, LogPosition, Members};
+use crate::sorting::ColdSort;
 
 const COPIED_AT_ONCE: usize = 1 << 20;
 /// The newest log entries use up to this part of the memory budget.
@@ -183,7 +184,7 @@ fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
     vfs.create_dir(to).during("copy", from)?;
     let mut entries = vfs.list(from).during("copy", from)?;
     // With the keys of the folder, its other files are encrypted when they are written.
-    entries.sort_by_key(|entry| !KEY_FILES.contains(&&*entry.name));
+    entries.cold_sort_by_key(|entry| !KEY_FILES.contains(&&*entry.name));
     for entry in entries {
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));
         if entry.is_dir {

@@ -21,6 +21,7 @@ use crate::cluster::types::{Member, NodeId, TypeConfig};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::shard::replica::member::{self, Identity};
+use crate::sorting::ColdSort;
 
 /// A new node gets its vote when it is no more than this many entries behind.
 const CAUGHT_UP_ENTRIES: u64 = 100;
@@ -81,7 +82,7 @@ pub(in crate::cluster) fn others_than(
     let own = member.identity.node;
     let mut others: Vec<_> = membership.nodes().filter(|(number, _)| **number != own).collect();
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    others.sort_by_key(|(number, _)| (Some(**number) != first, !voters.contains(number)));
+    others.cold_sort_by_key(|(number, _)| (Some(**number) != first, !voters.contains(number)));
     let addresses = others.into_iter().map(|(_, other)| other.peer_address().to_owned()).collect();
     Ok((identity_target(Recipient { node: member.identity, group }), addresses))
 }

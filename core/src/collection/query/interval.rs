@@ -13,6 +13,7 @@ use super::index_key::encode_value;
 use super::order::{self, tag};
 use crate::document::{Timestamp, Value};
 use crate::limits::INDEX_VALUE_BYTES_MAX;
+use crate::sorting::ColdSort;
 
 pub(super) use doubt::{doubtful, merged};
 
@@ -57,7 +58,7 @@ fn after_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Sorts ranges and merges those that overlap or touch.
 pub(super) fn union(mut ranges: Vec<ByteRange>) -> Vec<ByteRange> {
     ranges.retain(|range| !range.is_empty());
-    ranges.sort();
+    ranges.cold_sort();
     let mut joined: Vec<ByteRange> = Vec::with_capacity(ranges.len());
     for range in ranges {
         match joined.last_mut() {
@@ -213,7 +214,7 @@ pub(super) fn of_test(test: &Test) -> Vec<Interval> {
             let mut points: Vec<Interval> = values.iter().filter_map(point).collect();
             // In an index, arrays are stored by their digest, so their order differs from that of
             // the list.
-            points.sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
+            points.cold_sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
             points
         }
         Test::Side(_, Value::Object(_)) => Vec::new(),

@@ -10,6 +10,7 @@ use super::{FieldPath, Filter, Reached, Reading, Sort};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
 use crate::limits::{NOTED_CONDITIONS_MAX, SAMPLE_VALUES_MAX};
+use crate::sorting::ColdSort;
 
 /// A sample of this size is complete if it has no text.
 const VALUES_WITHOUT_TEXT: usize = 20;
@@ -175,7 +176,7 @@ impl Subject<'_> {
         let (kind, text) = self.kind_of_texts()?;
         let mut sorted: Vec<&Value> =
             self.values.iter().filter(|it| Kind::of(it) == kind).collect();
-        sorted.sort_by(|a, b| compare(a, b));
+        sorted.cold_sort_by(|a, b| compare(a, b));
         let is_disordered = !sorted.is_sorted_by(|a, b| kind.compare(a, b).is_le());
         // Records outside of the sample are then likely to be in the wrong order. Codes of equal length are not.
         let (is_risky, what, reading) = match kind {

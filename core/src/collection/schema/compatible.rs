@@ -23,6 +23,7 @@ use super::order::{self, Number};
 use crate::document::Value;
 use crate::error::Violation;
 use crate::limits::{SCHEMA_COMPARE_STEPS_MAX, VIOLATION_FOUND_CHARS_MAX};
+use crate::sorting::ColdSort;
 
 /// One of the two schemas.
 #[derive(Clone, Copy)]
@@ -228,7 +229,7 @@ impl<'n> Comparison<'n> {
         }
         let mut names: Vec<&'n str> =
             older.edges.iter().chain(&newer.edges).map(|edge| &*edge.name).collect();
-        names.sort_by(|a, b| order::compare_names(a, b));
+        names.cold_sort_by(|a, b| order::compare_names(a, b));
         names.dedup();
         self.work += names.len();
         for name in names {

@@ -14,6 +14,7 @@ use super::order;
 use super::part::{Part, PartId};
 use crate::error::{Result, check_limit};
 use crate::limits::SCHEMA_NODES_MAX;
+use crate::sorting::ColdSort;
 
 /// The nodes of a schema.
 pub(super) struct Nodes {
@@ -122,7 +123,7 @@ impl Maker<'_, '_> {
             .map(|at| &parts[*at])
             .flat_map(|part| part.properties.iter().map(|(name, _)| name).chain(&part.required))
             .collect();
-        names.sort_by(|a, b| order::compare_names(a, b));
+        names.cold_sort_by(|a, b| order::compare_names(a, b));
         names.dedup();
         self.spend(names.len() * set.len())?;
         for name in names {

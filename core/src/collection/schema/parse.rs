@@ -14,6 +14,7 @@ use super::part::{Choices, Part, PartId, Place, Pointer, Step};
 use super::pattern::{Pattern, Patterns};
 use super::subject::MARK;
 use crate::document::{Object, Value};
+use crate::sorting::ColdSort;
 
 /// The parts of a source, the root first.
 pub(super) struct Parts<'s> {
@@ -174,7 +175,7 @@ impl<'s> Reader<'s, '_> {
             Vec::new()
         });
         let written = names.len();
-        names.sort_unstable_by(|a, b| order::compare_names(a, b));
+        names.cold_sort_by(|a, b| order::compare_names(a, b));
         names.dedup();
         if names.len() < written {
             self.fault(at, "required", "each field name once", value);
@@ -187,7 +188,7 @@ impl<'s> Reader<'s, '_> {
             return self.fault(at, "enum", "an array of at least one value", value);
         };
         let mut values = values.to_vec();
-        values.sort_by(order::compare);
+        values.cold_sort_by(order::compare);
         values.dedup_by(|a, b| order::compare(a, b).is_eq());
         self.parts.list[at].choices.push(Choices { rule: "enum", values: values.into() });
     }

@@ -31,6 +31,7 @@ use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::read::KeyRange;
 use crate::shard::signing::CheckpointSigner;
+use crate::sorting::ColdSort;
 
 use pair::RECORD_PREFIX;
 use revocation::revocations;
@@ -71,7 +72,7 @@ impl Keyring {
                 pairs.push(KeyPair::from_document(&Document::from_canonical(body)?)?);
             }
         }
-        pairs.sort_by_key(|pair| pair.number);
+        pairs.cold_sort_by_key(|pair| pair.number);
         Ok(pairs)
     }
 

@@ -33,6 +33,7 @@ use crate::shard::environment::Durability;
 use crate::shard::signing::{CheckpointSigner, SignedNote};
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
+use crate::sorting::ColdSort;
 
 use keyring::{KeyPair, KeySource, Keyring, verifier_lines};
 
@@ -151,7 +152,7 @@ impl Database {
                 sizes.push((keyring.origin(&view.descriptor.log_name()), signed.size));
             }
         }
-        sizes.sort();
+        sizes.cold_sort();
         self.adopt(keyring.revoke(&act, id, &sizes)?);
         Ok(())
     }

@@ -13,6 +13,7 @@ use crate::proof::LeafKind;
 use crate::shard::columns::{ColumnFile, REPLACES, replaced_distance};
 use crate::shard::read::find::encoded;
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 
 /// The comparison for one collection. It holds the columns of one stripe at a time.
 pub(super) struct ColumnCheck<'v> {
@@ -39,7 +40,7 @@ impl<'v> ColumnCheck<'v> {
     /// Begins before the leaves are read.
     pub fn new(view: &'v View) -> Result<Self> {
         let mut waiting: Vec<_> = view.core.column_files()?.values().cloned().collect();
-        waiting.sort_by_key(|file| std::cmp::Reverse(file.seqs.start));
+        waiting.cold_sort_by_key(|file| std::cmp::Reverse(file.seqs.start));
         Ok(ColumnCheck { view, waiting, open: Vec::new(), faults: Vec::new(), errors: Vec::new() })
     }
 

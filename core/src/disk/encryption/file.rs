@@ -31,6 +31,7 @@ use crate::disk::VfsFile;
 use crate::disk::header::{FileHeader, FileKind};
 use crate::host::Random;
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::sorting::ColdSort;
 
 /// Up to three slots can be needed at the same time.
 const SLOTS: usize = 4;
@@ -447,7 +448,7 @@ fn load_newest(file: &dyn VfsFile, key: &DataKey) -> io::Result<(Slots, Tail)> {
     let mut pages = read_slots(file)?;
     let mut pages: Vec<(usize, &mut [u8])> =
         pages.chunks_exact_mut(PAGE_BYTES).enumerate().collect();
-    pages.sort_by_key(|(_, page)| std::cmp::Reverse(PageHead::of(page).version));
+    pages.cold_sort_by_key(|(_, page)| std::cmp::Reverse(PageHead::of(page).version));
     for (slot, page) in pages {
         let head = PageHead::of(page);
         if head.version > 0

@@ -12,6 +12,7 @@ use super::{EncryptedVfs, Folder, LOGS, holds_data, preamble, read_preamble, rel
 use crate::disk::Access;
 use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
+use crate::sorting::ColdSort;
 
 /// How much of a folder is encrypted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +130,7 @@ impl EncryptedVfs {
     pub(super) fn outdated_files(&self, folder: &Folder) -> Result<Vec<Outdated>> {
         let _turn = self.shared.rewriting.lock();
         let mut outdated = self.list_outdated(folder, &mut Vec::new())?;
-        outdated.sort_by_key(|(path, _)| !relative(path, &folder.dir).starts_with("shard"));
+        outdated.cold_sort_by_key(|(path, _)| !relative(path, &folder.dir).starts_with("shard"));
         Ok(outdated)
     }
 

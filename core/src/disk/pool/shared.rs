@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use crate::disk::Vfs;
 use crate::disk::pool::FilePool;
 use crate::host::sync::Mutex;
+use crate::sorting::ColdSort;
 
 /// The pools that have a common limit.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ impl SharedHandles {
             pools.into_iter().map(|pool| (pool.open_count(), pool)).collect();
         let total: usize = pools.iter().map(|(open, _)| open).sum();
         let excess = total.saturating_sub(count);
-        pools.sort_by_key(|(open, _)| Reverse(*open));
+        pools.cold_sort_by_key(|(open, _)| Reverse(*open));
         let mut left = excess;
         for (open, pool) in pools {
             if left == 0 {

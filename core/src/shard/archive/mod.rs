@@ -18,6 +18,7 @@ use crate::ledger::{Destination, OldestLocal, Sending};
 use crate::shard::Shard;
 use crate::shard::environment::{Environment, Signal};
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 
 use removal::Grace;
 use room::Room;
@@ -109,7 +110,7 @@ impl Shard {
         let is_closed = |view: &&View| view.core.ledger.position().segment > 1;
         let others = state.collections.values().filter(|view| view.core.id != state.system);
         let mut views: Vec<&View> = others.filter(is_closed).collect();
-        views.sort_by_key(|view| view.core.id);
+        views.cold_sort_by_key(|view| view.core.id);
         let (mut round, mut outcome) = (Round::Idle, self.env.archive.probe());
         for view in views {
             let proceed = || {

@@ -16,6 +16,7 @@ use crate::shard::core::{Core, FlushUnit, TableWork};
 use crate::shard::environment::Environment;
 use crate::shard::index::{ARRAY_MARK, Index};
 use crate::shard::state::View;
+use crate::sorting::ColdSort;
 use crate::table::{
     self, Job, Manifest, MemTable, Omitted, Table, TableFiles, TableMeta, TableOptions, TableSet,
 };
@@ -224,7 +225,7 @@ impl TableWorkers {
             sets.push((Some(index.clone()), index.tables.load_full()));
         }
         // The set with the most tables on level 0 delays writers.
-        sets.sort_by_key(|(_, set)| Reverse(set.level(0).len()));
+        sets.cold_sort_by_key(|(_, set)| Reverse(set.level(0).len()));
         let options = &env.tuning.compaction;
         let found = sets.into_iter().find_map(|(index, set)| {
             Some((index, table::pick(&set.levels(), &work.busy, options)?))
@@ -272,7 +273,7 @@ impl TableWorkers {
                 deadline_us => next_us = Some(next_us.map_or(deadline_us, |n| n.min(deadline_us))),
             }
         }
-        due.sort();
+        due.cold_sort();
         for id in due {
             shard.rotate(id)?;
         }

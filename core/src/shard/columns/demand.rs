@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 
 use crate::collection::query::Target;
+use crate::sorting::ColdSort;
 
 /// A field is wanted after so many long scans.
 const SCANS_MIN: u32 = 2;
@@ -96,7 +97,7 @@ impl Demand {
         let mut wanted: Vec<&Used> = self.fields.iter().filter(|used| used.is_wanted()).collect();
         wanted.retain(|used| is_allowed(&used.target) && (used.has_files || !is_idle(used)));
         // Among those in use, small ones come first. So a new large field does not push out several others.
-        wanted.sort_by_key(|used| match is_idle(used) {
+        wanted.cold_sort_by_key(|used| match is_idle(used) {
             true => (true, false, 0, Reverse(used.last_us)),
             false => (false, !used.has_files, (used.row_bytes * 8.0) as u64, Reverse(0)),
         });

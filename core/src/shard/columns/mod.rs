@@ -41,6 +41,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Erasures;
 use crate::shard::core::Core;
+use crate::sorting::ColdSort;
 use crate::table::cache::Kind;
 
 pub use file::{ColumnFile, Content, field_id};
@@ -138,7 +139,7 @@ impl Core {
             entries.iter().filter_map(|it| ColumnFile::named(&it.name)).collect();
         named.retain(|file| file.seqs.start % rows == 0 && file.rows() <= rows);
         // A crash can leave a file and the one that has replaced it.
-        named.sort_by_key(|file| (file.erased, file.rows()));
+        named.cold_sort_by_key(|file| (file.erased, file.rows()));
         let mut files = Files::new();
         for file in named {
             files.insert(file.key(), Arc::new(file));

@@ -20,6 +20,7 @@ use crate::shard::commit::entry::{Actor, BatchBuilder};
 use crate::shard::erasure::retention::{Retention, days_us};
 use crate::shard::state::View;
 use crate::shard::trace::Destroyed;
+use crate::sorting::ColdSort;
 
 /// The field of the leaf that contains the request.
 const REQUEST: &str = "postponed_erasure";
@@ -77,7 +78,7 @@ fn open_requests(view: &View) -> Result<Vec<Request>> {
     }
     let erased = view.core.erasures.load_full();
     requests.retain(|request| request.positions.iter().any(|seq| !erased.contains(seq)));
-    requests.sort_by_key(|request| request.seq);
+    requests.cold_sort_by_key(|request| request.seq);
     Ok(requests)
 }
 

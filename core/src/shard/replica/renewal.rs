@@ -17,6 +17,7 @@ use crate::shard::incarnation::{COLLECTIONS_OF_ENTRY_MAX, Cause, record_incarnat
 use crate::shard::placement::directory::Directory;
 use crate::shard::signing::{cosigned, note_path};
 use crate::shard::state::{ShardState, View};
+use crate::sorting::ColdSort;
 
 /// Begins the incarnation `incarnation` of each log that can still grow. The same entry erases the records that `missed` returns for
 /// this log, and those whose documents have left the archive. It can be repeated after a crash.
@@ -33,7 +34,7 @@ pub fn renew_logs(
     let may_grow = |view: &&View| matches!(view.descriptor.status, Status::Live | Status::Leaving);
     let mut views: Vec<&View> = state.collections.values().filter(may_grow).collect();
     // The system collection comes first, because the descriptors of the others are records of it.
-    views.sort_by_key(|view| (view.core.id != state.system, view.core.id));
+    views.cold_sort_by_key(|view| (view.core.id != state.system, view.core.id));
     let ids: Vec<CollectionId> = views.iter().map(|view| view.core.id).collect();
     views.retain(|view| view.descriptor.incarnation() < incarnation);
     views.iter().try_for_each(|view| view.core.check_end())?;

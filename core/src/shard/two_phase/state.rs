@@ -12,6 +12,7 @@ use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::limits::{TOMBSTONE_MS, TOMBSTONES_MAX};
+use crate::sorting::ColdSort;
 
 const TOMBSTONE_US: i64 = TOMBSTONE_MS as i64 * 1000;
 
@@ -116,7 +117,7 @@ impl TwoPhase {
     /// Returns the prepared transactions in the order in which they were prepared.
     pub fn prepared(&self) -> Vec<&Arc<Prepared>> {
         let mut prepared: Vec<&Arc<Prepared>> = self.prepared.values().collect();
-        prepared.sort_by_key(|prepared| (prepared.time_us, prepared.terms.txn));
+        prepared.cold_sort_by_key(|prepared| (prepared.time_us, prepared.terms.txn));
         prepared
     }
 

@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{CompactionOptions, Job, reading_bytes};
+use crate::sorting::ColdSort;
 use crate::table::LEVEL_COUNT_MAX;
 use crate::table::footer::TableMeta;
 
@@ -43,7 +44,7 @@ pub fn pick(
     let mut urgent: Vec<(f64, usize)> = (0..LEVEL_COUNT_MAX - 1)
         .filter_map(|level| Some((choice.urgency(level)?, level)))
         .collect();
-    urgent.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
+    urgent.cold_sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
     let due = urgent.iter().find_map(|&(_, level)| match level {
         0 => choice.pick_level0(),
         _ => choice.pick_deeper(level),
@@ -101,7 +102,7 @@ impl<'a> Choice<'a> {
         // The tables that are left out are newer, so they can stay on level 0.
         let oldest = self.within_limits(tables.iter().rev());
         let mut groups = overlapping_groups(&oldest);
-        groups.sort_by_key(|group| group.iter().map(|table| table.min_seq).min());
+        groups.cold_sort_by_key(|group| group.iter().map(|table| table.min_seq).min());
         let mut is_blocked = false;
         for group in &groups {
             let Some((job, rewritten)) = self.merge_down(0, group) else {
@@ -159,7 +160,7 @@ impl<'a> Choice<'a> {
             .filter(|(table, _)| !self.is_busy(table))
             .map(|(table, bytes)| (bytes as f64 / table.file_bytes.max(1) as f64, *table))
             .collect();
-        choices.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.number.cmp(&b.1.number)));
+        choices.cold_sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.number.cmp(&b.1.number)));
         choices.iter().find_map(|(_, table)| Some(self.merge_down(from, &[*table])?.0))
     }
 
@@ -292,7 +293,7 @@ fn overlaps(upper: &[&TableMeta], lower: &[&TableMeta]) -> Vec<Range<usize>> {
 /// Groups tables that are connected by overlaps. The groups are disjoint.
 fn overlapping_groups<'a>(tables: &[&'a TableMeta]) -> Vec<Vec<&'a TableMeta>> {
     let mut sorted = tables.to_vec();
-    sorted.sort_by(|a, b| compare(&a.first_key, &b.first_key));
+    sorted.cold_sort_by(|a, b| compare(&a.first_key, &b.first_key));
     let mut groups: Vec<(Vec<&TableMeta>, &[u8])> = Vec::new();
     for table in sorted {
         match groups.last_mut() {

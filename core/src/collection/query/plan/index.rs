@@ -21,6 +21,7 @@ use super::order::{self, Directed, Entries, Order};
 use super::{Access, Draft, IndexStat, RunBy, Runs, Statistics};
 use crate::document::{Object, Value};
 use crate::limits::{PLAN_RANGES_BYTES_MAX, PLAN_RANGES_MAX};
+use crate::sorting::ColdSort;
 
 /// Limit for the values examined over all disjunctions and indexes. It keeps planning within
 /// milliseconds for any filter. Further disjunctions are checked for each record.
@@ -216,7 +217,7 @@ fn narrowings(
             Narrowing::new(&[*test], vec![*place], exact)
         };
         let mut ways: Vec<Narrowing> = tests.iter().map(single).collect();
-        ways.sort_by_key(|way| (!way.points, way.intervals.len()));
+        ways.cold_sort_by_key(|way| (!way.points, way.intervals.len()));
         return ways;
     }
     let (places, tests): (Vec<usize>, Vec<&Test>) = tests.into_iter().unzip();

@@ -10,6 +10,7 @@ use super::conjunction::Conjunction;
 use super::order::{self, Directed};
 use super::own::LedgerPart;
 use super::{Access, Draft, IndexStat, Statistics};
+use crate::sorting::ColdSort;
 
 /// The entries of a prefix are read at once, while a single key skips to the next candidate. So a prefix is left to the
 /// check of the records if it has this many times more entries than another condition. That is the cost of a record.
@@ -139,7 +140,7 @@ impl Candidates {
 
     /// The intersection, with the smallest part first. `None` without parts.
     fn all(mut parts: Vec<Candidates>) -> Option<Self> {
-        parts.sort_by_key(|part| part.records);
+        parts.cold_sort_by_key(|part| part.records);
         let records = parts.first()?.records;
         Some(Candidates::joined(parts, records, Lookup::all))
     }

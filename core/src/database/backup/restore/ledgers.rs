@@ -21,6 +21,7 @@ use crate::shard::background::restart::{Copied, RestartPoint};
 use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::Directory;
 use crate::shard::state::collection_not_found;
+use crate::sorting::ColdSort;
 use crate::text::hex;
 
 impl Options {
@@ -175,7 +176,7 @@ impl Options {
                 });
             }
         }
-        report.collections.sort_by(|a, b| a.name.cmp(&b.name));
+        report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         for (id, signed) in &whole.signed {
             // Of the others, the log continues under a new origin.
             if promised.signed.contains_key(id)

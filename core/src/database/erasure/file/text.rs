@@ -7,13 +7,14 @@ use super::{ErasureFile, ListedBlock, ListedCollection};
 use crate::collection::{CollectionId, Status};
 use crate::error::{Error, Result};
 use crate::proof::Positions;
+use crate::sorting::ColdSort;
 use crate::text::{hex, unhex};
 
 const FIRST_LINE: &str = "blockdb erasures 1";
 
 impl ErasureFile {
     pub(super) fn into_text(mut self) -> String {
-        self.collections.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        self.collections.cold_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let mut lines = vec![FIRST_LINE.to_owned(), format!("database {}", self.database_id)];
         for ListedCollection { id, name, status, lineage, blocks, postponed } in &self.collections {
             let word = if *status == Status::Live { "collection" } else { status.as_str() };
