@@ -31,6 +31,7 @@ pub mod node;
 pub mod process;
 pub mod requests;
 mod running;
+mod tasks;
 mod transport;
 
 use blockdb::{Options, Result};

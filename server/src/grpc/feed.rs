@@ -16,6 +16,7 @@ use crate::app::App;
 use crate::grpc::answers::{Answers, Form, PIECE_BYTES, stream};
 use crate::grpc::messages::Groups;
 use crate::requests::stream::{Pieces, with_outcome};
+use crate::tasks::spawn;
 
 /// Events in one message. Large documents end a message earlier, at [`PIECE_BYTES`].
 const EVENTS_MAX: usize = 256;
@@ -43,7 +44,7 @@ pub async fn feed(
     let watch = app.call(move |app| open(app, request)).await.map_err(refused)?;
     let source = Source::new(app, watch, told);
     let (pieces, receiver) = Pieces::channel(MESSAGES_AHEAD);
-    let running = tokio::spawn(async move {
+    let running = spawn(async move {
         let _held = place;
         follow(source, news, &pieces, begins, accepts_old).await
     });

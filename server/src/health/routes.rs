@@ -20,6 +20,7 @@ use crate::node::cluster::status_to_json;
 use crate::requests::access::Caller;
 use crate::requests::problem::Problem;
 use crate::running::{Phase, Running, ms};
+use crate::tasks::spawn_blocking;
 
 /// Upper limit for the duration of one round of checks, even if a check hangs.
 const ROUND_MAX: Duration = Duration::from_secs(30);
@@ -107,7 +108,7 @@ fn failed(detail: String) -> Check {
 
 async fn figures(State(running): State<Arc<Running>>, scrapes: Arc<Mutex<()>>) -> Response {
     let turn = scrapes.lock_owned().await;
-    let text = tokio::task::spawn_blocking(move || {
+    let text = spawn_blocking(move || {
         let _turn = turn;
         running.metrics.to_text()
     });

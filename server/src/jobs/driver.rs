@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::attesting::Attesting;
 use crate::beat;
 use crate::config::Config;
+use crate::tasks::spawn_blocking;
 
 /// How often the settings are read, and new checkpoints are looked for.
 pub const LOOK: Duration = Duration::from_secs(1);

@@ -10,7 +10,6 @@ use blockdb::database::guests::connections::Listener as Socket;
 use blockdb::database::guests::{GuestServer, Participant};
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::app::App;
@@ -21,6 +20,7 @@ use crate::requests::access::Access;
 use crate::requests::front::Front;
 use crate::requests::sharing::THREADS_MAX;
 use crate::running::{Phase, Running};
+use crate::tasks::{Task, spawn_on};
 use crate::transport::connections;
 use crate::transport::socket::{Listener, LocalListener};
 use crate::transport::tls::Tls;
@@ -81,8 +81,8 @@ impl GuestServer for Guests {
                 return Err(failed(error));
             }
         };
-        let connections = runtime.spawn(connections::accept(listener, front));
-        runtime.spawn(monitor::end_abandoned(running.clone()));
+        let connections = spawn_on(runtime.handle(), connections::accept(listener, front));
+        spawn_on(runtime.handle(), monitor::end_abandoned(running.clone()));
         let ends_within = match owner {
             Participant::Command => COMMAND_ENDS_WITHIN,
             Participant::Program | Participant::Server { .. } => ENDS_WITHIN,
@@ -98,7 +98,7 @@ struct Serving {
     /// `drop` takes it, as the connections.
     runtime: Option<Runtime>,
     running: Arc<Running>,
-    connections: Option<JoinHandle<()>>,
+    connections: Option<Task<()>>,
     /// How long running calls may continue.
     ends_within: Duration,
 }
@@ -114,7 +114,7 @@ impl Drop for Serving {
         self.running.database().end_waits();
         let (running, ends_within) = (self.running.clone(), self.ends_within);
         let (ended, end) = mpsc::channel::<()>();
-        runtime.spawn(async move {
+        spawn_on(runtime.handle(), async move {
             let _ended = ended;
             if timeout(ends_within, &mut connections).await.is_err() {
                 running.enter(Phase::Over);

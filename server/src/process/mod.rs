@@ -19,7 +19,6 @@ use blockdb::cluster::{Member, MissingEntries};
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;
-use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::serve::Server;
@@ -29,6 +28,7 @@ use crate::logs::Logs;
 use crate::node::cluster;
 use crate::requests::sharing::THREADS_MAX;
 use crate::running::Phase;
+use crate::tasks::{Task, spawn, spawn_blocking};
 use crate::transport::tls::Tls;
 
 /// How often the configuration file and the certificates are checked for changes.
@@ -76,7 +76,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
         let mut signals = Signals::new()?;
         if !founding::is_member(options, dir)? {
             let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
-            let joining = tokio::spawn(async move {
+            let joining = spawn(async move {
                 let NodeFolder { dir, options, seeds, request, credentials, .. } = &new;
                 let certificate = certificate.as_deref();
                 cluster::join(dir, options, seeds, request, certificate, credentials).await
@@ -97,7 +97,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
         let mut wants_administrator = folder.wants_administrator;
         loop {
             let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
-            let opening = tokio::task::spawn_blocking(move || opening.open(place));
+            let opening = spawn_blocking(move || opening.open(place));
             let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
             let database = db.database().clone();
             // A node that was removed fails to start, and reports this itself.
@@ -165,7 +165,7 @@ async fn copy(
 ) -> Result<Option<()>> {
     // The files may have been renewed since the process started.
     let certificate = Tls::new(&config.tls)?.node.load_full();
-    let copying = tokio::spawn(async move {
+    let copying = spawn(async move {
         cluster::copy(&folder, &addresses, &target, certificate.as_deref()).await
     });
     let copied = unless_asked_to_end(signals, copying).await?;
@@ -176,9 +176,9 @@ async fn copy(
 }
 
 /// Waits for the result of `task`, which may take hours. Returns `None` if a signal asks the process to end before that.
-async fn unless_asked_to_end<T>(
+async fn unless_asked_to_end<T: 'static>(
     signals: &mut Signals,
-    task: JoinHandle<Result<T>>,
+    task: Task<Result<T>>,
 ) -> Result<Option<T>> {
     tokio::select! {
         ended = task => match ended {

@@ -17,7 +17,6 @@ use blockdb::shard::environment::Tuning;
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
@@ -33,6 +32,7 @@ use crate::requests::console;
 use crate::requests::front::{self, Front, Protocol, refuse};
 use crate::requests::identity::{self, Identity, Meant};
 use crate::running::{Phase, Running, ms};
+use crate::tasks::{Task, spawn, spawn_blocking};
 use crate::transport::connections;
 use crate::transport::socket::Listener;
 use crate::transport::tls::Tls;
@@ -145,9 +145,9 @@ fn pages(origins: &[String]) -> CorsLayer {
 pub struct Server {
     address: SocketAddr,
     running: Arc<Running>,
-    connections: JoinHandle<()>,
+    connections: Task<()>,
     /// Background tasks that run as long as the server.
-    watching: [JoinHandle<()>; 6],
+    watching: [Task<()>; 6],
     /// The further groups of a node of a cluster.
     groups: Option<Arc<Groups>>,
 }
@@ -207,24 +207,24 @@ impl Server {
         if running.app.access.is_required() {
             warn_of_open_folder(running.database());
             let creating = running.app.access.clone().ensure_administrator();
-            if running.cluster.is_some() { drop(tokio::spawn(creating)) } else { creating.await }
+            if running.cluster.is_some() { drop(spawn(creating)) } else { creating.await }
         }
         let mut monitor = Monitor::default();
         monitor.round(&running).await;
         let further = groups.clone();
         let whole = move || further.as_ref().and_then(|groups| groups.whole_database());
         let watching = [
-            tokio::spawn(monitor.run(running.clone())),
-            tokio::spawn(monitor::end_abandoned(running.clone())),
-            tokio::spawn(running.attesting.clone().run()),
-            tokio::spawn(backups::run(running.clone())),
-            tokio::spawn(following::run(running.clone(), whole)),
-            tokio::spawn(unusual::run(running.clone())),
+            spawn(monitor.run(running.clone())),
+            spawn(monitor::end_abandoned(running.clone())),
+            spawn(running.attesting.clone().run()),
+            spawn(backups::run(running.clone())),
+            spawn(following::run(running.clone(), whole)),
+            spawn(unusual::run(running.clone())),
         ];
         let identity = Identity::of(running.database());
         let front =
             Arc::new(Front::new(router(&running, identity, groups.clone()), running.clone()));
-        let connections = tokio::spawn(connections::accept(Listener::Network(listener), front));
+        let connections = spawn(connections::accept(Listener::Network(listener), front));
         Ok(Ok(Server { address, running, connections, watching, groups }))
     }
 
@@ -281,7 +281,7 @@ impl Server {
     /// Creates a further administrator in the background, if the server is a node of a cluster.
     pub(crate) fn create_administrator(&self) {
         if let Some(groups) = &self.groups {
-            tokio::spawn(groups.clone().create_administrator());
+            spawn(groups.clone().create_administrator());
         }
     }
 
@@ -311,7 +311,7 @@ impl Server {
             self.running.enter(Phase::Over);
             let _ = (&mut self.connections).await;
         }
-        self.watching.iter().for_each(JoinHandle::abort);
+        self.watching.iter().for_each(Task::abort);
         self.running.app.access.clone().note_repeated(true).await;
         unusual::finish(self.running.clone()).await;
         if let Some(groups) = &self.groups {
@@ -341,6 +341,6 @@ fn warn_of_open_folder(database: &Database) {
 }
 
 async fn close(db: Db) -> Result<()> {
-    let closed = tokio::task::spawn_blocking(move || db.close()).await;
+    let closed = spawn_blocking(move || db.close()).await;
     closed.unwrap_or_else(|_| Err(Error::new(Code::Internal, "closing the database panicked")))
 }

@@ -9,12 +9,19 @@ use blockdb::host::{patience, quick, supervision};
 use blockdb::{BackupReport, Code, Error, Result};
 use futures_util::future::Either;
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
 
 use crate::app::App;
 use crate::requests::agreed::{Written, noted};
 use crate::requests::front::deadline;
 use crate::requests::sharing::{Permit, Running, Share, Use};
+use crate::tasks::{Erased, Task, erase, restore, spawn_blocking};
+
+/// A call without its type, so that the code around it is compiled once and not for each operation.
+type Act = Box<dyn FnOnce(&App) -> Result<Erased> + Send>;
+
+fn boxed<T: Send + 'static>(act: impl FnOnce(&App) -> Result<T> + Send + 'static) -> Act {
+    Box::new(|app| act(app).map(erase))
+}
 
 impl App {
     /// The tenant of the caller, if it has one.
@@ -34,6 +41,10 @@ impl App {
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.call_boxed(boxed(act)).await.map(restore)
+    }
+
+    async fn call_boxed(&self, act: Act) -> Result<Erased> {
         let (share, place) = self.places_in_queue(1)?;
         let permit = share.take(Use::Call).await?;
         self.finish(self.begin(share, place, Some(permit), true, act)).await
@@ -44,8 +55,12 @@ impl App {
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.administer_boxed(boxed(act)).await.map(restore)
+    }
+
+    async fn administer_boxed(&self, act: Act) -> Result<Erased> {
         if self.tenant().is_some() {
-            return self.call(act).await;
+            return self.call_boxed(act).await;
         }
         let shares = self.shares.load_full();
         let place = (None, shares.administer().await?);
@@ -60,9 +75,9 @@ impl App {
         permit: Option<Permit>,
         ends_with_client: bool,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
-    ) -> JoinHandle<Result<T>> {
+    ) -> Task<Result<T>> {
         let (app, left_ms, written) = (self.clone(), deadline::left_ms(), Written::of_task());
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let _held = place;
             let act = || app.transactions.inside(app.inside.as_deref(), || act(&app));
             let running = Running::new(share, app.presence.clone(), ends_with_client);
@@ -77,7 +92,7 @@ impl App {
         })
     }
 
-    async fn finish<T>(&self, running: JoinHandle<Result<T>>) -> Result<T> {
+    async fn finish<T: 'static>(&self, running: Task<Result<T>>) -> Result<T> {
         running.await.map_err(|_| self.ended_early())?
     }
 
@@ -139,7 +154,7 @@ impl App {
     ) -> Result<T> {
         let (app, written) = (self.clone(), Written::of_task());
         let act = move || noted(written.as_ref(), || act(&app));
-        let done = tokio::task::spawn_blocking(act).await;
+        let done = spawn_blocking(act).await;
         done.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))
     }
 
@@ -150,7 +165,7 @@ impl App {
             let _held = turn;
             act()
         };
-        match tokio::task::spawn_blocking(compute).await {
+        match spawn_blocking(compute).await {
             Ok(done) => done,
             Err(ended) => std::panic::resume_unwind(ended.into_panic()),
         }

@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use crate::app::App;
 use crate::requests::agreed::Written;
 use crate::requests::sharing::Permit;
+use crate::tasks::{spawn, spawn_blocking};
 
 /// Inserts in one batch. This is enough to share the cost of one sync, and few enough that no client waits long for the
 /// others.
@@ -133,7 +134,7 @@ fn carry_out(database: &Arc<Database>, together: Vec<Waiting>) {
     // other tasks of the runtime almost without system calls.
     match calls {
         1 => send(),
-        _ => drop(tokio::spawn(async move { send() })),
+        _ => drop(spawn(async move { send() })),
     }
 }
 
@@ -175,7 +176,7 @@ impl App {
             let waiting = Waiting { collection, count, bytes, actor, read, answer, place };
             if self.inserts.enqueue(waiting) {
                 let app = self.clone();
-                tokio::task::spawn_blocking(move || app.inserts.serve(&app.engine));
+                spawn_blocking(move || app.inserts.serve(&app.engine));
             }
             let (each, written) = answered.await.map_err(|_| self.ended_early())?;
             if let Some(call) = Written::of_task() {

@@ -17,13 +17,13 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
-use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::app::App;
 use crate::requests::front::limits;
 use crate::requests::sharing::Permit;
 use crate::running::ms;
+use crate::tasks::Task;
 
 /// Pieces that are buffered for the client.
 const PIECES_AHEAD: usize = 4;
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Pieces<T> {
 pub fn with_outcome<T: Send + 'static>(
     app: &App,
     receiver: mpsc::Receiver<T>,
-    producing: JoinHandle<Result<()>>,
+    producing: Task<Result<()>>,
 ) -> BoxStream<'static, Result<T>> {
     let app = app.clone();
     let failure = async move {

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use blockdb::database::Database;
 use blockdb::{Code, Db, Error, Result};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::report::{Check, Report};
 use crate::node::cluster::Contact;
 use crate::running::Running;
+use crate::tasks::{Task, spawn_blocking};
 
 /// Time limit for a check. A healthy database needs a few milliseconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ pub struct Checks {
 
 /// A check that may still be running, and when it started.
 #[derive(Debug, Default)]
-struct Checking(Option<(Instant, JoinHandle<Result<String>>)>);
+struct Checking(Option<(Instant, Task<Result<String>>)>);
 
 impl Checks {
     /// Runs all checks at the same time.
@@ -52,7 +52,7 @@ impl Checks {
 
 impl Checking {
     async fn run(&mut self, act: impl FnOnce() -> Result<String> + Send + 'static) -> Check {
-        let begin = || (Instant::now(), tokio::task::spawn_blocking(act));
+        let begin = || (Instant::now(), spawn_blocking(act));
         let (begun, under_way) = self.0.get_or_insert_with(begin);
         let answer = timeout(ANSWER_WITHIN, under_way).await;
         let took = begun.elapsed();

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::health::metrics::Counts;
 use crate::running::{Running, ms};
+use crate::tasks::spawn_blocking;
 use alerts::{Figures, judge};
 use checks::Checks;
 
@@ -154,7 +155,7 @@ pub async fn end_abandoned(running: Arc<Running>) {
         running.app.access.clone().note_repeated(false).await;
         let transactions = running.app.transactions.clone();
         // Rolling back takes locks, so it may block. It fails only by a panic, which is logged.
-        let _ = tokio::task::spawn_blocking(move || transactions.end_abandoned()).await;
+        let _ = spawn_blocking(move || transactions.end_abandoned()).await;
     }
 }
 

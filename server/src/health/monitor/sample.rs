@@ -20,12 +20,12 @@ use blockdb::database::opening::span;
 use blockdb::shard::operations::Pass;
 use blockdb::{Db, Fault, Result, VerifyOptions, VerifyReport};
 use serde::Serialize;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::faults::{Faults, Passes};
 use super::report::Check;
 use crate::running::Running;
+use crate::tasks::{Task, spawn_blocking};
 
 /// While other collections wait, one gets at most `1 / SHARES` of a sample.
 const SHARES: u64 = 4;
@@ -76,7 +76,7 @@ pub struct Sampler {
     faults: Faults,
     failure: Option<String>,
     /// The sample that is being verified.
-    verifying: Option<JoinHandle<Verified>>,
+    verifying: Option<Task<Verified>>,
 }
 
 impl Sampler {
@@ -91,7 +91,7 @@ impl Sampler {
         let mut verifying = self.verifying.take().unwrap_or_else(|| {
             let records_max = u64::from(running.config.load().health.sample_records);
             let (databases, mut turns) = (running.databases(), std::mem::take(&mut self.turns));
-            tokio::task::spawn_blocking(move || {
+            spawn_blocking(move || {
                 let sample = next(&databases, &mut turns, records_max);
                 let oldest = databases.iter().filter_map(|db| oldest_check(db.database()));
                 (sample, turns, oldest.max_by_key(|oldest| oldest.age_ms))

@@ -33,6 +33,7 @@ use crate::http::call::Call;
 use crate::http::route::Answer;
 use crate::requests::problem::error_event;
 use crate::requests::stream::{Pieces, with_outcome};
+use crate::tasks::spawn;
 
 /// Interval of comments on an idle feed. Proxies close connections that are silent for longer.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -102,7 +103,7 @@ pub async fn follow(
         pieces,
         accepts_old,
     };
-    let running = tokio::spawn(async move {
+    let running = spawn(async move {
         let _held = place;
         feed.run(news).await
     });

@@ -24,13 +24,14 @@ use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Collection, Db, Error, Result};
 use blockdb_audit::cosigning::cosignature;
 use blockdb_storage::https::Sender;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::attesting::Attesting;
 use super::driver::{Job, blocking};
 use crate::config::{Config, WitnessSettings};
 use crate::running::ms;
+use crate::tasks::spawn_blocking;
 pub use findings::Asked;
 use findings::Request;
 use targets::Targets;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Phase, Progress, Settings, Status, Weight, follow};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::SourceState;
 use crate::config::FollowSettings;
 use crate::running::{self, Running};
+use crate::tasks::spawn_blocking;
 
 /// How often the settings and the lead are checked, and the state is renewed.
 const LOOK: Duration = Duration::from_millis(250);

@@ -23,6 +23,7 @@ use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
 use self::tokens::Tokens;
 use crate::running::Running;
+use crate::tasks::spawn_blocking;
 
 const SAVE_EVERY_S: i64 = 3600;
 /// A step is complete if its counts are taken within this time of its start and of its end.
@@ -71,7 +72,7 @@ pub async fn run(running: Arc<Running>) {
     loop {
         let (server, at_s) = (running.clone(), now_s());
         // This fails only by a panic, which is logged.
-        let _ = tokio::task::spawn_blocking(move || server.unusual.step(&server, at_s)).await;
+        let _ = spawn_blocking(move || server.unusual.step(&server, at_s)).await;
         let rest_s = STEP_S - now_s().rem_euclid(STEP_S);
         tokio::time::sleep(Duration::from_secs(rest_s.unsigned_abs())).await;
     }
@@ -81,7 +82,7 @@ pub async fn run(running: Arc<Running>) {
 pub async fn finish(running: Arc<Running>) {
     let save = move || running.unusual.learner().save(running.database());
     // This fails only by a panic, which is logged.
-    let _ = tokio::task::spawn_blocking(save).await;
+    let _ = spawn_blocking(save).await;
 }
 
 impl Unusual {

@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use super::Cluster;
 use crate::node::groups::Groups;
 use crate::requests::access::Caller;
+use crate::tasks::spawn_blocking;
 
 /// The service for operators.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ async fn recorded<R, T: Send + 'static>(
 async fn blocking<T: Send + 'static>(
     record: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
-    let noted = tokio::task::spawn_blocking(record).await;
+    let noted = spawn_blocking(record).await;
     let noted = noted.map_err(|_| Status::internal("recording the operation panicked"))?;
     noted.map_err(|error| refused(&error))
 }

@@ -21,6 +21,7 @@ use tokio::sync::Mutex;
 
 use super::contact::Contact;
 use crate::beat;
+use crate::tasks::spawn_on;
 
 /// How often a node checks whether it should take or give up the lead.
 const LOOK: Duration = Duration::from_secs(2);
@@ -99,7 +100,7 @@ impl Way {
     ) -> Result<T> {
         let (give, take) = mpsc::sync_channel(1);
         // Sending fails only if the waiting thread has ended.
-        self.runtime.spawn(async move { drop(give.send(answer.await)) });
+        spawn_on(&self.runtime, async move { drop(give.send(answer.await)) });
         take.recv().map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))?
     }
 

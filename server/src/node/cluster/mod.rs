@@ -49,10 +49,11 @@ pub use blockdb_proto::cluster::{
 };
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::groups::Answering;
+use crate::tasks::spawn_blocking;
 use crate::transport::tls::Tls;
 use comparing::Differing;
 use conditions::{Condition, Conditions};

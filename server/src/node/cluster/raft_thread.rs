@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use blockdb::cluster::consensus::Waiting;
 use blockdb::{Code, Error, Result};
+use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::beat;
+use crate::tasks::spawn_blocking;
 
 /// After a longer sync, the disk counts as slow. This is a fraction of the shortest time until an election.
 const SYNC_MAX: Duration = Duration::from_millis(20);
@@ -86,7 +88,7 @@ impl RaftThread {
         tasks: &mut JoinSet<()>,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
-        tasks.spawn_on(future, &self.handle);
+        tasks.spawn_on(future.boxed(), &self.handle);
     }
 }
 

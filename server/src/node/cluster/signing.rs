@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use blockdb::cluster::membership::parting;
 use blockdb::{Code, Error, Result};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, LOOK};
+use crate::tasks::spawn_blocking;
 
 /// Time limit for the agreement, and for storing the signatures. All nodes may be stopping at the same time, and then too few
 /// are left for an agreement.

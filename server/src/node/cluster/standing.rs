@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::contact::Contact;
+use crate::tasks::spawn_blocking;
 
 /// Interval of the questions. Each one goes to the next member.
 const EVERY: Duration = Duration::from_secs(1);
@@ -154,7 +155,7 @@ impl Standing {
         self.node.runtime_config().elect(false);
         tracing::error!(node = self.identity.node, "{}", error.detail());
         let env = env.clone();
-        let stored = tokio::task::spawn_blocking(move || ended.store(&*env.host.vfs, &env.dir));
+        let stored = spawn_blocking(move || ended.store(&*env.host.vfs, &env.dir));
         match stored.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

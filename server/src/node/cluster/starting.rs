@@ -18,9 +18,10 @@ use blockdb::database::Database;
 use blockdb::limits::PROPOSAL_MS_MAX;
 use blockdb::shard::replica::member::Identity;
 use blockdb::{Code, Error, Result};
+use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::comparing::{self, Differing};
@@ -36,6 +37,7 @@ use super::{Cluster, LOOK, changes, forwarding_with, listening, reading};
 use crate::config::{ClusterSettings, Config};
 use crate::node::groups::Answering;
 use crate::requests::access::Access;
+use crate::tasks::spawn_blocking;
 use crate::transport::tls::Tls;
 
 /// Interval of the log message while a starting node waits for a quorum.
@@ -101,11 +103,14 @@ impl Cluster {
         let (tasks, Common { raft, services, answering, is_drained, .. }) =
             (tasks.get_mut(), common);
         raft.spawn(tasks, listening::serve(listener, tls, (services, answering), access));
-        tasks.spawn(standing.clone().keep());
-        tasks.spawn(members::promote(node.clone(), database.clone()));
-        tasks.spawn(changes::tell(node.clone(), identity, contact.clone(), joiners.clone()));
+        tasks.spawn(standing.clone().keep().boxed());
+        tasks.spawn(members::promote(node.clone(), database.clone()).boxed());
+        tasks
+            .spawn(changes::tell(node.clone(), identity, contact.clone(), joiners.clone()).boxed());
         if config.cluster.prefers_lead {
-            tasks.spawn(way.clone().prefer_lead(move || !is_drained.load(Ordering::Relaxed)));
+            tasks.spawn(
+                way.clone().prefer_lead(move || !is_drained.load(Ordering::Relaxed)).boxed(),
+            );
         }
 
         let missing = cluster.catch_up().await;
@@ -217,24 +222,27 @@ impl Cluster {
             );
         }
         if database.shard.current().light.is_some() {
-            tasks.spawn(light::fill_when_chosen(database.clone(), identity.node, give.clone()));
+            tasks.spawn(
+                light::fill_when_chosen(database.clone(), identity.node, give.clone()).boxed(),
+            );
         }
-        tasks.spawn(way.clone().keep_lease(rounds.clone()));
-        tasks.spawn(pass_probation(returning, standing.clone(), give));
-        tasks.spawn(comparing::compare(
-            database.clone(),
-            identity,
-            node.clone(),
-            peers,
-            differing.clone(),
-            conditions.clone(),
-        ));
-        tasks.spawn(contact.clone().keep(way.clone(), node.clone(), database.clone()));
-        tasks.spawn(leading::stay_drained(
-            node.clone(),
-            common.is_drained.clone(),
-            contact.clone(),
-        ));
+        tasks.spawn(way.clone().keep_lease(rounds.clone()).boxed());
+        tasks.spawn(pass_probation(returning, standing.clone(), give).boxed());
+        tasks.spawn(
+            comparing::compare(
+                database.clone(),
+                identity,
+                node.clone(),
+                peers,
+                differing.clone(),
+                conditions.clone(),
+            )
+            .boxed(),
+        );
+        tasks.spawn(contact.clone().keep(way.clone(), node.clone(), database.clone()).boxed());
+        tasks.spawn(
+            leading::stay_drained(node.clone(), common.is_drained.clone(), contact.clone()).boxed(),
+        );
         Ok(Cluster {
             identity,
             node,

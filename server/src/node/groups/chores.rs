@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use blockdb::Result;
 use blockdb::groups::{Healer, Mover};
-use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Groups, locked, replica};
 use crate::beat;
+use crate::tasks::{Task, spawn, spawn_blocking};
 
 /// Interval of tasks that have work, or that other nodes wait for.
 const OFTEN: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ pub async fn run(groups: Arc<Groups>) {
 
 /// Starts the replicas that the directory lists for this node, and deletes the folders of the others.
 async fn supervise(groups: &Arc<Groups>) {
-    let mut running = BTreeMap::<u32, JoinHandle<()>>::new();
+    let mut running = BTreeMap::<u32, Task<()>>::new();
     // The groups without a replica on this node whose folders are gone.
     let mut absent = std::collections::BTreeSet::new();
     while !*groups.is_stopping.borrow() && groups.root.contact().ended().is_none() {
@@ -68,7 +68,7 @@ async fn supervise(groups: &Arc<Groups>) {
                 _ if running.contains_key(&group) => {}
                 Some(&id) => {
                     absent.remove(&group);
-                    running.insert(group, tokio::spawn(replica::run(groups.clone(), group, id)));
+                    running.insert(group, spawn(replica::run(groups.clone(), group, id)));
                 }
                 None if absent.contains(&group) => {}
                 None => match groups.blocking(move |hub| hub.delete_replica(group)).await {

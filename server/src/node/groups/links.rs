@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status};
 use super::{Groups, locked};
 use crate::node::cluster::Cluster;
 use crate::requests::sharing::{Running, Shares};
+use crate::tasks::spawn_on;
 
 /// The most calls of other nodes that can wait for locks. The calls of clients leave more threads than this.
 const WAITING_MAX: usize = 768;
@@ -195,7 +196,7 @@ fn failure(node: u64, status: &Status) -> Error {
 impl Links for Network {
     fn send(&self, messages: Vec<Message>) -> Vec<Result<Bytes>> {
         let (network, count, (give, take)) = (self.clone(), messages.len(), mpsc::sync_channel(1));
-        self.runtime.spawn(async move {
+        spawn_on(&self.runtime, async move {
             // Sending fails only if the waiting thread has ended.
             drop(give.send(
                 join_all(messages.into_iter().map(|message| network.deliver(message))).await,
@@ -207,7 +208,7 @@ impl Links for Network {
 
     fn post(&self, message: Message) {
         let network = self.clone();
-        self.runtime.spawn(async move {
+        spawn_on(&self.runtime, async move {
             let name = message.name;
             if let Err(error) = network.deliver(message).await {
                 tracing::debug!(call = name, %error, "a call to a group has failed");

@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use blockdb::groups::Hub;
 use blockdb::{Code, Db, Error, Result};
 use tokio::sync::{Notify, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -34,6 +34,7 @@ use crate::config::Config;
 use crate::jobs::attesting::Attesting;
 use crate::node::cluster::Cluster;
 use crate::running::Running;
+use crate::tasks::spawn_blocking;
 use links::Network;
 
 pub use links::Answering;

@@ -29,6 +29,7 @@ use crate::http;
 use crate::requests::access::Access;
 use crate::requests::front::Front;
 use crate::running::Running;
+use crate::tasks::spawn;
 use crate::transport::connections;
 use crate::transport::socket::Listener;
 use crate::transport::tls::Tls;
@@ -63,8 +64,8 @@ pub fn view(
         let first = gate.address_for_browser();
         let router = Router::new().fallback(move |request| gate.answer(request));
         let front = Arc::new(Front::new(router, running));
-        tokio::spawn(connections::accept(Listener::Network(listener), front));
-        tokio::spawn(snapshots.follow());
+        spawn(connections::accept(Listener::Network(listener), front));
+        spawn(snapshots.follow());
         ready(&first)?;
         // Nothing is written, so nothing needs to be completed. SIGHUP means that the terminal was closed.
         signals.next().await;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::app::App;
+use crate::tasks::spawn_blocking;
 
 /// The shortest pause between two looks at the folder.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -39,7 +40,7 @@ impl Snapshots {
         let (mut restart, mut failure) = (None, None);
         loop {
             let (begun, own, before) = (Instant::now(), self.clone(), restart.take());
-            match tokio::task::spawn_blocking(move || own.renew(before)).await {
+            match spawn_blocking(move || own.renew(before)).await {
                 Ok(Ok(now)) => (restart, failure) = (now, None),
                 Ok(Err(error)) => {
                     // A writer can replace a file while it is read, so only a repeated failure is reported.

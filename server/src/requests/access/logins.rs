@@ -9,6 +9,7 @@ use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 
 use super::{Access, panicked};
+use crate::tasks::spawn_blocking;
 
 /// After this time without requests, the next request of a client is a new login.
 const SESSION: Duration = Duration::from_secs(3600);
@@ -72,7 +73,7 @@ impl Access {
         error: Error,
     ) -> Error {
         let access = self.clone();
-        let noted = tokio::task::spawn_blocking(move || {
+        let noted = spawn_blocking(move || {
             let user = token.and_then(|token| access.registry.name_of(&token));
             access.note_refused(user.as_deref(), "login", from.as_deref(), error)
         });
@@ -116,7 +117,7 @@ impl Access {
             return Err(Error::new(Code::NotLeader, "the leader records logins"));
         }
         let (access, principal) = (self.clone(), principal.clone());
-        let noted = tokio::task::spawn_blocking(move || {
+        let noted = spawn_blocking(move || {
             let event = Event::new(Some(&principal.name), "login", Outcome::Done);
             let tenant = principal.tenant.as_ref().map(|tenant| tenant.name.as_str());
             access.audit.note(&Event { from: from.as_deref(), tenant, ..event })

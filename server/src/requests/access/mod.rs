@@ -32,6 +32,7 @@ use web_token::WebTokens;
 use crate::config::AuthSettings;
 use crate::requests::console;
 use crate::requests::forwarded::{Forwardable, Forwarded};
+use crate::tasks::spawn_blocking;
 use crate::transport::connections::From;
 
 /// How often a node of a cluster checks whether it leads, to create the first administrator.
@@ -189,7 +190,7 @@ impl Access {
         }
         let access = self.clone();
         let create = move || access::ensure_administrator(access.db.database());
-        match tokio::task::spawn_blocking(create).await {
+        match spawn_blocking(create).await {
             Ok(Ok(None)) => {}
             Ok(Ok(Some(path))) => {
                 tracing::warn!(
@@ -207,7 +208,7 @@ impl Access {
         if !self.is_required() {
             return;
         }
-        let noted = tokio::task::spawn_blocking(move || self.audit.note_repeated(ends)).await;
+        let noted = spawn_blocking(move || self.audit.note_repeated(ends)).await;
         if let Err(error) = noted.unwrap_or_else(|_| Err(panicked())) {
             tracing::error!(%error, "repeated refusals were not recorded");
         }
@@ -258,7 +259,7 @@ impl Access {
         {
             let guard = guard.clone();
             let check = move || guard.check(name, *needs, None);
-            tokio::task::spawn_blocking(check).await.map_err(|_| panicked())??;
+            spawn_blocking(check).await.map_err(|_| panicked())??;
         }
         request.extensions_mut().insert(Caller { guard });
         Ok(())

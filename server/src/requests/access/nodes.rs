@@ -9,6 +9,7 @@ use blockdb::access::{Event, Needs, Outcome, Permission};
 use blockdb::{Error, Result};
 
 use super::{Access, panicked, token_of, unauthenticated};
+use crate::tasks::spawn_blocking;
 
 /// The operation in the audit log.
 const JOIN: &str = "join_node";
@@ -24,7 +25,7 @@ impl Access {
     ) -> Result<()> {
         let token = token_of(headers).map(|token| token.map(str::to_owned));
         let access = self.clone();
-        let judged = tokio::task::spawn_blocking(move || match access.is_required() {
+        let judged = spawn_blocking(move || match access.is_required() {
             true => access.judge_node(token, from.to_string(), has_certificate),
             false => Ok(()),
         });

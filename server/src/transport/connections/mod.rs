@@ -27,6 +27,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::config::Limits;
 use crate::running::{Phase, Running, ms};
+use crate::tasks::spawn;
 use crate::transport::socket::{Listener, Socket};
 use crate::transport::tls::Judged;
 
@@ -83,7 +84,7 @@ pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
         match places.take(address.ip(), &running.config.load().limits) {
             Ok(place) => {
                 let (handler, open) = (handler.clone(), open.clone());
-                tokio::spawn(async move {
+                spawn(async move {
                     serve(socket, address, place, handler).await;
                     drop(open);
                 });

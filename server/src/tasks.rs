@@ -1,0 +1,84 @@
+//! Starts tasks of tokio without their types. The compiler generates tokio's code for a task again for each type of future,
+//! closure and result. The server has several hundred, so it passes all of them in boxes, and needs this code twice.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinHandle};
+
+/// A result without its type.
+pub type Erased = Box<dyn Any + Send>;
+
+/// A running task with the result `T`, like a [`JoinHandle`]. Dropping it does not end the task.
+#[derive(Debug)]
+pub struct Task<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
+
+impl<T> Task<T> {
+    /// Ends the task at its next `await`. A blocking one runs to its end if it has begun.
+    pub fn abort(&self) {
+        self.0.abort();
+    }
+
+    /// Whether awaiting the task would return at once.
+    pub fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
+impl<T: 'static> Future for Task<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_unpin(context).map_ok(restore)
+    }
+}
+
+/// Hides the type of a result.
+pub fn erase<T: Send + 'static>(result: T) -> Erased {
+    Box::new(result)
+}
+
+/// The opposite of [`erase`].
+pub fn restore<T: 'static>(result: Erased) -> T {
+    *result.downcast().expect("a result is restored to the type that it had")
+}
+
+/// Runs `future` on the current runtime.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    spawn_on(&Handle::current(), future)
+}
+
+/// Runs `future` on `runtime`.
+pub fn spawn_on<T: Send + 'static>(
+    runtime: &Handle,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Task<T> {
+    let future: BoxFuture<'static, Erased> = Box::pin(future.map(erase));
+    Task(runtime.spawn(future), PhantomData)
+}
+
+/// Runs `act` on a thread for blocking work of the current runtime.
+pub fn spawn_blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    let act: Box<dyn FnOnce() -> Erased + Send> = Box::new(|| erase(act()));
+    Task(tokio::task::spawn_blocking(act), PhantomData)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_returns_its_result_its_panic_or_its_abortion() {
+        assert_eq!(spawn(async { 7 }).await.unwrap(), 7);
+        assert_eq!(spawn_blocking(|| "seven").await.unwrap(), "seven");
+        assert!(spawn_blocking::<()>(|| panic!("on purpose")).await.unwrap_err().is_panic());
+        let endless = spawn(std::future::pending::<()>());
+        endless.abort();
+        assert!(endless.await.unwrap_err().is_cancelled());
+    }
+}
