@@ -18,6 +18,19 @@ fn the_demo_prints_the_expected_output_and_leaves_no_files() {
 }
 
 #[test]
+fn the_commands_at_the_end_of_the_demo_prove_a_record_of_the_users_file() {
+    let shell = Shell::new();
+    shell.write("own.csv", "id,cents\np-1,1200\np-2,50\n");
+    let demo = shell.ok("blockdb demo");
+    let commands = demo.lines().filter(|line| line.starts_with("  blockdb "));
+    let filled =
+        |line: &str| line.replace("FILE", "own.csv").replace("FIELD", "id").replace("KEY", "p-1");
+    let outputs: Vec<String> = commands.map(|line| shell.ok(filled(line).trim())).collect();
+    assert_eq!(outputs.len(), 6, "{demo}");
+    assert!(outputs[1].contains("1200") && outputs[4].contains("p-1"), "{outputs:?}");
+}
+
+#[test]
 fn verify_names_the_place_of_a_flipped_byte_and_changes_nothing() {
     let shell = Shell::new();
     shell.write("sample.gz", include_bytes!("../../data/packages-sample.jsonl.gz"));

@@ -67,14 +67,27 @@ fn tour(output: &mut Output) -> Outcome {
     let keys = write(&mut story, &dir)?;
     tamper(&mut story, &dir, &keys)?;
     let steps = story.steps;
-    story.say(&format!(
-        "\nAll {steps} steps succeeded in {:.1} s. Your own data: \
-         blockdb import NAME FILE.jsonl.gz",
-        total.seconds()
-    ))?;
+    story.say(&format!("\nAll {steps} steps succeeded in {:.1} s.", total.seconds()))?;
+    story.say(&next_steps())?;
     folder
         .close()
         .map_err(|error| Error::storage("remove the temporary folder", &dir, error).into())
+}
+
+/// Shows how to do the same with the user's own file. It calls this program as the user did, who may not have it in `PATH`.
+fn next_steps() -> String {
+    let program = std::env::args_os().next().unwrap_or_else(|| "blockdb".into());
+    let program = crate::args::quoted(&program.to_string_lossy());
+    format!(
+        "\nNow with your own FILE of JSON lines or CSV. FIELD is a field that identifies each record, and KEY one of its values.\n\
+         The database is the folder ./blockdb-data.\n\n  \
+         {program} import events FILE --key-field FIELD\n  \
+         {program} find events '{{\"FIELD\": \"KEY\"}}'\n  \
+         {program} prove events KEY -o record.receipt\n  \
+         {program} verifier-key > auditor.key\n  \
+         {program} check record.receipt --verifier-key auditor.key\n  \
+         {program} verify"
+    )
 }
 
 /// The part without manipulation: create, import, read, revise, seal, prove, verify. Returns the key of each record
