@@ -54,6 +54,7 @@ def programs() -> Path:
         return Path(found).resolve().parent
     for folder in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True):
         return folder.parent
+    assert not os.environ.get("CI"), "PostgreSQL is not installed, and CI must run this test"
     pytest.skip("PostgreSQL is not installed")
 
 

@@ -1,5 +1,6 @@
 """EventSource as in browsers: in Node, and in Chromium if it is installed."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -21,5 +22,6 @@ def test_node_misses_nothing_when_its_connection_is_cut(url: str, collection: st
 def test_a_browser_misses_nothing_when_its_connection_is_cut(url: str, collection: str) -> None:
     browser = shutil.which("chromium") or shutil.which("google-chrome")
     if browser is None:
+        assert not os.environ.get("CI"), "there is no Chromium in PATH, and CI must run this test"
         pytest.skip("there is no Chromium in PATH")
     follow(url, collection, browser)

@@ -51,8 +51,9 @@ fn wait(shell: &Shell, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_example_of_the_guide_works_and_shows_no_password() {
-    let Some(mut postgres) = Postgres::start() else { return };
+    let mut postgres = Postgres::start();
     postgres.psql(&format!(
         "CREATE ROLE audit LOGIN REPLICATION PASSWORD '{PASSWORD}'; CREATE DATABASE shop OWNER audit;\n\\c shop audit\n\
          CREATE TABLE orders (id int PRIMARY KEY, total numeric); CREATE TABLE payments (id int PRIMARY KEY);
@@ -111,8 +112,9 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_killed() {
-    let Some(mut postgres) = Postgres::start() else { return };
+    let mut postgres = Postgres::start();
     let kills: u64 = std::env::var("BLOCKDB_KILLS").map_or(2, |count| count.parse().unwrap());
     postgres.pgbench(&["-i", "-I", "dtp"]);
     postgres.psql(

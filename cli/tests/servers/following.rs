@@ -51,8 +51,9 @@ fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() {
-    let Some(postgres) = Postgres::start() else { return };
+    let postgres = Postgres::start();
     postgres.psql(TABLES);
     let shell = Shell::new();
     let configure = |table: &str| {
@@ -78,8 +79,9 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
-    let Some(postgres) = Postgres::start() else { return };
+    let postgres = Postgres::start();
     postgres.psql(TABLES);
     let shell = Shell::new();
     let mut cluster = Cluster::start(&shell.path(""), |_| {});

@@ -302,15 +302,13 @@ fn an_interrupted_import_reports_how_many_records_were_stored() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs private mounts"]
 fn an_import_that_fills_the_disk_reports_how_many_records_were_stored() {
     let shell = Shell::new();
     // Only these commands see the new file system. It has 8 MB in memory.
     shell.write("full.sh", "mkdir -p full && mount -t tmpfs -o size=8m blockdb full && \"$@\"");
     let on_full_disk = "unshare --user --map-root-user --mount sh full.sh";
-    if shell.run(&format!("{on_full_disk} true")).status != 0 {
-        println!("skipped: this system does not allow private mounts");
-        return;
-    }
+    shell.ok(&format!("{on_full_disk} true"));
     let line = format!("{{\"text\":\"{}\"}}\n", "x".repeat(1000));
     shell.write("lines", line.repeat(12_000));
     shell.write("import.sh", "blockdb --db full/db import c lines; blockdb --db full/db count c");

@@ -88,10 +88,6 @@ fn on_terminal(shell: &Shell, command: &str, answer: &str) -> (i32, String) {
 #[test]
 fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let shell = Shell::new();
-    if shell.run("command -v script").status != 0 {
-        println!("skipped: this system has no program that makes a terminal");
-        return;
-    }
     shell.write("lines", "{\"user\":1}\n{\"user\":2}\n");
     shell.ok("blockdb import events lines");
     let import = "blockdb import evnets lines";
@@ -128,10 +124,6 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
 #[test]
 fn records_are_readable_on_a_terminal_without_a_size() {
     let shell = Shell::new();
-    if shell.run("command -v script").status != 0 {
-        println!("skipped: this system has no program that makes a terminal");
-        return;
-    }
     shell.ok(r#"echo '{"id": "ada-lovelace"}' | blockdb import people - --key-field id"#);
     let (status, shown) = on_terminal(&shell, "stty cols 0 rows 0; blockdb find people", "");
     assert!(status == 0 && shown.contains("ada-lovelace"), "{shown}");

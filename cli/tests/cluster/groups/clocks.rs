@@ -1,7 +1,5 @@
 //! Tests a node whose clock is wrong. It needs libfaketime.
 
-use std::io::Write;
-
 use blockdb::{ConnectOptions, Event, Result, doc};
 use blockdb_server::node::cluster::full_status;
 
@@ -15,11 +13,9 @@ fn faketime() -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread() {
-    let Some(library) = faketime() else {
-        // Unlike `eprintln!`, this is also shown for a test that passes.
-        return std::io::stderr().write_all(b"skipped: wrong clocks need libfaketime\n").unwrap();
-    };
+    let library = faketime().expect("libfaketime is missing");
     let mut stage = Stage::start(&["a"]);
     stage.await_groups(|status| status.groups.iter().all(|group| group.is_complete));
     stage.cluster.kill(3);

@@ -100,8 +100,9 @@ fn a_refused_address_names_its_fault_and_never_the_password() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn passwords_work_as_in_psql() {
-    let Some(mut server) = Server::start() else { return };
+    let mut server = Server::start();
     server.psql(
         r"CREATE USER scram PASSWORD 'é:\x'; CREATE USER plain PASSWORD 'p';
           SET password_encryption = md5; CREATE USER old PASSWORD 'o';",
@@ -162,8 +163,9 @@ fn serve(server: &mut Server, name: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
-    let Some(mut server) = Server::start() else { return };
+    let mut server = Server::start();
     let made = Command::new("sh").args(["-c", CERTIFICATES]).current_dir(server.folder()).output();
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
     server.psql("CREATE USER ada PASSWORD 'a'; CREATE USER plain");
@@ -239,8 +241,9 @@ fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_session_survives_errors_of_statements_and_reports_outages_as_retryable() {
-    let Some(mut server) = Server::start() else { return };
+    let mut server = Server::start();
     let mut connection = connect(&server.url(), Mode::Sql).unwrap();
     assert_eq!(connection.server_version().to_string(), server.psql("SHOW server_version_num"));
     let odd = "a'\"\\; --";
@@ -276,10 +279,11 @@ fn a_session_survives_errors_of_statements_and_reports_outages_as_retryable() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_stream_carries_messages_both_ways_until_the_server_ends() {
     const START: &str =
         "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '1', publication_names 'p')";
-    let Some(mut server) = Server::start() else { return };
+    let mut server = Server::start();
     server.psql("CREATE TABLE t (a text); CREATE PUBLICATION p FOR TABLE t");
     let mut stream = connect(&server.url(), Mode::Replication).unwrap();
     assert!(!stream.start_copy_both(START).unwrap_err().retryable());

@@ -35,20 +35,15 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server. Without PostgreSQL, prints that the test is skipped and returns `None`.
-    pub fn start() -> Option<Server> {
+    /// Starts a server. A test that calls this has the attribute `#[ignore = "needs PostgreSQL"]`.
+    pub fn start() -> Server {
         Server::start_with(&[])
     }
 
     /// The same with more lines for `postgresql.conf`, such as `"wal_level = replica"`.
-    pub fn start_with(settings: &[&str]) -> Option<Server> {
-        let Some(programs) = programs() else {
-            let test = thread::current().name().unwrap_or("a test").to_owned();
-            // Unlike `eprintln!`, this is also shown for a test that passes.
-            let line = format!("skipped: {test} needs PostgreSQL\n");
-            std::io::stderr().write_all(line.as_bytes()).unwrap();
-            return None;
-        };
+    pub fn start_with(settings: &[&str]) -> Server {
+        let programs =
+            programs().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
         let mut server = Server { programs, folder: private_folder(), port: 0, process: None };
         let template = template(&server.programs);
         run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
@@ -59,7 +54,7 @@ impl Server {
         for _ in 0..5 {
             server.port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
             if server.launch() {
-                return Some(server);
+                return server;
             }
         }
         panic!("PostgreSQL did not start:\n{}", server.log());

@@ -92,8 +92,9 @@ fn document(value: Value) -> Document {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn every_value_is_exact_whatever_the_settings_of_the_role() {
-    let Some(server) = Server::start() else { return };
+    let server = Server::start();
     server.psql(SCHEMA);
     let address = Address::parse_with(&server.url(), |_| None).unwrap();
     for mode in [Mode::Sql, Mode::Replication] {

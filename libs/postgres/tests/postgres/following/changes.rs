@@ -6,10 +6,11 @@ use serde_json::json;
 use super::{LARGE, Pair};
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn each_change_is_a_revision_with_its_transaction_and_author() {
     let schema = "CREATE TABLE orders (id int PRIMARY KEY, total numeric, note text);
         INSERT INTO orders VALUES (1, 10.50, 'old'), (2, 20, NULL), (3, 30, 'x');";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let running = &mut pair.follow("orders");
     assert_eq!(pair.row("orders", "2"), json!({"id": 2, "total": "20", "note": null}));
 
@@ -72,6 +73,7 @@ fn each_change_is_a_revision_with_its_transaction_and_author() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn large_values_keys_and_types_are_the_same_from_snapshot_and_stream() {
     let schema = format!(
         r#"CREATE TABLE files (id int PRIMARY KEY, body text, n int);
@@ -87,7 +89,7 @@ fn large_values_keys_and_types_are_the_same_from_snapshot_and_stream() {
             '{{infinity,2026-03-04 10:00+01}}', '2026-03-04', '{{"n": 1e40, "$binary": 1}}', '\x00ff', '{{sad,NULL}}', '1 day');
         ALTER DATABASE postgres SET DateStyle = German; ALTER DATABASE postgres SET TimeZone = 'Asia/Tokyo';"#
     );
-    let Some(pair) = Pair::with(&schema) else { return };
+    let pair = Pair::with(&schema);
     let tables = r#"files,full_rows,"Sales"."Odd keys",names,KINDS"#;
     let mut running = pair.follow(tables);
     let large = json!(pair.sql(&format!("SELECT {LARGE}")));
@@ -147,9 +149,10 @@ fn large_values_keys_and_types_are_the_same_from_snapshot_and_stream() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_erased_personal_key_stays_in_no_record_and_does_not_return_with_a_migration() {
     let schema = "CREATE TABLE users (mail text PRIMARY KEY); INSERT INTO users VALUES ('ada@old'), ('bob@x')";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let options = CollectionOptions::new().revisions(true).set("personal_keys", true);
     let users = pair.db.create_collection("users", options).unwrap();
     users.set_schema(&blockdb::doc! { "properties": { "mail": { "x-subject": true } } }).unwrap();

@@ -12,6 +12,7 @@ fn obey(pair: &Pair, message: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn nothing_is_published_that_would_make_writes_of_the_application_fail() {
     let schema = "CREATE TABLE keyless (v int); INSERT INTO keyless VALUES (1);
         CREATE TABLE nothing (id int PRIMARY KEY); ALTER TABLE nothing REPLICA IDENTITY NOTHING;
@@ -24,7 +25,7 @@ fn nothing_is_published_that_would_make_writes_of_the_application_fail() {
         CREATE TABLE heir (id int NOT NULL) INHERITS (nothing); INSERT INTO heir VALUES (7);
         CREATE TABLE guarded (id int PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY; INSERT INTO guarded VALUES (1);
         CREATE ROLE audit LOGIN; ALTER SYSTEM SET wal_level = replica;";
-    let Some(mut pair) = Pair::with(schema) else { return };
+    let mut pair = Pair::with(schema);
     pair.postgres.restart();
     let message = pair.refusal(pair.settings("deferred,seen,missing,parts,part"));
     assert_has(
@@ -74,9 +75,10 @@ fn nothing_is_published_that_would_make_writes_of_the_application_fail() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_collection_or_a_row_that_cannot_be_stored_stops_the_follower_with_a_remedy() {
     let schema = r#"CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE odd (id int PRIMARY KEY, _change int, "$x" int);"#;
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let refusal =
         |prefix: &str| pair.refusal(Settings { prefix: prefix.to_owned(), ..pair.settings("t") });
     let create = |name: &str, options| pair.db.create_collection(name, options).unwrap();

@@ -7,9 +7,10 @@ use std::time::Duration;
 use super::Pair;
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn changes_behind_the_stream_are_found_and_those_of_the_application_are_not() {
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t SELECT id, 0, 0 FROM generate_series(1, 2500) id";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let _running = pair.follow("t");
     // The stream has no message for a rewrite, and the definition stays the same.
     pair.sql(

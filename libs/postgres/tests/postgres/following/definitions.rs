@@ -6,6 +6,7 @@ use serde_json::json;
 use super::{Pair, assert_has};
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, twice int GENERATED ALWAYS AS (id * 2) STORED);
         ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 1), (2, 2);
@@ -13,7 +14,7 @@ fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
         CREATE TABLE low PARTITION OF parts FOR VALUES FROM (0) TO (10);
         CREATE TABLE high (v text, id int PRIMARY KEY); ALTER TABLE parts ATTACH PARTITION high FOR VALUES FROM (10) TO (20);
         INSERT INTO parts VALUES (1, 'a'), (2, 'b'), (11, 'c');";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let running = &mut pair.follow("t,parts");
     pair.change(running, "UPDATE t SET a = 5 WHERE id = 1; UPDATE parts SET id = 12 WHERE id = 1");
     assert_eq!(
@@ -49,10 +50,11 @@ fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_excluded_column_is_never_stored_whatever_its_name_becomes() {
     let schema = "CREATE TABLE users (id int PRIMARY KEY, a text, b text, password text, c text);
         INSERT INTO users VALUES (1, 'a', 'b', 'SECRET', 'c'), (2, 'a', 'b', 'SECRET', 'c');";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let excluding =
         |column: &str| Settings { exclude: vec![column.to_owned()], ..pair.settings("users") };
     assert_has(
@@ -93,9 +95,10 @@ fn an_excluded_column_is_never_stored_whatever_its_name_becomes() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_reserved_name_stops_the_follower_only_until_the_column_is_renamed() {
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 1)";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     drop(pair.follow("t"));
     pair.sql(r#"ALTER TABLE t ADD "$x" int; UPDATE t SET a = 2, "$x" = 3"#);
     assert_has(&pair.refusal(pair.settings("t")), &["rename it"]);

@@ -23,8 +23,9 @@ fn assert_gap(pair: &Pair, reason: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_slot_that_does_not_continue_the_history_is_a_gap() {
-    let Some(mut pair) = Pair::with(SCHEMA) else { return };
+    let mut pair = Pair::with(SCHEMA);
     drop(pair.follow("t"));
     pair.released();
     pair.sql(&format!("SELECT pg_drop_replication_slot('{SLOT}'); DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (3, 0)"));
@@ -79,15 +80,16 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     assert_gap(&pair, "restored from a backup");
 
     // The copies of the tests' data folder have one system identifier, so the database differs by its OID.
-    pair.postgres = Server::start().unwrap();
+    pair.postgres = Server::start();
     pair.sql("\\c template1\nDROP DATABASE postgres; CREATE DATABASE postgres");
     pair.sql(SCHEMA);
     assert_gap(&pair, "another server or database");
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_table_that_was_not_published_for_a_while_is_a_gap() {
-    let Some(pair) = Pair::with(SCHEMA) else { return };
+    let pair = Pair::with(SCHEMA);
     let running = pair.follow("t");
     pair.sql(&format!(
         "ALTER PUBLICATION {SLOT} DROP TABLE t; UPDATE t SET v = 1 WHERE id = 1; ALTER PUBLICATION {SLOT} ADD TABLE t"
@@ -138,8 +140,9 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
-    let Some(pair) = Pair::with(SCHEMA) else { return };
+    let pair = Pair::with(SCHEMA);
     let mut running = pair.follow("t");
     pair.sql("ALTER TABLE t ALTER v TYPE int USING CASE id WHEN 2 THEN 9 ELSE v END");
     let excluding = Settings { exclude: vec!["t.v".into()], ..pair.settings("t") };
@@ -165,10 +168,11 @@ fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn another_table_does_not_continue_a_collection_that_has_its_name() {
     let schema =
         r#"CREATE TABLE "a+b" (id int PRIMARY KEY); CREATE TABLE "a b" (id int PRIMARY KEY)"#;
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     drop(pair.follow(r#""a+b""#));
     assert_has(&pair.refusal(pair.settings(r#""a b""#)), &["would both be stored in a_b"]);
 }

@@ -34,10 +34,10 @@ struct Pair {
 }
 
 impl Pair {
-    fn with(schema: &str) -> Option<Pair> {
-        let (postgres, folder) = (Server::start()?, tempfile::tempdir().unwrap());
+    fn with(schema: &str) -> Pair {
+        let (postgres, folder) = (Server::start(), tempfile::tempdir().unwrap());
         postgres.psql(schema);
-        Some(Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder })
+        Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder }
     }
 
     fn sql(&self, statements: &str) -> String {

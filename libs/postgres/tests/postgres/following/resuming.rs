@@ -5,9 +5,10 @@ use blockdb_postgres::Phase;
 use super::{JOURNAL, Pair, assert_has, lsn};
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
     let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE busy (v text); ALTER TABLE busy ALTER v SET STORAGE EXTERNAL";
-    let Some(mut pair) = Pair::with(schema) else { return };
+    let mut pair = Pair::with(schema);
     let mut open = pair.session();
     let pid =
         open.query("BEGIN; INSERT INTO public.t VALUES (1); SELECT pg_backend_pid()").unwrap();
@@ -58,11 +59,12 @@ fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
     // A transaction of more than 16 MiB is cut. Its parts have 4 MiB, like the batches of a snapshot.
     let schema = "CREATE TABLE t (id int PRIMARY KEY, n int, v text);
         INSERT INTO t SELECT id, 0, repeat('x', 100000) FROM generate_series(1, 400) id";
-    let Some(pair) = Pair::with(schema) else { return };
+    let pair = Pair::with(schema);
     let records = || pair.db.collection("t").describe().map_or(0, |info| info.records);
     // A lock on one key holds the follower in the middle. It stops when this commit has passed.
     let interrupt = |key: &str, stored: u64| {
