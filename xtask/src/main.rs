@@ -1,8 +1,8 @@
 //! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
-//! Rust toolchain and a C compiler. `foreign`, and therefore a full `test`, also needs Python and Node. Tracked files
-//! are only changed by `bench --page`, `golden --write`, `vectors --write`, `pages` and `reports`.
+//! Rust toolchain and a C compiler. `test --rest` names the other programs that it needs. Tracked files
+//! are only changed by `test console`, `bench --page`, `golden --write`, `vectors --write`, `pages` and `reports`.
 
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
@@ -28,8 +28,8 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::{Part, compiler, schema, soak, sql, suites, upgrade};
-use crate::languages::{bundlers, node, python, swift, verifier};
+use crate::checks::{Part, compiler, quick, schema, soak, sql, suites, upgrade};
+use crate::languages::{bundlers, console, node, python, swift, verifier};
 use crate::release::target::Target;
 use crate::release::{archives, sql_package};
 use crate::step::Step;
@@ -50,22 +50,32 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run all checks and tests, as in CI
+    /// Run the tests of the engine and the quick suites. This needs only Rust and a C compiler
+    #[command(group = clap::ArgGroup::new("instead").multiple(false))]
     Test {
-        /// Run only these parts, in the order of a full run
-        #[arg(long, value_enum, value_delimiter = ',')]
+        /// Build this package, and run its tests instead
+        #[arg(value_enum, group = "instead")]
+        package: Option<Package>,
+        /// Arguments for the package's test runner, such as a file
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, requires = "package")]
+        args: Vec<String>,
+        /// Run all other checks and tests of CI instead
+        #[arg(long, group = "instead")]
+        rest: bool,
+        /// Run only these parts of `--rest`
+        #[arg(long, value_enum, value_delimiter = ',', group = "instead")]
         only: Vec<Part>,
         /// Test the Swift package instead. Needs Linux, root, debootstrap, and 3 GB for a separate Debian
-        #[arg(long, conflicts_with = "only")]
+        #[arg(long, group = "instead")]
         swift: bool,
         /// Test the Python package in free-threaded Python instead. Needs python3.14t or python3.15t in PATH
-        #[arg(long, conflicts_with_all = ["only", "swift"])]
+        #[arg(long, group = "instead")]
         free_threaded: bool,
         /// Run the cases of a copy of the JSON Schema Test Suite instead. Needs Python
-        #[arg(long, value_name = "FOLDER", conflicts_with_all = ["only", "swift", "free_threaded"])]
+        #[arg(long, value_name = "FOLDER", group = "instead")]
         schema: Option<PathBuf>,
         /// Build programs that use the npm package with several bundlers instead. Needs 500 MB for the bundlers
-        #[arg(long, conflicts_with_all = ["only", "swift", "free_threaded", "schema"])]
+        #[arg(long, group = "instead")]
         bundlers: bool,
     },
     /// Check formatting, clippy with warnings denied, and licences and sources of the dependencies
@@ -101,7 +111,7 @@ enum Task {
         #[arg(value_enum)]
         language: Language,
         /// Build for these platforms. Packages for Linux then also run on older systems. Without this option, packages for
-        /// Python and Node use the compiler and the libraries of this machine
+        /// Python and Node are made of this machine's release build
         #[arg(long, value_enum, value_delimiter = ',')]
         platform: Vec<Target>,
         /// For `sql`: pack and try this build of `blockdb-sql` instead of making a release build
@@ -131,10 +141,21 @@ enum Task {
     Pages,
 }
 
+/// A package whose tests have a runner of their own.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Package {
+    /// Runs pytest
+    Python,
+    /// Runs `node --test`
+    Node,
+    /// Builds the pages, and runs `node --test` with Chromium
+    Console,
+}
+
 /// A language with a release package, or the command.
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Language {
-    /// Wheel and source distribution, written to dist/python below the build folder
+    /// The wheel, written to dist/python below the build folder
     Python,
     /// The npm packages, written to dist/node below the build folder
     Node,
@@ -161,15 +182,15 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> anyhow::Result<()> {
     match task {
-        Task::Demo { args } => Step::cargo("demo", ["run"])
-            .args(workspace::DEMO.map(str::to_owned))
-            .args(["--", "demo"].map(str::to_owned))
-            .args(args)
-            .quietly(),
+        Task::Demo { args } => demo(args),
         Task::Test { swift: true, .. } => swift::run(),
         Task::Test { free_threaded: true, .. } => python::free_threaded(),
         Task::Test { schema: Some(suite), .. } => schema::run(&suite),
         Task::Test { bundlers: true, .. } => bundlers::run(),
+        Task::Test { package: Some(Package::Python), args, .. } => python::test(args),
+        Task::Test { package: Some(Package::Node), args, .. } => node::test(args),
+        Task::Test { package: Some(Package::Console), args, .. } => console::test(args),
+        Task::Test { rest: false, only, .. } if only.is_empty() => quick::run(),
         Task::Test { only, .. } => checks::run(&only),
         Task::Lint => checks::run(&[Part::Lint]),
         Task::Bench { page: true, .. } => bench::write_page(),
@@ -189,6 +210,19 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Reports => reports::write(),
         Task::Pages => verifier::write_pages(),
     }
+}
+
+/// Builds the command without the server, and runs its demonstration.
+fn demo(args: Vec<String>) -> anyhow::Result<()> {
+    let build = Step::cargo("demo", ["build"]).args(workspace::DEMO.map(str::to_owned));
+    build.env("CARGO_INCREMENTAL", "0").quietly()?;
+    // The next build of the tests replaces the program, but the demonstration tells the user to go on with it.
+    let folder = workspace::target().join("demo");
+    folders::fresh(&folder)?;
+    let command = products::command();
+    let own = folder.join(command.file_name().context("the command has a name")?);
+    std::fs::copy(&command, &own).with_context(|| workspace::word(&own))?;
+    Step::cargo("demo", ["demo"]).program(own).args(args).quietly()
 }
 
 /// Builds the release packages for a language.
@@ -263,6 +297,18 @@ mod tests {
         let door = Door::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
         let Task::Bench { args, .. } = door.task else { panic!("not a bench") };
         assert_eq!(args, ["--rounds", "3", "--markdown"]);
+    }
+
+    #[test]
+    fn the_arguments_of_a_test_runner_follow_its_package() {
+        let Task::Test { package, args, .. } =
+            Door::parse_from(["xtask", "test", "python", "-k", "a"]).task
+        else {
+            panic!("not a test")
+        };
+        assert!(matches!(package, Some(Package::Python)));
+        assert_eq!(args, ["-k", "a"]);
+        assert!(Door::try_parse_from(["xtask", "test", "--rest", "--only", "fmt"]).is_err());
     }
 
     #[test]

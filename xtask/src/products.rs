@@ -23,15 +23,30 @@ pub fn build() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Builds the command and the libraries for Python and Node as a plain `cargo test` would: incrementally, and without lints.
+pub fn build_for_loop() -> anyhow::Result<()> {
+    Step::cargo("products", ["build"]).args(workspace::LOOP.map(str::to_owned)).compiles().run()
+}
+
 /// The path of the command after the build.
 pub fn command() -> PathBuf {
     workspace::target().join("debug").join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
 }
 
-/// Builds the command for release packages, and returns its path.
-pub fn release_command() -> anyhow::Result<PathBuf> {
-    let build = ["build", "--profile", workspace::PACKAGES, "-p", "blockdb-cli", "--locked"];
-    Step::cargo("release command", build).run()?;
+/// Builds the command and the library of a package for this machine. Returns the paths of both. The engine and the server are
+/// those of `cargo build --release -p blockdb-cli`, so they are compiled once for the command, Python and Node.
+pub fn release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
+    Step::cargo("release", ["build", "--release", "--locked", "-p", "blockdb-cli", "-p", package])
+        // Otherwise the library for Python would need the libpython of this machine.
+        .env("PYO3_BUILD_EXTENSION_MODULE", "1")
+        .run()?;
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
-    Ok(workspace::target().join(workspace::PACKAGES).join(name))
+    Ok((workspace::target().join("release").join(name), library("release", package)))
+}
+
+/// The path of the native library of a package, in the folder of a profile.
+pub fn library(profile: &str, package: &str) -> PathBuf {
+    let (prefix, suffix) = (std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX);
+    let name = format!("{prefix}{}{suffix}", package.replace('-', "_"));
+    workspace::target().join(profile).join(name)
 }

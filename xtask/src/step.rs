@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::checks::{compiler, leftovers};
+use crate::checks::compiler::{self, Lints};
+use crate::checks::{leftovers, postponed};
 use crate::{terminal, workspace};
 
 thread_local! {
@@ -32,8 +33,8 @@ pub struct Step {
     folder: Option<PathBuf>,
     /// Whether the duration counts as compile time in the final table.
     compiles: bool,
-    /// Whether cargo uses [`compiler`] as the compiler.
-    lints: bool,
+    /// With a value, cargo uses [`compiler`] as the compiler.
+    lints: Option<Lints>,
 }
 
 impl Step {
@@ -46,7 +47,7 @@ impl Step {
             env: Vec::new(),
             folder: None,
             compiles: false,
-            lints: false,
+            lints: None,
         }
     }
 
@@ -58,8 +59,14 @@ impl Step {
         args: [&str; N],
     ) -> Self {
         let mut step = Step::cargo(name, command).args(workspace::TREE.map(str::to_owned));
-        step.lints = true;
+        step.lints = Some(Lints::Now);
         step.args(args.map(str::to_owned))
+    }
+
+    /// Compiles to the same files as [`Step::tree`], but postpones the lints.
+    pub fn linted_later(mut self) -> Self {
+        self.lints = Some(Lints::Later);
+        self
     }
 
     /// Counts the duration as compile time.
@@ -148,8 +155,11 @@ impl Step {
         // machines that forbid writing them next to the sources.
         command.env_remove("PYTHONDONTWRITEBYTECODE");
         command.env("PYTHONPYCACHEPREFIX", workspace::target().join("bytecode"));
-        if self.lints {
-            command.envs(compiler::environment()?);
+        if let Some(lints) = self.lints {
+            if lints == Lints::Now {
+                postponed::run()?;
+            }
+            command.envs(compiler::environment(lints)?);
         }
         // Remove variables that `cargo run` sets for xtask's own crate. Build scripts that depend on them would
         // otherwise run again each time.

@@ -47,6 +47,11 @@ fn line(text: Arguments<'_>) {
     }
 }
 
+/// Prints text as it is.
+pub fn text(text: &str) {
+    line(format_args!("{text}"));
+}
+
 /// Prints the name of a step and the command that repeats it.
 pub fn begin(name: &str, command: &str) {
     line(format_args!("{TITLE}== {name}{TITLE:#}  {FAINT}{command}{FAINT:#}"));

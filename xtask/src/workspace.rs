@@ -10,17 +10,33 @@ pub fn root() -> PathBuf {
     xtask.parent().map_or_else(|| xtask.clone(), Path::to_path_buf)
 }
 
-/// All crates with all features. Every unoptimised build must use exactly this selection and include at least one
-/// test. For another selection, cargo enables other features of dependencies, and compiles the engine again.
+/// All crates with all features. The other selections for unoptimised builds enable the same features of dependencies,
+/// through the packages in `xtask/features`. Otherwise cargo would compile these dependencies again.
 pub const TREE: [&str; 4] = [
     "--workspace",
     "--locked",
     "--features",
-    "blockdb/cluster,blockdb-mobile/bindgen,blockdb-server/otel",
+    "blockdb/tested,blockdb-mobile/bindgen,blockdb-server/otel",
 ];
 
 /// Selects the command as `cargo xtask demo` builds it: without the server, because new users wait for this build.
-pub const DEMO: [&str; 4] = ["--locked", "-p", "blockdb-cli", "--no-default-features"];
+pub const DEMO: [&str; 6] =
+    ["--locked", "-p", "blockdb-cli", "-p", "blockdb-features-base", "--no-default-features"];
+
+/// Selects what the tests of Python, Node and the console need.
+pub const LOOP: [&str; 11] = [
+    "--locked",
+    "-p",
+    "blockdb-cli",
+    "-p",
+    "blockdb-python",
+    "-p",
+    "blockdb-node",
+    "-p",
+    "blockdb-features",
+    "--features",
+    "blockdb/tested",
+];
 
 /// The profile of release packages, and the name of its folder below the build folder.
 pub const PACKAGES: &str = "packages";
@@ -35,4 +51,68 @@ pub fn target() -> PathBuf {
     let exe = std::env::current_exe().ok();
     let target = exe.as_deref().and_then(|exe| exe.ancestors().nth(2));
     target.map_or_else(|| root().join("target"), Path::to_path_buf)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::step::Step;
+
+    /// The crates that `selection` compiles, each with its features. `edges` are the kinds of dependencies that count.
+    fn crates(selection: &[&str], edges: &str) -> BTreeSet<String> {
+        let tree = ["tree", "--prefix", "none", "--format", "{p} [{f}]", "--edges", edges];
+        let step = Step::cargo("tree", tree).args(selection.iter().map(|word| (*word).to_owned()));
+        step.output().unwrap().lines().map(|line| line.replace(" (*)", "")).collect()
+    }
+
+    fn name(line: &str) -> &str {
+        line.split(" [").next().unwrap()
+    }
+
+    /// The crates that `whole` compiles too, but only with other features.
+    fn compiled_again(part: &BTreeSet<String>, whole: &BTreeSet<String>) -> Vec<String> {
+        let pairs = part.difference(whole).filter_map(|line| {
+            let other = whole.iter().find(|other| name(other) == name(line))?;
+            Some(format!("{line}\n  and {other}"))
+        });
+        pairs.collect()
+    }
+
+    #[test]
+    fn all_unoptimised_builds_share_their_dependencies() {
+        const TESTS: &str = "normal,build,dev";
+        let whole = crates(&TREE, TESTS);
+        let mut parts = vec![
+            crates(&["-p", "xtask"], "normal,build"),
+            crates(&DEMO, "normal,build"),
+            crates(&LOOP, "normal,build"),
+            crates(&["-p", "blockdb"], TESTS),
+        ];
+        let names =
+            "arrow audit cli console evidence otlp postgres server storage tests transfer unusual";
+        for package in names.split(' ') {
+            let part = crates(&["-p", &format!("blockdb-{package}")], TESTS);
+            let engine = part.iter().find(|line| line.starts_with("blockdb v")).unwrap();
+            assert!(whole.contains(engine), "the tests of {package} need the feature `tested`");
+            parts.push(part);
+        }
+        for mut part in parts {
+            part.retain(|line| !line.starts_with("blockdb"));
+            let again = compiled_again(&part, &whole).join("\n");
+            assert!(again.is_empty(), "add the missing features in xtask/features:\n{again}");
+        }
+    }
+
+    #[test]
+    fn the_command_and_the_packages_share_one_release_build() {
+        let command = crates(&["-p", "blockdb-cli"], "normal,build");
+        for package in ["blockdb-python", "blockdb-node"] {
+            let both = crates(&["-p", "blockdb-cli", "-p", package], "normal,build");
+            let again = compiled_again(&command, &both).join("\n");
+            assert!(again.is_empty(), "enable the features of {package} in Cargo.toml:\n{again}");
+            assert!(!both.iter().any(|line| line.starts_with("blockdb-features")));
+        }
+    }
 }

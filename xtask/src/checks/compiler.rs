@@ -13,35 +13,51 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::checks::embedded;
+use crate::checks::{embedded, postponed};
 use crate::workspace;
 
-/// Set when cargo runs this program as the compiler. The value is the output folder for the documentation.
-const VARIABLE: &str = "BLOCKDB_XTASK_DOC";
-/// With the value 1, the engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile
-/// cannot do this: it would also apply to these unit tests, which then take minutes longer to compile.
-const OPTIMISE: &str = "BLOCKDB_OPTIMISE_ENGINE";
-/// Optimisation switches assertions off by default. One unit takes the least processor time.
+/// Set when cargo runs this program as the compiler. The value is the build folder.
+const TARGET: &str = "BLOCKDB_XTASK_TARGET";
+/// Set to `later` for [`Lints::Later`].
+const LINTS: &str = "BLOCKDB_XTASK_LINTS";
+/// The engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile cannot do
+/// this: it would also apply to these unit tests, which then take minutes longer to compile. Optimisation switches assertions
+/// off by default. One unit takes the least processor time.
 const OPTIMISED: [&str; 4] =
     ["-Copt-level=1", "-Ccodegen-units=1", "-Cdebug-assertions=on", "-Coverflow-checks=on"];
+/// The package in `tests/benchmarks/compiled`.
+const BENCHMARKS: &str = "blockdb-benchmarks-compiled";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
 pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
+/// When the lints and the documentation of a crate are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Lints {
+    /// While it is compiled.
+    Now,
+    /// Before the next build with `Now` ([`postponed`]).
+    Later,
+}
+
 /// The environment variables that make cargo compile through this program.
-pub fn environment() -> anyhow::Result<[(&'static str, PathBuf); 3]> {
+pub fn environment(lints: Lints) -> anyhow::Result<[(&'static str, OsString); 5]> {
     // Use a copy, because a build of the workspace briefly removes the program itself.
     let own = std::env::current_exe()?;
-    let copy = workspace::target().join("tools").join("compiler");
+    let tools = workspace::target().join("tools");
+    let copy = tools.join(format!("compiler{}", std::env::consts::EXE_SUFFIX));
     if !is_copy(&own, &copy) {
-        std::fs::create_dir_all(workspace::target().join("tools"))?;
+        std::fs::create_dir_all(tools)?;
         let fresh = copy.with_extension(std::process::id().to_string());
         std::fs::copy(&own, &fresh).with_context(|| workspace::word(&copy))?;
         std::fs::rename(&fresh, &copy)?;
     }
     Ok([
-        ("RUSTC_WORKSPACE_WRAPPER", copy),
+        ("RUSTC_WORKSPACE_WRAPPER", copy.into()),
         ("CLIPPY_ARGS", CLIPPY_ARGS.into()),
-        (VARIABLE, workspace::target().join("doc")),
+        // These builds are rarely repeated. What makes the next one shorter would make this one longer.
+        ("CARGO_INCREMENTAL", "0".into()),
+        (TARGET, workspace::target().into()),
+        (LINTS, if lints == Lints::Later { "later" } else { "now" }.into()),
     ])
 }
 
@@ -53,49 +69,62 @@ fn is_copy(own: &Path, copy: &Path) -> bool {
 
 /// Runs the compiler if cargo started this program as the wrapper. The first argument is then the path of rustc.
 pub fn run_as_compiler() -> Option<ExitCode> {
-    let folder = std::env::var_os(VARIABLE)?;
+    let target = PathBuf::from(std::env::var_os(TARGET)?);
     let mut words = std::env::args_os().skip(1);
     let rustc = words
         .next()
         .map(PathBuf::from)
         .filter(|path| path.file_stem() == Some(OsStr::new("rustc")))?;
-    let words: Vec<OsString> = words.collect();
-    let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
-    clippy.arg(&rustc).args(&words);
-    if std::env::var_os(OPTIMISE).is_some_and(|value| value == "1") && is_engine(&words) {
-        clippy.args(OPTIMISED);
+    Some(compile(&target, &rustc, words.collect()).unwrap_or_else(|error| {
+        eprintln!("{error:#}");
+        ExitCode::FAILURE
+    }))
+}
+
+fn compile(target: &Path, rustc: &Path, mut words: Vec<OsString>) -> anyhow::Result<ExitCode> {
+    if is_engine(&words) {
+        words.extend(OPTIMISED.map(OsString::from));
     }
-    let mut rustdoc = documented(&words).map(|words| {
-        let mut rustdoc = Command::new(rustc.with_file_name("rustdoc"));
-        rustdoc.args(words).arg("-Dwarnings").arg("--out-dir").arg(&folder);
+    // No test runs a benchmark, so its code is not generated.
+    if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS) {
+        let emit = words.iter_mut().filter(|word| *word == "--emit=dep-info,link");
+        emit.for_each(|word| *word = "--emit=dep-info,metadata".into());
+    }
+    let commands = if std::env::var_os(LINTS).is_some_and(|value| value == "later") {
+        postponed::store(target, rustc, &words)?;
+        vec![command(rustc, &words)]
+    } else {
+        with_lints(target, rustc, &words)?
+    };
+    for mut command in commands {
+        let status =
+            command.status().with_context(|| command.get_program().display().to_string())?;
+        if !status.success() {
+            return Ok(ExitCode::from(status.code().map_or(1, |code| code as u8)));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The commands that do what `rustc` would do with `words`, and run all checks of this crate.
+pub fn with_lints(target: &Path, rustc: &Path, words: &[OsString]) -> anyhow::Result<Vec<Command>> {
+    let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
+    clippy.arg(rustc).args(words);
+    let rustdoc = documented(words).map(|words| {
+        let mut rustdoc = command(&rustc.with_file_name("rustdoc"), &words);
+        rustdoc.arg("-Dwarnings").arg("--out-dir").arg(target.join("doc"));
         rustdoc
     });
-    let small = PathBuf::from(&folder).with_file_name("embedded");
-    let checks = match embedded::checks(&words, &small) {
-        Ok(checks) => checks,
-        Err(error) => {
-            eprintln!("{}: {error}", small.display());
-            return Some(ExitCode::FAILURE);
-        }
-    };
-    let check = |words| {
-        let mut command = Command::new(&rustc);
-        command.args(words);
-        command
-    };
-    let mut embedded: Vec<Command> = checks.into_iter().map(check).collect();
-    let others = rustdoc.as_mut().into_iter().chain(&mut embedded);
-    for command in std::iter::once(&mut clippy).chain(others) {
-        match command.status() {
-            Ok(status) if status.success() => {}
-            Ok(status) => return Some(ExitCode::from(status.code().map_or(1, |code| code as u8))),
-            Err(error) => {
-                eprintln!("{}: {error}", command.get_program().to_string_lossy());
-                return Some(ExitCode::FAILURE);
-            }
-        }
-    }
-    Some(ExitCode::SUCCESS)
+    let small = target.join("embedded");
+    let checks = embedded::checks(words, &small).with_context(|| workspace::word(&small))?;
+    let checks = checks.iter().map(|words| command(rustc, words));
+    Ok(std::iter::once(clippy).chain(rustdoc).chain(checks).collect())
+}
+
+fn command(program: &Path, words: &[OsString]) -> Command {
+    let mut command = Command::new(program);
+    command.args(words);
+    command
 }
 
 /// Whether these arguments compile the library of the engine. The command has the same name.
@@ -124,7 +153,7 @@ fn documented(words: &[OsString]) -> Option<Vec<OsString>> {
         match word.to_str().unwrap_or_default() {
             // These options apply to the compiler's output.
             "--out-dir" | "-C" => drop(rest.next()),
-            text if text.starts_with("--emit") => {}
+            text if text.starts_with("--emit") || text.starts_with("-C") => {}
             text if text.starts_with("--json") => {
                 kept.push("--json=diagnostic-rendered-ansi".into())
             }

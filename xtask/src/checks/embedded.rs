@@ -22,7 +22,7 @@ const VARIANTS: [Variant; 4] = [
     Variant {
         name: "blockdb",
         is_program: false,
-        features: &["client", "cluster", "internals", "simulated"],
+        features: &["client", "cluster", "internals", "simulated", "tested"],
         dependencies: &[
             "blockdb_proto",
             "futures_util",

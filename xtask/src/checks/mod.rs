@@ -1,5 +1,5 @@
-//! The parts of `lint` and `test`, cheapest first, so that a formatting error is reported before minutes of
-//! compilation. If a part fails, the others still run, except after a failed build.
+//! The parts of `lint` and `test --rest`, cheapest first, so that a formatting error is reported before minutes of
+//! compilation. If a part fails, the others still run, except after a failed build. [`quick`] has the tests that come before.
 //!
 //! A full run installs packages during the build. After the Rust tests it runs two parts at a time, because most of these
 //! parts keep only one processor busy. Checks of types run in the background of all tests.
@@ -11,9 +11,12 @@ pub mod embedded;
 mod failed;
 pub mod foreign;
 pub mod leftovers;
+pub mod needs;
 pub mod network;
 pub mod openapi;
 pub mod otlp;
+pub mod postponed;
+pub mod quick;
 pub mod schema;
 pub mod skipped;
 pub mod soak;
@@ -35,7 +38,7 @@ use crate::parallel::each;
 use crate::step::Step;
 use crate::{products, terminal, tools, workspace};
 
-/// A part of `cargo xtask test` that can be run alone.
+/// A part of `cargo xtask test --rest` that can be run alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// fmt, deny and clippy
@@ -56,12 +59,14 @@ pub enum Part {
     Sql,
     /// Check the types of the command, the server and the engine for Windows and ARM
     Cross,
-    /// `unit` and `suites` together
+    /// The Rust tests that `cargo xtask test` leaves out
     Tests,
     /// Unit and integration tests of all crates except tests/
     Unit,
     /// The test suites in tests/: crash, kill, tamper, model and others
     Suites,
+    /// The Rust tests that need PostgreSQL, libfaketime or private mounts
+    Machine,
     /// Examples in the documentation
     Doctest,
     /// The engine under thousands of thread schedules
@@ -99,14 +104,16 @@ const FIRST: [Part; 2] = [Part::Fmt, Part::Build];
 /// These parts use the processors while the tests of all later parts wait for timers, disks and other processes.
 const IN_BACKGROUND: [Part; 2] = [Part::Sql, Part::Cross];
 
-/// These parts use all processors. `tests` includes `unit`, `suites` and `schedules`.
-const ALONE: [Part; 2] = [Part::Tests, Part::Doctest];
+/// These parts use all processors. With the quick tests, `tests` includes `unit`, `suites` and `schedules`.
+const ALONE: [Part; 1] = [Part::Tests];
 
 /// The next parts of a full run, of which two run at a time. They are sorted by duration.
-const IN_PAIRS: [Part; 11] = [
+const IN_PAIRS: [Part; 13] = [
     Part::Python,
     Part::Kotlin,
     Part::Console,
+    Part::Doctest,
+    Part::Machine,
     Part::Openapi,
     Part::Node,
     Part::Storage,
@@ -156,6 +163,7 @@ pub fn run(only: &[Part]) -> anyhow::Result<()> {
 
 /// Runs all parts.
 fn full() -> anyhow::Result<Vec<Spent>> {
+    needs::check()?;
     let mut spent = in_turn(&FIRST, |part| match part {
         Part::Build => build_and_install(),
         part => run_part(part),
@@ -277,7 +285,10 @@ fn run_part(part: Part) -> anyhow::Result<()> {
         }
         Part::Sql => types::sql(),
         Part::Cross => types::windows_and_arm(),
-        Part::Tests => tests("tests", &format!("not {ENGINE_AGAIN} or {EXPLORED}")),
+        Part::Tests => {
+            tests("tests", &format!("not ({ENGINE_AGAIN} or {}) or {EXPLORED}", quick::filter()))
+        }
+        Part::Machine => tests_with_needs(),
         Part::Unit => tests("unit", &format!("not (package(blockdb-tests) or {ENGINE_AGAIN})")),
         Part::Suites => tests("suites", "package(blockdb-tests)"),
         Part::Doctest => Step::tree("doctest", ["test"], ["--doc"]).compiles().run(),
@@ -298,6 +309,22 @@ fn run_part(part: Part) -> anyhow::Result<()> {
 
 /// Runs the tests selected by `filter`. Tests of all crates run in parallel.
 fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
+    let step = nextest(name, filter)?;
+    failed::during(|| step.run())
+}
+
+/// Runs the ignored tests whose need this machine meets.
+fn tests_with_needs() -> anyhow::Result<()> {
+    let names = needs::tests()?;
+    if names.is_empty() {
+        return Err(skipped::Skipped("this machine can run none of its tests".to_owned()).into());
+    }
+    let step = nextest("machine", &format!("test(/(^|::)({})$/)", names.join("|")))?;
+    failed::during(|| step.arg("--run-ignored=only").run())
+}
+
+/// Compiles all tests, and returns the step that runs those selected by `filter`.
+fn nextest(name: &str, filter: &str) -> anyhow::Result<Step> {
     Step::tree(
         &format!("{name}: compile"),
         ["build"],
@@ -305,45 +332,12 @@ fn tests(name: &str, filter: &str) -> anyhow::Result<()> {
     )
     .compiles()
     .run()?;
-    let nextest = tools::tool("cargo-nextest")?;
-    note_what_is_missing();
     // This includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
     // of the Python and Node packages, which have no tests.
     let threads = tests_at_once().to_string();
     let words = ["--tests", "--no-tests", "fail", "--test-threads", &threads, "-E", filter];
-    let step = Step::tree(name, ["nextest", "run"], words).program(nextest);
-    failed::during(|| step.env("BLOCKDB_SEED", seed().to_string()).run())
-}
-
-/// Notes the checks that Rust tests leave out on this machine. The output of a test that passes is not shown.
-fn note_what_is_missing() {
-    if !has_postgres() {
-        skipped::note(
-            "postgres",
-            "the tests of `follow` and `compare` need a server of PostgreSQL",
-        );
-    }
-    if !network::has_namespaces() {
-        skipped::note("cut links", "faults of links between real nodes need root and iproute2");
-    }
-    let mounts =
-        Command::new("unshare").args(["--user", "--map-root-user", "--mount", "true"]).output();
-    if !mounts.is_ok_and(|ran| ran.status.success()) {
-        skipped::note(
-            "full disk",
-            "the import into a full disk needs `unshare` and private mounts",
-        );
-    }
-}
-
-/// Looks in the same places as `libs/postgres/tests/postgres/server.rs`.
-fn has_postgres() -> bool {
-    let debian = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders = std::env::split_paths(&path).chain(debian.map(|it| it.path().join("bin")));
-    std::env::var_os("BLOCKDB_POSTGRES_BIN").is_some()
-        || folders
-            .any(|it| ["postgres", "initdb", "psql"].iter().all(|name| it.join(name).exists()))
+    let step = Step::tree(name, ["nextest", "run"], words).program(tools::tool("cargo-nextest")?);
+    Ok(step.env("BLOCKDB_SEED", seed().to_string()))
 }
 
 /// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.

@@ -33,9 +33,12 @@ static NOTED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
 /// Reports that a part runs without `check`, now and again in the last table.
 pub fn note(check: &str, reason: &str) {
-    terminal::skipped(&format!("{check}: {reason}"));
     let mut noted = NOTED.lock().unwrap_or_else(PoisonError::into_inner);
-    noted.push((check.to_owned(), reason.to_owned()));
+    let entry = (check.to_owned(), reason.to_owned());
+    if !noted.contains(&entry) {
+        terminal::skipped(&format!("{check}: {reason}"));
+        noted.push(entry);
+    }
 }
 
 /// Returns the checks that were noted since the last call, with their reasons.

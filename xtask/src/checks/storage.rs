@@ -16,6 +16,11 @@ pub fn python() -> anyhow::Result<PathBuf> {
 
 /// Runs the tests.
 pub fn run() -> anyhow::Result<()> {
-    let tests = ["--test", "s3", "--test", "servers", "--", "--ignored", "--skip", "witness::"];
-    Step::tree("storage", ["test"], tests).env("BLOCKDB_MOTO_PYTHON", word(&python()?)).run()
+    let tests = ["--test", "s3", "--test", "servers", "--", "--ignored"];
+    // Other parts run these ignored tests.
+    let others = ["witness::", "follow::", "following::"].map(|module| format!("--skip={module}"));
+    Step::tree("storage", ["test"], tests)
+        .args(others)
+        .env("BLOCKDB_MOTO_PYTHON", word(&python()?))
+        .run()
 }

@@ -3,8 +3,10 @@
 
 use std::path::PathBuf;
 
-use crate::checks::skipped;
-use crate::languages::verifier;
+use anyhow::Context;
+
+use crate::checks::needs::Need;
+use crate::languages::{node, verifier};
 use crate::packages::npm_program;
 use crate::step::Step;
 use crate::workspace::word;
@@ -34,12 +36,22 @@ pub fn run() -> anyhow::Result<()> {
     let build = Step::cargo("console pages", []).program("node");
     build.arg(word(&source().join("build.mjs"))).arg("--check").run()?;
     let Some(chromium) = verifier::chromium() else {
-        skipped::note("console tests", "there is no Chromium in CHROMIUM or PATH");
-        return Ok(());
+        return Need::Chromium.lacking();
     };
     products::build()?;
     let test = verifier::tests("console tests", &source())?.env("CHROMIUM", word(&chromium));
     test.env("BLOCKDB_COMMAND", word(&products::command())).run()
+}
+
+/// The quick loop: builds the pages and the command, and runs Node's test runner with `arguments`.
+pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
+    let chromium = verifier::chromium();
+    let chromium =
+        chromium.context("Chromium is missing; install it, or set CHROMIUM to its path")?;
+    packages()?;
+    npm("console pages").args(["run", "--silent", "build"].map(str::to_owned)).run()?;
+    products::build_for_loop()?;
+    node::runner("console tests", &source(), arguments)?.env("CHROMIUM", word(&chromium)).run()
 }
 
 fn npm(name: &str) -> Step {

@@ -31,6 +31,24 @@ pub fn run() -> anyhow::Result<()> {
     pack_unoptimised().map(drop)
 }
 
+/// The quick loop: builds the package, and runs Node's test runner with `arguments`.
+pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
+    tools()?;
+    products::build_for_loop()?;
+    take_own(&products::library("debug", "blockdb-node"), &products::command())?;
+    compile()?;
+    runner("node tests", &source(), arguments)?.run()
+}
+
+/// Runs Node's test runner with `arguments`. If they name no file, it runs all test programs of the package in `folder`.
+pub fn runner(name: &str, folder: &Path, mut arguments: Vec<String>) -> anyhow::Result<Step> {
+    if !arguments.iter().any(|argument| argument.ends_with(".mjs")) {
+        arguments.extend(test_files(folder)?);
+    }
+    let step = Step::cargo(name, ["--test", "--test-reporter=spec"]).program("node");
+    Ok(step.args(arguments).env("BLOCKDB_COMMAND", word(&products::command())))
+}
+
 /// The test programs of the package in `folder`.
 pub fn test_files(folder: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(&folder.join("test"))?.into_iter().map(|file| word(&file));
@@ -47,7 +65,7 @@ pub fn packages() -> anyhow::Result<Vec<PathBuf>> {
 fn build() -> anyhow::Result<()> {
     tools()?;
     products::build()?;
-    take_own("debug", &products::command())?;
+    take_own(&products::library("debug", "blockdb-node"), &products::command())?;
     compile()
 }
 
@@ -60,9 +78,8 @@ fn pack_unoptimised() -> anyhow::Result<Vec<PathBuf>> {
 /// if it is in `node/native`.
 pub fn package() -> anyhow::Result<()> {
     tools()?;
-    let build = ["build", "--profile", workspace::PACKAGES, "-p", "blockdb-node", "--locked"];
-    Step::cargo("node release", build).run()?;
-    take_own(workspace::PACKAGES, &products::release_command()?)?;
+    let (command, library) = products::release("blockdb-node")?;
+    take_own(&library, &command)?;
     compile()?;
     pack(&out(), true, &[])?;
     release::describe(&out(), &CRATES, &[])
@@ -145,15 +162,13 @@ pub fn tools() -> anyhow::Result<()> {
     Ok(std::fs::write(stamp, pins)?)
 }
 
-/// Copies what was built for this machine, without debug information, because it is most of the files.
-fn take_own(profile: &str, command: &Path) -> anyhow::Result<()> {
-    let (prefix, suffix) = (std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX);
-    let built = workspace::target().join(profile).join(format!("{prefix}blockdb_node{suffix}"));
-    let native = take_native(&built, &platform())?;
+/// Copies what was built for this machine, without symbols, because they are a large part of the files.
+fn take_own(library: &Path, command: &Path) -> anyhow::Result<()> {
+    let native = take_native(library, &platform())?;
     let command = take_command(command, &platform())?;
     // On Windows, debug information is in a separate file.
     if cfg!(unix) {
-        Step::cargo("node strip", ["-S"]).program("strip").arg(word(&native)).quietly()?;
+        Step::cargo("node strip", ["-x"]).program("strip").arg(word(&native)).quietly()?;
         Step::cargo("node strip", ["-s"]).program("strip").arg(word(&command)).quietly()?;
     }
     Ok(())

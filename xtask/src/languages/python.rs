@@ -9,7 +9,7 @@ use anyhow::Context;
 use crate::release::target::Target;
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{folders, packages, products, release, terminal, workspace};
+use crate::{folders, packages, products, release, workspace};
 
 fn words<const N: usize>(words: [&str; N]) -> impl Iterator<Item = String> {
     words.into_iter().map(str::to_owned)
@@ -30,15 +30,19 @@ pub fn python() -> anyhow::Result<PathBuf> {
     packages::python_with("python", &source().join("requirements.txt"))
 }
 
-/// Runs a module in that environment, outside the source tree.
+/// The interpreter of an environment with only the tools that pack a wheel.
+fn packer() -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(folder())?;
+    packages::python_with("tools/wheels", &source().join("requirements-packing.txt"))
+}
+
+/// Runs a module with `python`, outside the source tree.
 fn module(name: &str, python: &Path, module: &str) -> Step {
     Step::cargo(name, ["-m", module]).program(python).within(&folder())
 }
 
-/// Builds a wheel from the existing native library, with metadata from maturin. Maturin alone would build the engine
-/// again: it builds a single crate, for which cargo selects other features of the dependencies.
-fn wheel(python: &Path) -> anyhow::Result<PathBuf> {
-    products::build()?;
+/// Copies the sources, the native library and the command to one folder, as an installation has them. Returns this folder.
+fn stage(library: &Path, command: &Path) -> anyhow::Result<PathBuf> {
     let staged = folder().join("staged");
     folders::fresh(&staged)?;
     folders::copy(&source().join("src"), &staged)?;
@@ -56,23 +60,20 @@ fn wheel(python: &Path) -> anyhow::Result<PathBuf> {
             _ => {}
         }
     }
-    let (prefix, suffix) = (std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX);
-    let built = workspace::target().join("debug").join(format!("{prefix}blockdb_python{suffix}"));
-    let native = package.join("_native.abi3.so");
-    std::fs::copy(&built, &native).with_context(|| word(&built))?;
-    Step::cargo("python strip", ["-S"]).program("strip").arg(word(&native)).quietly()?;
-    strip_command(&products::command(), &command_in(&package, &products::command())?)?;
+    strip(library, &package.join("_native.abi3.so"))?;
+    strip(command, &command_in(&package, command)?)?;
+    Ok(staged)
+}
+
+/// Packs a folder of [`stage`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
+/// again: it builds a single crate, for which cargo selects other features.
+fn wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
     module("python metadata", python, "maturin")
         .args(words(["pep517", "write-dist-info", "--interpreter"]))
-        .args([word(python), "--metadata-directory".to_owned(), word(&staged)])
+        .args([word(python), "--metadata-directory".to_owned(), word(staged)])
         .within(&source())
         .quietly()?;
-    let wheels = folder().join("wheels");
-    folders::fresh(&wheels)?;
-    module("python wheel", python, "wheel")
-        .args(["pack".to_owned(), "--dest-dir".to_owned(), word(&wheels), word(&staged)])
-        .run()?;
-    only_file(&wheels)
+    close_wheel(python, staged, out)
 }
 
 /// The path of the command in the package, where `python -m blockdb` finds it. Creates its folder.
@@ -82,26 +83,23 @@ fn command_in(package: &Path, command: &Path) -> anyhow::Result<PathBuf> {
     Ok(folder.join(command.file_name().context("the command has a name")?))
 }
 
-/// Copies the command without its symbols.
-fn strip_command(command: &Path, own: &Path) -> anyhow::Result<()> {
-    Step::cargo("python strip", ["-s", "-o"])
-        .program("strip")
-        .args([word(own), word(command)])
-        .quietly()
+/// Copies a program or a library without the symbols that only debuggers need.
+fn strip(built: &Path, own: &Path) -> anyhow::Result<()> {
+    let options = if cfg!(target_os = "linux") { "-s" } else { "-x" };
+    let strip = Step::cargo("python strip", [options, "-o"]).program("strip");
+    strip.args([word(own), word(built)]).quietly()
 }
 
-/// Builds the wheel for free-threaded Python, which needs its own native library.
-fn free_threaded_wheel(python: &Path) -> anyhow::Result<PathBuf> {
-    let wheels = folder().join("wheels");
-    if wheels.exists() {
-        std::fs::remove_dir_all(&wheels)?;
-    }
+/// Builds the wheel for free-threaded Python, which needs its own native library. Returns its folder.
+fn free_threaded_wheel(python: &Path, profile: &str) -> anyhow::Result<PathBuf> {
+    let built = folder().join("built");
+    folders::fresh(&built)?;
     module("python wheel", python, "maturin")
-        .args(words(["build", "--quiet", "--locked", "--profile", "dev", "--interpreter"]))
-        .args([word(python), "--out".to_owned(), word(&wheels)])
+        .args(words(["build", "--quiet", "--locked", "--profile", profile, "--interpreter"]))
+        .args([word(python), "--out".to_owned(), word(&built)])
         .within(&source())
         .run()?;
-    only_file(&wheels)
+    Ok(built)
 }
 
 fn only_file(folder: &Path) -> anyhow::Result<PathBuf> {
@@ -120,9 +118,13 @@ fn install(python: &Path, wheel: &Path) -> anyhow::Result<()> {
 
 /// The tests, run with the installed package.
 fn tests(python: &Path) -> Step {
+    pytest(python).arg(word(&source().join("tests")))
+}
+
+fn pytest(python: &Path) -> Step {
     module("python tests", python, "pytest")
         .args(words(["-q", "-rfEs", "-p", "no:cacheprovider", "-c"]))
-        .args(["pyproject.toml", "tests"].map(|part| word(&source().join(part))))
+        .arg(word(&source().join("pyproject.toml")))
         .env("BLOCKDB_COMMAND", word(&products::command()))
 }
 
@@ -133,7 +135,7 @@ pub fn free_threaded() -> anyhow::Result<()> {
     let python =
         python.context("python3.14t or python3.15t is required, but neither is in PATH")?;
     products::build()?;
-    install(&python, &free_threaded_wheel(&python)?)?;
+    install(&python, &only_file(&free_threaded_wheel(&python, "dev")?)?)?;
     tests(&python).run()
 }
 
@@ -142,10 +144,31 @@ fn free_threaded_python() -> anyhow::Result<Option<PathBuf>> {
     packages::free_threaded_python_with("python-free-threaded", &pins)
 }
 
+/// Installs the package with the results of the last unoptimised build. Returns the interpreter.
+fn install_unoptimised() -> anyhow::Result<PathBuf> {
+    let (python, wheels) = (python()?, folder().join("wheels"));
+    let staged = stage(&products::library("debug", "blockdb-python"), &products::command())?;
+    folders::fresh(&wheels)?;
+    wheel(&python, &staged, &wheels)?;
+    install(&python, &only_file(&wheels)?)?;
+    Ok(python)
+}
+
+/// The quick loop: builds the package, and runs pytest with `arguments`. Packing a wheel would take longer than most tests.
+pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
+    let python = python()?;
+    products::build_for_loop()?;
+    let staged = stage(&products::library("debug", "blockdb-python"), &products::command())?;
+    let names_files = arguments.iter().any(|argument| argument.contains(".py"));
+    let all = (!names_files).then(|| word(&source().join("tests")));
+    let pytest = pytest(&python).within(&workspace::root()).env("PYTHONPATH", word(&staged));
+    pytest.args(arguments).args(all).run()
+}
+
 /// Builds and installs the package. Returns the steps that test and check it.
 pub fn steps() -> anyhow::Result<Vec<Step>> {
-    let python = python()?;
-    install(&python, &wheel(&python)?)?;
+    products::build()?;
+    let python = install_unoptimised()?;
     let settings = word(&source().join("pyproject.toml"));
     let parts = ["src/blockdb", "tests", "examples"].map(|part| word(&source().join(part)));
     let verifier = word(&source().join("../tests/foreign/python/answers"));
@@ -197,20 +220,17 @@ pub fn out() -> PathBuf {
     workspace::target().join("dist").join("python")
 }
 
-/// Builds wheel and source distribution in `dist/python` below the build folder. The wheel is built only from the
-/// source distribution, as on users' machines, and tested in a fresh environment.
+/// Builds the wheel for this machine in `dist/python` below the build folder, and tests it in a fresh environment. If
+/// free-threaded Python is installed, it gets a wheel too.
 pub fn package() -> anyhow::Result<()> {
-    let (python, out) = (python()?, out());
+    let (python, out) = (packer()?, out());
+    let (command, library) = products::release("blockdb-python")?;
     folders::fresh(&out)?;
-    source_distribution(&out)?;
-    let sdist = only_file(&out)?;
-    release_wheel(&python, &sdist, &out)?;
-    match free_threaded_python()? {
-        Some(python) => release_wheel(&python, &sdist, &out)?,
-        None => terminal::row(
-            false,
-            "no wheel for free-threaded Python: python3.14t and python3.15t are missing",
-        ),
+    wheel(&python, &stage(&library, &command)?, &out)?;
+    if let Some(python) = free_threaded_python()? {
+        let staged = open_wheel(&python, &free_threaded_wheel(&python, "release")?)?;
+        strip(&command, &command_in(&staged.join("blockdb"), &command)?)?;
+        close_wheel(&python, &staged, &out)?;
     }
     try_out(&python, &out)?;
     release::describe(&out, &CRATES, &[])
@@ -218,7 +238,7 @@ pub fn package() -> anyhow::Result<()> {
 
 /// Writes the source distribution to the folder `out`.
 pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
-    module("python sdist", &python()?, "maturin")
+    module("python sdist", &packer()?, "maturin")
         .args(words(["sdist", "--out"]))
         .arg(word(out))
         .within(&source())
@@ -227,7 +247,7 @@ pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
 
 /// Builds a wheel for each platform in `dist/python` below the build folder, and tests the one for this machine.
 pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
-    let (python, out) = (python()?, out());
+    let (python, out) = (packer()?, out());
     folders::fresh(&out)?;
     for platform in platforms {
         platform_wheel(&python, *platform, &out)?;
@@ -274,27 +294,6 @@ fn try_out(python: &Path, out: &Path) -> anyhow::Result<()> {
         .within(fresh.path())
         .run()?;
     module("python command", &own, "blockdb").arg("--version".to_owned()).run()
-}
-
-/// Builds the wheel for `python` from a source distribution, and adds the command.
-fn release_wheel(python: &Path, sdist: &Path, out: &Path) -> anyhow::Result<()> {
-    let built = folder().join("built");
-    folders::fresh(&built)?;
-    module("python release wheel", python, "pip")
-        .args(words([
-            "wheel",
-            "--quiet",
-            "--disable-pip-version-check",
-            "--no-deps",
-            "--wheel-dir",
-        ]))
-        .args([word(&built), word(sdist)])
-        .env("MATURIN_PEP517_ARGS", format!("--profile {}", workspace::PACKAGES))
-        .env("CARGO_TARGET_DIR", word(&workspace::target()))
-        .run()?;
-    let (staged, command) = (open_wheel(python, &built)?, products::release_command()?);
-    strip_command(&command, &command_in(&staged.join("blockdb"), &command)?)?;
-    close_wheel(python, &staged, out)
 }
 
 /// Unpacks the only wheel in the folder `built`, and returns the folder with its content.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde_json::Value;
 
-use crate::checks::skipped;
+use crate::checks::needs::Need;
 use crate::languages::node;
 use crate::step::Step;
 use crate::workspace::word;
@@ -29,8 +29,7 @@ pub fn run() -> anyhow::Result<()> {
     let types = Step::cargo("verifier page types", ["-p"]).program(node::tool("tsc"));
     types.arg(word(&source().join("page"))).run()?;
     let Some(chromium) = chromium() else {
-        skipped::note("pages of the verifier", "there is no Chromium in CHROMIUM or PATH");
-        return Ok(());
+        return Need::Chromium.lacking();
     };
     products::build()?;
     let test = tests("verifier pages", &source().join("page"))?.env("CHROMIUM", word(&chromium));

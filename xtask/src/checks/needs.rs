@@ -1,0 +1,178 @@
+//! What `cargo xtask test --rest` needs of the machine. It names all that is missing before it compiles anything.
+//!
+//! A Rust test with a [`Need`] has the attribute `#[ignore = "needs PostgreSQL"]`, or that of another need, and fails if it runs
+//! without it. So no runner counts it as passed by mistake. The part `machine` runs those whose need is met.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{bail, ensure};
+
+use super::{network, skipped};
+use crate::languages::verifier;
+use crate::{packages, terminal, tools, workspace};
+
+/// The programs without which the run cannot end, and how to get each on Debian.
+const PROGRAMS: [(&str, &str); 8] = [
+    ("cargo-clippy", "rustup component add clippy"),
+    ("rustfmt", "rustup component add rustfmt"),
+    ("git", "apt-get install git"),
+    ("strip", "apt-get install binutils"),
+    ("node", "install Node 20 or later"),
+    ("npm", "install Node 20 or later"),
+    ("javac", "apt-get install default-jdk-headless"),
+    ("mvn", "apt-get install maven"),
+];
+
+/// The folders with Rust tests that have a need.
+const FOLDERS: [&str; 3] = ["cli/tests", "libs", "server/tests"];
+
+/// Something that only some tests need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Postgres,
+    Chromium,
+    Faketime,
+    Mounts,
+    Namespaces,
+}
+
+impl Need {
+    const ALL: [Need; 5] =
+        [Need::Postgres, Need::Chromium, Need::Faketime, Need::Mounts, Need::Namespaces];
+
+    /// Its name in `#[ignore]`, the tests that need it, and how to get it.
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Need::Postgres => {
+                ("PostgreSQL", "`follow` and `compare`", "apt-get install postgresql")
+            }
+            Need::Chromium => ("Chromium", "the console and the pages", "apt-get install chromium"),
+            Need::Faketime => ("libfaketime", "wrong clocks", "apt-get install libfaketime"),
+            Need::Mounts => ("private mounts", "full disks", "allow `unshare --user --mount`"),
+            Need::Namespaces => ("network namespaces", "cut links", "run as root, with iproute2"),
+        }
+    }
+
+    fn is_met(self) -> bool {
+        match self {
+            Need::Postgres => has_postgres(),
+            Need::Chromium => verifier::chromium().is_some(),
+            Need::Faketime => subfolders("/usr/lib")
+                .any(|folder| folder.join("faketime/libfaketimeMT.so.1").exists()),
+            Need::Mounts => {
+                let options = ["--user", "--map-root-user", "--mount", "true"];
+                Command::new("unshare").args(options).output().is_ok_and(|ran| ran.status.success())
+            }
+            Need::Namespaces => network::has_namespaces(),
+        }
+    }
+
+    /// Notes that the tests with this need are skipped. In CI, returns an error if a package would have met it.
+    pub fn lacking(self) -> anyhow::Result<()> {
+        self.lacking_in(std::env::var_os("CI").is_some_and(|value| !value.is_empty()))
+    }
+
+    fn lacking_in(self, is_ci: bool) -> anyhow::Result<()> {
+        let (name, tests, remedy) = self.words();
+        let is_package = matches!(self, Need::Postgres | Need::Chromium | Need::Faketime);
+        ensure!(!(is_ci && is_package), "{name} is missing, and CI must test {tests}; {remedy}");
+        skipped::note(name, &format!("it is missing, so {tests} are not tested; {remedy}"));
+        Ok(())
+    }
+}
+
+/// Returns an error that lists each missing program. Otherwise says what will be skipped and installed.
+pub fn check() -> anyhow::Result<()> {
+    let missing = PROGRAMS.iter().filter(|(name, _)| !tools::is_installed(name));
+    let mut missing: Vec<String> =
+        missing.map(|(name, remedy)| format!("{name} is missing; {remedy}")).collect();
+    if let Err(error) = packages::python_step("python", []) {
+        missing.push(format!("{error}; apt-get install python3-venv"));
+    }
+    let lacking = Need::ALL.into_iter().filter(|need| !need.is_met());
+    missing.extend(lacking.filter_map(|need| Some(need.lacking().err()?.to_string())));
+    if !missing.is_empty() {
+        bail!("nothing was run, because this machine lacks programs:\n  {}", missing.join("\n  "));
+    }
+    terminal::text(&format!(
+        "The run installs pinned tools and packages for Rust, Python, Node, Go and Maven below {} and in the\n\
+         folders node_modules. It adds the standard library for Windows on ARM with rustup. Go 1.25 is optional.\n",
+        workspace::target().display()
+    ));
+    Ok(())
+}
+
+/// The names of the Rust tests whose need is met. The others are noted as skipped.
+pub fn tests() -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::new();
+    for folder in FOLDERS {
+        collect(&workspace::root().join(folder), &mut found)?;
+    }
+    let mut names = Vec::new();
+    for need in Need::ALL.into_iter().filter(|need| found.iter().any(|(own, _)| own == need)) {
+        match need.is_met() {
+            true => names.extend(found.iter().filter(|it| it.0 == need).map(|it| it.1.clone())),
+            false => need.lacking()?,
+        }
+    }
+    Ok(names)
+}
+
+fn collect(folder: &Path, found: &mut Vec<(Need, String)>) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            collect(&path, found)?;
+        } else if path.extension().is_some_and(|ending| ending == "rs") {
+            found.extend(tests_in(&std::fs::read_to_string(&path)?));
+        }
+    }
+    Ok(())
+}
+
+fn tests_in(source: &str) -> impl Iterator<Item = (Need, String)> {
+    source.split("#[ignore = \"needs ").skip(1).filter_map(|rest| {
+        let (name, rest) = rest.split_once("\"]")?;
+        let need = Need::ALL.into_iter().find(|need| need.words().0 == name)?;
+        Some((need, rest.split_once("fn ")?.1.split_once('(')?.0.to_owned()))
+    })
+}
+
+/// Looks in the same places as `libs/postgres/tests/postgres/server.rs`.
+fn has_postgres() -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let debian = subfolders("/usr/lib/postgresql").map(|version| version.join("bin"));
+    let mut folders = std::env::split_paths(&path).chain(debian);
+    std::env::var_os("BLOCKDB_POSTGRES_BIN").is_some()
+        || folders
+            .any(|it| ["postgres", "initdb", "psql"].iter().all(|name| it.join(name).exists()))
+}
+
+fn subfolders(folder: &str) -> impl Iterator<Item = std::path::PathBuf> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+#[cfg(test)]
+mod own_tests {
+    use super::*;
+
+    #[test]
+    fn only_ci_fails_without_a_package() {
+        let error = Need::Postgres.lacking_in(true).unwrap_err().to_string();
+        assert!(error.starts_with("PostgreSQL is missing, and CI must test"), "{error}");
+        assert!(Need::Chromium.lacking_in(true).is_err());
+        Need::Postgres.lacking_in(false).unwrap();
+        assert!(skipped::take().iter().any(|(check, _)| check == "PostgreSQL"));
+    }
+
+    #[test]
+    fn the_tests_with_a_need_are_found_by_their_attribute() {
+        let source = "#[test]\n#[ignore = \"needs PostgreSQL\"]\nfn a() {}\n\
+            #[ignore = \"needs moto\"]\nfn b() {}\n#[test]\nfn c() {}";
+        assert_eq!(tests_in(source).collect::<Vec<_>>(), [(Need::Postgres, "a".to_owned())]);
+        let mut found = Vec::new();
+        collect(&workspace::root().join("libs/postgres"), &mut found).unwrap();
+        assert!(found.len() >= 20, "{found:?}");
+    }
+}

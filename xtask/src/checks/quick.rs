@@ -1,0 +1,161 @@
+//! `cargo xtask test`: the tests of the engine and the quick suites. They need only what the build needs, so cargo runs
+//! them, and nothing is installed. `--rest` reuses this build.
+
+use std::fmt;
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
+
+use crate::parallel::each;
+use crate::step::Step;
+use crate::{terminal, workspace};
+
+const PACKAGES: [&str; 5] = ["--locked", "-p", "blockdb", "-p", "blockdb-tests"];
+
+/// The test programs of these packages, longest first. `lib` stands for the unit tests of both.
+const PROGRAMS: [&str; 9] = [
+    "durability",
+    "lib",
+    "evidence",
+    "documents",
+    "concurrency",
+    "api",
+    "costs",
+    "modules",
+    "readme",
+];
+
+/// How many tests have ended in each way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Counts {
+    passed: u64,
+    failed: u64,
+    skipped: u64,
+}
+
+impl Counts {
+    /// Adds up the closing lines of the test programs in `output`.
+    fn of(output: &str) -> Counts {
+        let lines = output.lines().filter_map(|line| line.strip_prefix("test result: "));
+        let counts = lines.map(|line| {
+            let count = |word: &str| {
+                let before = line.split_once(word).map(|(before, _)| before);
+                before.and_then(|it| it.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
+            };
+            Counts {
+                passed: count(" passed;"),
+                failed: count(" failed;"),
+                skipped: count(" ignored;"),
+            }
+        });
+        counts.fold(Counts::default(), Counts::plus)
+    }
+
+    fn plus(self, other: Counts) -> Counts {
+        Counts {
+            passed: self.passed + other.passed,
+            failed: self.failed + other.failed,
+            skipped: self.skipped + other.skipped,
+        }
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counts { passed, failed, skipped } = self;
+        write!(formatter, "{passed} passed, {failed} failed, {skipped} skipped")
+    }
+}
+
+/// Builds and runs the tests, and prints their count.
+pub fn run() -> anyhow::Result<()> {
+    let started = Instant::now();
+    build().run()?;
+    let seed = super::seed();
+    terminal::begin("tests", &format!("{} programs, two at a time, seed {seed}", PROGRAMS.len()));
+    let results = each(&PROGRAMS, |program| run_program(program, seed))?;
+    let sum = results.iter().map(|(counts, _)| *counts).fold(Counts::default(), Counts::plus);
+    let failures: Vec<String> = results.into_iter().filter_map(|(_, failure)| failure).collect();
+    terminal::text(&format!(
+        "\n{sum}\n\nThis took {}. The skipped tests are measurements and generators of files.\n\
+         Not run: lints, the server, the command, clusters and the packages. To run them: cargo xtask test --rest",
+        terminal::seconds(started.elapsed())
+    ));
+    ensure!(
+        failures.is_empty(),
+        "see the errors above; to repeat them:\n  {}",
+        failures.join("\n  ")
+    );
+    Ok(())
+}
+
+/// The step that compiles the tests.
+pub fn build() -> Step {
+    cargo_test("build").arg("--no-run").args(PROGRAMS.into_iter().flat_map(selection)).compiles()
+}
+
+/// The filter of nextest for the same tests.
+pub fn filter() -> String {
+    let programs = PROGRAMS.map(|program| match program {
+        "lib" => "kind(lib)".to_owned(),
+        program => format!("binary(={program})"),
+    });
+    format!("((package(=blockdb) or package(=blockdb-tests)) and ({}))", programs.join(" or "))
+}
+
+/// Runs one program. Returns its counts, and the command that repeats it if it has failed.
+fn run_program(program: &str, seed: u64) -> anyhow::Result<(Counts, Option<String>)> {
+    let step = cargo_test(program).arg("--no-fail-fast").args(selection(program));
+    let step = step.env("BLOCKDB_SEED", seed.to_string());
+    let folder = workspace::target().join("output");
+    std::fs::create_dir_all(&folder)?;
+    let path = folder.join(format!("quick-{program}.txt"));
+    let file = std::fs::File::create(&path).with_context(|| workspace::word(&path))?;
+    let started = Instant::now();
+    let status = step.command()?.stdout(file.try_clone()?).stderr(file).status();
+    let status = status.with_context(|| step.line())?;
+    let output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+    let counts = Counts::of(&output);
+    let has_passed = status.success() && counts.passed > 0;
+    if !has_passed {
+        let others = output.lines().filter(|line| !line.ends_with(" ... ok"));
+        terminal::text(&others.collect::<Vec<_>>().join("\n"));
+    }
+    let took = terminal::seconds(started.elapsed());
+    terminal::row(has_passed, &format!("{program:<12} {took:>12}  ({counts})"));
+    Ok((counts, (!has_passed).then(|| step.line())))
+}
+
+fn cargo_test(name: &str) -> Step {
+    Step::cargo(name, ["test"]).args(PACKAGES.map(str::to_owned)).linted_later()
+}
+
+fn selection(program: &str) -> Vec<String> {
+    match program {
+        "lib" => vec!["--lib".to_owned()],
+        program => vec!["--test".to_owned(), program.to_owned()],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_of_all_programs_are_added() {
+        let output = "test a ... ok\n\
+            test result: ok. 12 passed; 0 failed; 3 ignored; 0 measured; 0 filtered out\n\
+            7 passed; 7 failed;\n\
+            test result: FAILED. 100 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out\n";
+        assert_eq!(Counts::of(output).to_string(), "112 passed, 2 failed, 3 skipped");
+    }
+
+    #[test]
+    fn every_test_program_of_the_engine_is_included() {
+        for entry in std::fs::read_dir(workspace::root().join("core/tests")).unwrap() {
+            let path = entry.unwrap().path();
+            let name = path.file_stem().unwrap().to_str().unwrap();
+            assert!(PROGRAMS.contains(&name), "add {name} to PROGRAMS");
+        }
+    }
+}
