@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- BlockDB for Kotlin and the JVM. The Kotlin part of `cargo xtask test` builds the native library and the
+<!-- BlockDB for Kotlin and the JVM. The part `kotlin` of `cargo xtask test` builds the native library and the
      generated sources into ${blockdb.build} and runs Maven; both end up in the jar, the library below the name of its
      platform, where JNA looks for it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"

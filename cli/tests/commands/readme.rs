@@ -22,14 +22,13 @@ const ADDRESS: &str = "127.0.0.1:7420";
 
 /// The commands of README.md that do not run here, in the order of the page and without comments. All others run.
 const NOT_RUN: &[&str] = &[
-    // This builds the command. The demonstration has a test of its own.
+    // The demonstration has a test of its own, and CI runs the second command.
+    "cargo xtask demo",
+    "cargo xtask test",
     "cargo build --release -p blockdb-cli",
-    "blockdb demo",
     // The tests of `follow` run this with their own PostgreSQL, and those of the console run the next one.
     "blockdb follow postgres://audit@localhost/shop --tables orders,payments",
     "blockdb demo --ui",
-    // This runs all tests, including this one.
-    "cargo xtask test",
     // `cargo xtask test --only network` runs these in a network namespace, because other machines can reach the server.
     "blockdb certs ./certs --host db.example.com",
     "blockdb --db ./data token create app --role writer > app.token",
