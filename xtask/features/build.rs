@@ -1,5 +1,5 @@
 //! Cargo ignores the build dependencies of a package without this file.
 
 fn main() {
-    println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=../build.rs");
 }

@@ -22,9 +22,14 @@ const TARGET: &str = "BLOCKDB_XTASK_TARGET";
 const LINTS: &str = "BLOCKDB_XTASK_LINTS";
 /// The engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile cannot do
 /// this: it would also apply to these unit tests, which then take minutes longer to compile. Optimisation switches assertions
-/// off by default. One unit takes the least processor time.
-const OPTIMISED: [&str; 4] =
-    ["-Copt-level=1", "-Ccodegen-units=1", "-Cdebug-assertions=on", "-Coverflow-checks=on"];
+/// off by default. All suites wait for this crate, so it has several units. Optimising across them would take half as long again.
+const OPTIMISED: [&str; 5] = [
+    "-Copt-level=1",
+    "-Ccodegen-units=4",
+    "-Clto=off",
+    "-Cdebug-assertions=on",
+    "-Coverflow-checks=on",
+];
 /// The package in `tests/benchmarks/compiled`.
 const BENCHMARKS: &str = "blockdb-benchmarks-compiled";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
