@@ -146,9 +146,9 @@ reasons! {
     UniqueValue "unique_value" DuplicateKey "Another key has the same values in a unique index.";
     TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
     SourceProblems "source_problems" PreconditionFailed "PostgreSQL has several problems; `errors` lists them.";
-    OtherHistory "other_history" IntegrityViolation "The log does not continue a known log of its name, or was replaced.";
+    OtherHistory "other_history" IntegrityViolation "After a restore or a drop, a log with another origin does not continue the known one.";
     OtherQuestion "other_question" IntegrityViolation "The answer is valid, but for another question.";
-    UnknownSigner "unknown_signer" IntegrityViolation "None of the verifier keys has signed the checkpoint.";
+    UnknownSigner "unknown_signer" IntegrityViolation "The verifier keys are of this database, but none has signed the checkpoint.";
     InvalidCheckpoint "invalid_checkpoint" IntegrityViolation "The checkpoint of an answer is invalid, or is of another log.";
     InvalidSignature "invalid_signature" IntegrityViolation "The verifier keys do not accept a stored checkpoint.";
     StubDamaged "stub_damaged" Corrupt "The file that stands for an archived segment is damaged.";

@@ -41,6 +41,7 @@ import {
   type HoldInfo,
   type IndexInfo,
   readInfo,
+  readVerification,
   type Settings,
   type Stats,
   type TlogExport,
@@ -657,7 +658,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       with: () => verifyArguments(this.name, options),
       options,
     }
-    return this.#line.ask(request, readInfo<VerifyReport>)
+    return this.#line.ask(request, readVerification)
   }
 
   /** Exports the log to a folder on this machine, in the layout of C2SP tlog-tiles. */

@@ -11,6 +11,7 @@ import {
   type ExpiryReport,
   type PublishedReport,
   readInfo,
+  readVerification,
   type Recovery,
   type Settings,
   type Stats,
@@ -316,7 +317,7 @@ export class Database<M extends Mode = 'async'> {
   /** Re-hashes all data and compares it with the stored hashes and signatures. Writes nothing. */
   verify(options: VerifyOptions & { collection?: string } & Waiting = {}): Answer<M, VerifyReport> {
     const args = () => verifyArguments(options.collection, options)
-    return this.#ask('verify', readInfo<VerifyReport>, args, options)
+    return this.#ask('verify', readVerification, args, options)
   }
 
   /**

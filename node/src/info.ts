@@ -2,7 +2,7 @@
 // field names of the engine. This module converts names to camelCase and times to timestamps.
 // `generated.ts` has the types that the OpenAPI document describes.
 
-import { FOREIGN, TIMES } from './generated.js'
+import { FOREIGN, TIMES, type VerifyReport as Findings } from './generated.js'
 import type { Reader } from './reader.js'
 import { Timestamp } from './timestamp.js'
 
@@ -110,6 +110,17 @@ export type Stats = { [figure: string]: any }
 /** Decodes a report. */
 export function readInfo<T>(answer: Reader): T {
   return ours(JSON.parse(answer.value() as string)) as T
+}
+
+/** The outcome of a verification. */
+export interface VerifyReport extends Findings {
+  /** Whether no fault was found, and `against` and `expect` were compared with the log. */
+  isClean: boolean
+}
+
+export function readVerification(answer: Reader): VerifyReport {
+  const report = readInfo<Findings>(answer)
+  return { ...report, isClean: report.faults.length === 0 && !report.notCompared }
 }
 
 function ours(value: unknown): unknown {

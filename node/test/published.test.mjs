@@ -43,3 +43,26 @@ test('a log contains its published checkpoint, and a fork does not', async t => 
   assert.throws(() => forked.verifyPublished(audit, { evidence }), { code: 'integrity_violation' })
   await access(`${evidence}.evidence-1`)
 })
+
+test('a verification is not clean if it could not compare the checkpoint', async t => {
+  const home = await folder(t)
+  const [path, older] = ['data', 'older'].map(name => join(home, name))
+  const first = await open(path)
+  await first.createCollection('events')
+  await first.close()
+  await cp(path, older, { recursive: true })
+
+  const db = await open(path)
+  after(t, () => db.close())
+  await db.collection('events').insert({ n: 1 })
+  const against = await db.collection('events').checkpoint()
+  assert.equal((await db.verify({ against })).isClean, true)
+
+  // A reader cannot know whether the writer has further records.
+  const writer = await open(older)
+  after(t, () => writer.close())
+  const reader = await open(older, { readOnly: true })
+  after(t, () => reader.close())
+  const { isClean, faults, notCompared } = await reader.collection('events').verify({ against })
+  assert.deepEqual([isClean, faults, notCompared.collection], [false, [], 'events'])
+})

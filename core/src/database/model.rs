@@ -11,7 +11,7 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::document::{Document, Object, Value};
-use crate::error::{Code, Error, Result, Violation};
+use crate::error::{Code, Error, Reason, Result, Violation};
 use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::limits::INDEXES_MAX;
@@ -359,7 +359,8 @@ fn failed(index: &IndexDescriptor, errors: &[Violation]) -> Error {
         _ => Code::DuplicateKey,
     };
     let detail = format!("index {:?} could not be built: {first}", index.name);
-    Error::new(code, detail).with_errors(errors.to_vec())
+    // The reason applies only to `duplicate_key`.
+    Error::new(code, detail).with_reason(Reason::UniqueValue).with_errors(errors.to_vec())
 }
 
 pub(super) fn no_index(name: &str, index_name: &str) -> Error {

@@ -82,7 +82,7 @@ fn next_steps() -> String {
         "\nNow with your own FILE of JSON lines or CSV. FIELD is a field that identifies each record, and KEY one of its values.\n\
          The database is the folder ./blockdb-data.\n\n  \
          {program} import events FILE --key-field FIELD\n  \
-         {program} find events '{{\"FIELD\": \"KEY\"}}'\n  \
+         {program} get events KEY\n  \
          {program} prove events KEY -o record.receipt\n  \
          {program} verifier-key > auditor.key\n  \
          {program} check record.receipt --verifier-key auditor.key\n  \

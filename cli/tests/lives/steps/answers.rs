@@ -117,7 +117,9 @@ fn verify_earlier(life: &mut Life, name: &str) -> Outcome {
     for answer in life.model.log(name).answer.take().into_iter().chain(last) {
         let options = VerifyOptions { threads: 1, expect: Some(answer), ..Default::default() };
         let report = life.site.engine().verify(&options, &|_, _| {})?;
-        require!(report.is_clean(), "a false alarm about an earlier answer: {:?}", report.faults);
+        // An erasure can prevent the audit of a statement.
+        let is_explained = report.not_compared.as_ref().is_none_or(|it| it.is_unaudited);
+        require!(report.faults.is_empty() && is_explained, "a false alarm about an earlier answer: {report:?}");
     }
     Ok(())
 }
