@@ -13,6 +13,7 @@ use crate::error::{BulkStop, Code, Reason};
 const ERRORS: &[(Reason, &str)] = &[
     (Reason::RequestIdReused, "another request had this name*"),
     (Reason::UniqueValue, r#"*: unique index "" on *"#),
+    (Reason::UniqueValue, r#"index "" could not be built*"#),
     (Reason::IdenticalDocument, "* with an identical document*"),
     (Reason::KeyExists, "* with a different document*"),
     (Reason::KeyErased, "* belongs to the erased record *"),

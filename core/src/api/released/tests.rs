@@ -73,6 +73,7 @@ fn the_errors_of_released_servers_get_their_reasons() {
             Reason::TimeAhead,
             "group 1 refuses the time, which is 20 s ahead of the clock of its leader;",
         ),
+        (Reason::UniqueValue, r#"index "u" could not be built: records "3" and "1" have"#),
         (Reason::OtherGroup, r#"collection "a" is not in this group of the cluster"#),
         (Reason::ArchiveUnavailable, "line 1: the archive s3://a is not available: timeout"),
         (Reason::MapsBuilding, r#"the maps of collection "a" are being built, and have reached"#),
