@@ -5,6 +5,7 @@ pub mod agreed;
 pub mod agreement;
 pub mod epoch;
 pub mod group_log;
+pub mod level;
 pub mod light;
 pub mod member;
 pub mod renewal;
